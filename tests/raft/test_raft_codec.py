@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import pytest
+from google.protobuf.message import DecodeError
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
@@ -305,11 +306,18 @@ def test_a_joint_configuration_is_refused(fields):
         codec.decode_snapshot(snapshot.SerializeToString())
 
 
-def test_a_padded_length_that_protobuf_refuses_is_malformed():
+def test_a_padded_length_gets_the_verdict_of_protobuf():
+    """protobuf 6.31 accepts it, and protobuf 7 does not."""
     heartbeat = codec.encode_message(Message(MessageType.HEARTBEAT, to=1, from_=2, term=1))
     assert codec.decode_message(heartbeat + b"\x62\x01x").context == b"x"
-    with pytest.raises(MalformedMessage):
-        codec.decode_message(heartbeat + b"\x62\x81" + b"\x80" * 8 + b"\x00x")
+    padded = heartbeat + b"\x62\x81" + b"\x80" * 8 + b"\x00x"
+    try:
+        raft_pb2.Message.FromString(padded)
+    except DecodeError:
+        with pytest.raises(MalformedMessage):
+            codec.decode_message(padded)
+    else:
+        assert codec.decode_message(padded).context == b"x"
 
 
 def test_stored_entries_are_decoded_and_keep_their_bytes():

@@ -2,6 +2,8 @@
 
 import asyncio
 import contextlib
+import socket
+import ssl
 from types import SimpleNamespace
 
 import pytest
@@ -75,20 +77,21 @@ def sends_data(call, case, directory, *, is_strict, log=None):
     context = presenting(case, is_server=True)
     context.set_alpn_protocols(["h2", "http/1.1"])
 
+    # A server of asyncio would leak a retry that it accepts while it closes, so this takes one connection.
+    def serve(listener):
+        connection, _ = listener.accept()
+        connection.settimeout(30)
+        try:
+            with context.wrap_socket(connection, server_side=True) as secured:
+                return bool(secured.recv(1))
+        except (ssl.SSLError, ConnectionError):
+            return False
+
     async def main():
-        first = asyncio.get_running_loop().create_future()
-
-        async def serve(reader, writer):
-            data = b""
-            with contextlib.suppress(OSError):
-                await writer.start_tls(context)
-                data = await reader.read(1)
-            writer.transport.abort()
-            if not first.done():
-                first.set_result(bool(data))
-
-        async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
-            url = f"https://localhost:{server.sockets[0].getsockname()[1]}"
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            listener.settimeout(30)
+            first = asyncio.create_task(asyncio.to_thread(serve, listener))
+            url = f"https://localhost:{listener.getsockname()[1]}"
             task = asyncio.create_task(call(url, str(case.write(directory)[2]), is_strict, log or FakeLog()))
             await asyncio.wait([first, task], return_when=asyncio.FIRST_COMPLETED)
             task.cancel()
