@@ -40,7 +40,6 @@ for argument; do
     esac
 done
 [ -z "$without" ] || [ -n "$recovers$snapshot" ] || fail "--without needs --recover or --snapshot"
-[ -z "$snapshot" ] || [ -r "$snapshot" ] || fail "cannot read $snapshot, and nothing was deleted"
 [ -z "$keys" ] || set -- "$@" --identity=/dev/fd/3
 
 # The private keys must never be stored in the container. So they are the first line of its standard input, with form
@@ -105,6 +104,7 @@ IFS='
 unfinished="stopped halfway. Run this again before you start the members"
 state="nothing was deleted"
 [ -z "$renamed" ] || state="an earlier run $unfinished"
+[ -z "$snapshot" ] || [ -r "$snapshot" ] || fail "cannot read $snapshot, and $state"
 choice="If you have to choose, give this script --choose or --timeline"
 lost_archive="If the archive is lost, pass --without=archive, and a --bump-revision above every revision that clients have seen"
 advice=$choice

@@ -186,6 +186,7 @@ def test_interrupted_restore_keeps_the_empty_members_from_bootstrapping(own_stag
     assert "stopped halfway" in restore(project, FAILING_STEP="mv member.restored member").stderr
     assert unfinished_recovery(layout)
     assert "an earlier run stopped halfway" in restore(project, "--revision=999").stderr
+    assert "an earlier run stopped halfway" in restore(project, source="--snapshot=missing.db").stderr
     assert restore(project).returncode == 0
     assert not unfinished_recovery(layout)
 
