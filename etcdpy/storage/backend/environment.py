@@ -73,9 +73,9 @@ class Database:
         self.is_cold = False
         """Whether the file is too large to be kept in the page cache."""
         self.moved_to: Path | None = None
+        """Where the file was moved to make way for its copy. It is deleted there when it is closed."""
         # Receives the files of a finished copy, before they replace those of this database.
         self.prepare_replacement: Callable[[Path, Path], None] | None = None
-        """Where the file was moved to make way for its copy. It is deleted there when it is closed."""
         self._views = 0
         self._is_retired = False
         self._had_links = has_links(self.descriptor)
