@@ -101,15 +101,18 @@ done
 
 IFS='
 '
+marker=recovery-in-progress.building
 unfinished="stopped halfway. Run this again before you start the members"
 state="nothing was deleted"
-[ -z "$renamed" ] || state="an earlier run $unfinished"
+has_marker=$(in_volume m1 "test ! -e $marker || echo yes")
+[ -z "$renamed$has_marker" ] || state="an earlier run $unfinished"
 [ -z "$snapshot" ] || [ -r "$snapshot" ] || fail "cannot read $snapshot, and $state"
 choice="If you have to choose, give this script --choose or --timeline"
-lost_archive="If the archive is lost, pass --without=archive, and a --bump-revision above every revision that clients have seen"
+lost_archive="If the archive is lost, pass --without=archive, and a --bump-revision above every revision"
+lost_archive="$lost_archive that clients have seen, such as 10000000000"
 advice=$choice
 [ -z "$snapshot" ] || advice=$lost_archive
-[ -z "$recovers" ] || advice="$choice. $lost_archive"
+[ -z "$recovers" ] || advice="$choice. If the private key is lost, --choose a volume. $lost_archive"
 failed="the trial restore failed, and $state. $advice"
 print_input | docker compose run --rm --no-TTY --workdir=/var/lib/etcd $mounts \
     --env "CHECKS_LOGIN=$checks_login" --env "IS_SNAPSHOT=${snapshot:+yes}" --env "RECOVERS=$recovers" \
@@ -176,7 +179,6 @@ fi
 
 # m1 gets the restored data last, so that an interrupted run cannot leave two clusters. Just before that, all members
 # are empty, and would bootstrap a cluster. They cannot do so without m1, which does not start while it has the marker.
-marker=recovery-in-progress.building
 in_volume m1 "touch $marker; sync ." || fail "$unfinished"
 for member in $members; do
     in_volume "$member" 'test -e member || exit 0

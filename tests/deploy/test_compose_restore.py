@@ -190,6 +190,12 @@ def test_interrupted_restore_keeps_the_empty_members_from_bootstrapping(own_stag
     assert restore(project).returncode == 0
     assert not unfinished_recovery(layout)
 
+    # This is the state if only the removal of the marker did not happen.
+    (project / "m1/recovery-in-progress.building").touch()
+    assert "an earlier run stopped halfway" in restore(project, "--revision=999").stderr
+    assert restore(project).returncode == 0
+    assert not unfinished_recovery(layout)
+
 
 @pytest.mark.slow
 def test_member_that_starts_during_the_trial_keeps_its_data(own_stage, project):  # noqa: F811
@@ -234,6 +240,7 @@ def test_snapshot_exceeds_the_revisions_of_the_archive(is_encrypted, own_stage, 
     assert "archive is empty" in restore_without_volumes()[1]
     refused = restore(project, source=SNAPSHOT, ETCD_BACKUP_URL="unreadable://archive")
     assert "pass --without=archive" in refused.stderr
+    assert "such as 10000000000" in refused.stderr
     assert "pass --without=archive" in restore(project, source="--recover").stderr
 
 
@@ -257,3 +264,12 @@ def test_keys_can_be_given_together_with_a_snapshot(own_stage, project):  # noqa
         assert "may not be fenced" not in done.stdout + done.stderr
         with open_backup(project / "m1/member/snap/db") as contents:
             assert sum(bool(record) for _, record in contents.items(Bucket.KEY)) == writes
+
+
+@pytest.mark.slow
+def test_volume_can_be_chosen_without_the_key_of_the_archive(own_stage, project):  # noqa: F811
+    write_archive_beyond_snapshot(own_stage, project, f"--backup-recipient={generate_identity()[1]}")
+    assert restore(project, "--without=archive", source=SNAPSHOT).returncode == 0
+    assert "--choose a volume" in restore(project, source="--recover").stderr
+    done = restore(project, f"--choose={project}/m1/member", source="--recover")
+    assert done.returncode == 0, done.stderr

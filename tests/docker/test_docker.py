@@ -404,6 +404,25 @@ def test_drill_restores_the_archive_twice(kind: str, project: Clone) -> None:
 
 
 @pytest.mark.slow
+def test_encrypted_archive_wins_over_an_older_snapshot_when_all_volumes_are_lost(project: Clone) -> None:
+    """The key and the snapshot share the container's standard input."""
+    private, public = generate_identity()
+    (project.directory / "key.txt").write_text(private)
+    (project.directory / "backup.env").write_text(f"ETCD_BACKUP_RECIPIENT={public}")
+    project.run(START)
+    project.run(TURN_ON_BACKUP)
+    project.put("first")
+    project.run(f"{ETCDPYCTL} --endpoints={URL} snapshot save backup.db")
+    project.put("second")
+    revision = project.ctl("get second")["header"]["revision"]
+    drill.wait_until_archived((project.directory / "backup").as_uri(), revision)
+
+    project.run("docker compose down --volumes")
+    project.run(RECOVER.replace("--recover", "--recover --snapshot=backup.db --identity=key.txt"))
+    project.check_members(2)
+
+
+@pytest.mark.slow
 def test_restore_does_not_open_the_secure_cluster_unasked(project: Clone) -> None:
     start_secure(project)
     project.run(TURN_ON_BACKUP)
