@@ -67,7 +67,7 @@ def hashes(member: ClusterMember) -> list[str]:
 def test_member_of_a_cluster_is_replaced(candidate: Kind, tmp_path: Path) -> None:
     with MixedCluster(tmp_path, [candidate] * 3, ["--strict-reconfig-check=false"]) as cluster:
         with Client(cluster.members[0].endpoint) as client:
-            client.put(b"kept")
+            cluster.wait_for_revision(client.put(b"kept").header.revision)
         good, _, bad = cluster.members
         skip_a_put(cluster, bad)
         # It serves reads only until its first comparison, which may already be over.
