@@ -28,7 +28,8 @@ def leads_somewhere(link: str) -> bool:
 
 
 def test_links_are_recorded() -> None:
-    assert {"c9dae859", "8dcd93b7", "787c3b4e", "a6e5b428"} <= {record.parent.name for record in RECORDS}
+    released = {"c9dae859", "8dcd93b7", "787c3b4e", "a6e5b428", "27ca04bf"}
+    assert released <= {record.parent.name for record in RECORDS}
 
 
 @pytest.mark.parametrize("record", RECORDS, ids=lambda path: path.parent.name)
