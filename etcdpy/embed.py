@@ -48,10 +48,12 @@ from etcdpy.foundation.metrics.process import process_families
 from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
 from etcdpy.net.http1.listening import check_listen_urls
 from etcdpy.operations.console.console import Console, routes_when_off
+from etcdpy.operations.fencing import files as fencing_files
+from etcdpy.operations.fencing.guard import Guard
 from etcdpy.raft.errors import MalformedMessage
 from etcdpy.server.background.corruption_check import DataInconsistent, check_before_start
 from etcdpy.server.background.tasks import TaskHooks
-from etcdpy.server.base.errors import PermanentlyRemoved, UnreadableEntry
+from etcdpy.server.base.errors import PermanentlyRemoved
 from etcdpy.server.base.extension import CorruptExtension
 from etcdpy.server.base.platform import MemberLoop, Platform, ThreadWorker
 from etcdpy.server.base.scheduler import Scheduler
@@ -68,8 +70,8 @@ from etcdpy.server.report.raft_status import raft_status
 from etcdpy.server.runtime import NS_PER_S, Runtime
 from etcdpy.server.space.defragmentation import defragment, is_worthwhile
 from etcdpy.server.startup import bootstrap, force_flag, root_user
-from etcdpy.server.startup.advice import with_archive, with_database_reminder, with_way_out
-from etcdpy.server.startup.crash_note import CrashNote
+from etcdpy.server.startup.advice import must_join, with_archive, with_database_reminder, with_way_out
+from etcdpy.server.startup.crash_note import CrashNote, may_be_damage
 from etcdpy.server.startup.databases import DatabaseFiles
 from etcdpy.server.startup.fence import Fence
 from etcdpy.state.auth import AuthError, CorruptAuth
@@ -170,6 +172,7 @@ class Server:
             scheduler=Scheduler(self._loop.call_soon),
             extension=V2Extension,
         )
+        appended_at = fencing_files.read_append_time(bootstrap.layout(config).wal_dir)
         with explained(databases.path):
             runtime = Runtime(config, log, cluster, platform, self._fail)
         self._runtime, self._platform = runtime, platform
@@ -183,6 +186,8 @@ class Server:
         host = LocalMemberAdapter(runtime, databases.received)
         self.peers = PeerPort(host, self.member, log, tls)
         transport = self.peers.transport
+        self._guard = Guard(runtime, platform, transport, appended_at)
+        transport.guard = self._guard
         # These statistics are only used by `/v2/stats`.
         statistics = Statistics(self.member, transport, time.time_ns) if config.enable_v2 else None
         host.observer = statistics
@@ -270,14 +275,9 @@ class Server:
         await self.peers.bind(self.config.listen_peer_urls)
         if any(url.port == 0 for url in self.config.advertise_client_urls):
             self.config.advertise_client_urls = parse_urls(self._listeners.urls)
-        await self._maybe_defragment()
-        if self._had_data and self.config.features["InitialCorruptCheck"]:
-            await self._check_data()
-        if self._had_data and self.config.force_new_cluster:
-            await self._apply_log()
-            if self.failed.done():
-                return
-        await self.peers.start(self._others)
+        await self._prepare_raft()
+        if self.failed.done():
+            return
         self._runtime.start()
         if self.config.initial_election_tick_advance:
             self._advancer = self._loop.create_task(self._shorten_first_election())
@@ -306,6 +306,18 @@ class Server:
             self._console.start(self._listeners)
         self.log.info("ready to serve client requests")
         self._report_client_traffic(self._listeners)
+
+    async def _prepare_raft(self) -> None:
+        """Check the data, open the peer port, and find out whether a recovered member may serve."""
+        await self._maybe_defragment()
+        if self._had_data and self.config.features["InitialCorruptCheck"]:
+            await self._check_data()
+        if self._had_data and self.config.force_new_cluster:
+            await self._apply_log()
+            if self.failed.done():
+                return
+        await self.peers.start(self._others)
+        await self._guard.start(self._others, None if self.backup is None else self.backup.read_ends)
 
     def _report_client_traffic(self, listeners: Listeners) -> None:
         traffic = "grpc" if listeners.http_urls else "grpc+http"
@@ -378,6 +390,7 @@ class Server:
             self.member, runtime.background, runtime.storage, time.time_ns() // NS_PER_S
         )
         yield from self.peers.transport.metrics.families()
+        yield from self._guard.families()
         lost = set(self._lost_protections)
         if self.backup is not None:
             yield from self.backup.archiver.families()
@@ -447,6 +460,7 @@ class Server:
         if self.backup is not None:
             await self.backup.stop()
         self.member.stop()
+        await self._guard.stop(saves=not self._is_broken)
         await self.peers.stop()
         if self._audit is not None:
             await self._audit.close()
@@ -551,6 +565,8 @@ async def _check_first_start(config: Config, log: Logger, root_password: str) ->
     where = bootstrap.layout(config)
     with explained(where.backend):
         bootstrap.check_no_database(where, _databases_before_start(config, log))
+    if fencing_files.is_set_aside(where) and not (config.is_joining or config.join):
+        raise BootstrapError(must_join(where.data_dir / fencing_files.SET_ASIDE_NAME))
     config.create_tokens()
     if not (config.is_joining or config.join):
         _check_root_password(config, root_password)
@@ -668,15 +684,6 @@ def _exit_status(error: Exception) -> int:
     return EXIT_REMOVED if isinstance(error, PermanentlyRemoved) else EXIT_FAILURE
 
 
-def _may_be_damage(error: Exception) -> bool:
-    """Whether a damaged database could have caused the error that has stopped the member."""
-    if isinstance(error, BackendError):
-        return isinstance(error, BackendCorrupt)
-    return not isinstance(
-        error, PermanentlyRemoved | BootstrapError | UnreadableEntry | WalError | OSError | MemoryError
-    )
-
-
 async def _run(
     config: Config, log: Logger, root_password: str, on_ready: Callable[[Server], None] | None
 ) -> signal.Signals | int:
@@ -721,7 +728,7 @@ async def _run(
     if server.failed.done():
         faults.exit_if_out_of_memory()
         log.warn("server error", error=server.failed.result())
-        if _may_be_damage(server.failed.result()):
+        if may_be_damage(server.failed.result()):
             crash_note.write(server.failed.result())
     if signalled.done():
         log.info("received signal; shutting down", signal=process.SIGNAL_NAMES[signalled.result()])

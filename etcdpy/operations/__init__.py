@@ -2,6 +2,7 @@
 
     backup      continuous backup to a directory or an object store, and restoring from it
     join        `--join`: a member without data bootstraps a cluster, joins one or replaces itself
+    fencing     who stops when a recovered cluster meets the one that it replaces
     doctor      collects what the members report, compares it, and suggests remedies
     console     the web console
     audit       the audit log: who has sent which request, and what came of it

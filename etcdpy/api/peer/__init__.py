@@ -27,6 +27,7 @@ Files:
     streams, codec            write and read the streams; their formats
     listener, headers         serve incoming requests; check their version and ids
     local_member              what the port needs from the member, including snapshot transfer
+    recovery                  the interface to fencing, after a recovery has replaced a cluster
     calls                     requests for versions, hashes and free space
     leader_requests           requests to the leader, queued, batched and retried by `forwarded_calls`
     initial_cluster           finds the cluster on first start, using `discovery` or `srv_discovery` if needed

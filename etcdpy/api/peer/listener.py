@@ -3,7 +3,7 @@
 The statuses, error texts and order of checks match etcd's exactly, because etcd members compare response
 bodies. There are two additions. The check of history id and origin runs first, because a later check could
 return 410 (removed member), which makes the sender exit. And a stream can get that status although its
-cluster id differs (`server.startup.fence`).
+cluster id differs (`peer.recovery`).
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ from etcdpy.api.peer.headers import (
     parse_id,
 )
 from etcdpy.api.peer.metrics import UNKNOWN_PEER
+from etcdpy.api.peer.recovery import DECIDES, RECOVERY_PATH, REPLACED, Treatment
 from etcdpy.api.peer.remote_member import STREAM_KINDS
 from etcdpy.net.http1.http1_request import Http1Request
 from etcdpy.net.http1.limits import HttpLimits
@@ -65,6 +66,8 @@ if TYPE_CHECKING:
 PIPELINE_BYTES_MAX = 64 * 1024 * 1024
 SNAPSHOT_ENVELOPE_BYTES_MAX = 64 * 1024 * 1024
 SMALL_BODY_BYTES_MAX = 64 * 1024
+# The record of a recovery has a few kilobytes for each source.
+REPORT_BYTES_MAX = 1024 * 1024
 # A snapshot upload is aborted if no data arrives for this long.
 SNAPSHOT_READ_TIMEOUT_S = 10.0
 ADDRESS_REFUSED = "the address from which you connect does not match the names in your peer certificate\n"
@@ -94,6 +97,7 @@ class PeerListener:
             REPAIR_PATH: ("POST", self._repair),
             COMPARE_PATH: ("POST", self._compare),
             FOUNDING_PATH: ("GET", self._founding),
+            RECOVERY_PATH: ("GET", self._recovery),
             "/downgrade/enabled": ("GET", self._downgrade_enabled),
             "/version": ("GET", self._version),
         }
@@ -166,9 +170,9 @@ class PeerListener:
         headers = request.headers
         kind, _, caller = request.path.removeprefix("/raft/stream/").partition("/")
         caller_id = parse_id(caller)
-        is_foreign = other_cluster_id(headers, self._local_member.cluster_id) is not None
-        if is_foreign and caller_id is not None and self._local_member.should_fence(caller_id):
-            raise Refused(410, "removed member")
+        foreign_id = other_cluster_id(headers, self._local_member.cluster_id)
+        if foreign_id is not None and caller_id is not None:
+            self._refuse_if_replaced(foreign_id, caller_id, decides=DECIDES in headers)
         check_request(headers, self._local_member.cluster_id)
         if kind not in STREAM_KINDS:
             raise Refused(404, "invalid path")
@@ -192,6 +196,15 @@ class PeerListener:
         finally:
             remote.detach(kind, writer)
         return None
+
+    def _refuse_if_replaced(self, cluster_id: int, caller_id: int, *, decides: bool) -> None:
+        treatment = Treatment.FENCE_IF_REMOVED
+        if (guard := self._transport.guard) is not None:
+            treatment = guard.treatment(cluster_id, caller_id, decides=decides)
+        if treatment is Treatment.INVITE:
+            raise Refused(412, REPLACED)
+        if treatment is Treatment.FENCE_IF_REMOVED and self._local_member.should_fence(caller_id):
+            raise Refused(410, "removed member")
 
     async def _snapshot(self, request: Request) -> Response | None:
         self._check_sender(request)
@@ -253,6 +266,15 @@ class PeerListener:
 
     async def _founding(self, request: Request) -> Response | None:
         return Response(200, self._local_member.founding_json(), JSON)
+
+    async def _recovery(self, request: Request) -> Response | None:
+        body = await request.body.read(REPORT_BYTES_MAX)
+        if (guard := self._transport.guard) is None:
+            return not_found()
+        try:
+            return Response(200, guard.answer(body), JSON)
+        except ValueError as error:
+            raise Refused(400, "error unmarshalling request") from error
 
     def _check_cluster(self, request: Request) -> None:
         if request.headers.get(CLUSTER_ID, "").lower() != f"{self._local_member.cluster_id:x}":

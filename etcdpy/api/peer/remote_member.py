@@ -27,6 +27,7 @@ from etcdpy.api.peer.headers import (
 )
 from etcdpy.api.peer.metrics import UNKNOWN_PEER
 from etcdpy.api.peer.probing import Prober
+from etcdpy.api.peer.recovery import DECIDES, REPLACED
 from etcdpy.api.peer.streams import (
     APP_STREAM,
     MESSAGE_STREAM,
@@ -44,6 +45,7 @@ if TYPE_CHECKING:
 
     from etcdpy.api.peer.local_member import Database, LocalMember
     from etcdpy.api.peer.metrics import TransportMetrics
+    from etcdpy.api.peer.recovery import RecoveryGuard
     from etcdpy.config.logs.logger import Logger
     from etcdpy.net.http1.client import ClientResponse, HttpClient
     from etcdpy.server.core.origin import Lineage
@@ -91,7 +93,9 @@ class RemoteMember:
         *,
         opens_streams: bool = True,
         read_timeout_s: float = READ_TIMEOUT_S,
+        guard: RecoveryGuard | None = None,
     ) -> None:
+        self._guard = guard
         self.member_id = member_id
         self.urls = urls
         self._url_index = 0
@@ -275,6 +279,8 @@ class RemoteMember:
     async def _read_stream(self, kind: str) -> None:
         url = self._url()
         headers = {**self._headers, RAFT_TO: f"{self.member_id:x}"}
+        if self._guard is not None:
+            headers[DECIDES] = "1"
         path = f"/raft/stream/{kind}/{self._local_member.member_id:x}"
         is_refused = False
         try:
@@ -288,11 +294,7 @@ class RemoteMember:
             if answer.status == 200:
                 self._deactivate(f"stream {kind} ended")
                 return
-            cluster_id = other_cluster_id(answer.headers, self._local_member.cluster_id)
-            if answer.status == 410 and cluster_id is not None:
-                self._local_member.stop_fenced(url, cluster_id)
-                return
-            is_accepted = self._check_response(answer.headers)
+            is_accepted = not self._is_replaced(url, answer) and self._check_response(answer.headers)
             if is_accepted and answer.status == 410:
                 self._local_member.permanently_removed()
             elif is_accepted and answer.status != 404:
@@ -311,6 +313,20 @@ class RemoteMember:
             else:
                 self._refusing_urls.discard(url)
         self._next_url(url)
+
+    def _is_replaced(self, url: str, answer: ClientResponse) -> bool:
+        """Return whether a refusal comes from a cluster that replaces this one, and act on it."""
+        cluster_id = other_cluster_id(answer.headers, self._local_member.cluster_id)
+        guard = self._guard
+        if cluster_id is None:
+            return False
+        if guard is not None and answer.text == REPLACED:
+            guard.invited(url)
+            return True
+        # That member has no record of its recovery, or runs an earlier release. Its peers may know better.
+        if answer.status == 410 and not (guard is not None and guard.is_split_from(cluster_id)):
+            self._local_member.stop_fenced(url, cluster_id)
+        return answer.status == 410
 
     def _accept_stream(self, kind: str, headers: Mapping[str, str]) -> Callable[[bytes], None] | None:
         """Return the data callback for a new stream, or None if the peer is too old or is refused."""

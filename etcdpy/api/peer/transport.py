@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
     from etcdpy.api.peer.local_member import LocalMember
+    from etcdpy.api.peer.recovery import RecoveryGuard
     from etcdpy.config.logs.logger import Logger
     from etcdpy.raft.messages import Message
 
@@ -30,6 +31,7 @@ class PeerTransport:
     Attributes:
         periodic: runs the checks of all links, about once a second.
         on_check: called with the current time at each check.
+        guard: set it before any member is added.
     """
 
     def __init__(
@@ -56,6 +58,7 @@ class PeerTransport:
         self.client = client or HttpClient()
         self._loop = asyncio.get_running_loop()
         self.on_check: Callable[[float], None] | None = None
+        self.guard: RecoveryGuard | None = None
         self.periodic = PeriodicActions(self._loop)
         self.periodic.every(LINK_CHECK_S, self._check_links)
         local_member.history_id.on_learned = self._announce_history_id
@@ -110,6 +113,7 @@ class PeerTransport:
             self.metrics,
             opens_streams=opens_streams,
             read_timeout_s=self._read_timeout_s,
+            guard=self.guard,
         )
 
     def remove(self, member_id: int) -> None:
@@ -166,6 +170,7 @@ class PeerTransport:
         """Close all connections."""
         self.periodic.stop()
         self.on_check = None
+        self.guard = None
         remotes = [*self._remotes.values(), *self._unconfigured.values()]
         self._remotes.clear()
         self._unconfigured.clear()

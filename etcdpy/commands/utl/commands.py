@@ -158,10 +158,15 @@ RECOVER_FLAGS = (
     Flag(
         "in-place",
         False,
-        "Replace the data in --data-dir, keep it as member.before-TIME, and fence old members",
+        "Replace the data in --data-dir, keep it as member.before-TIME, and fence idle old members",
     ),
     Flag("skip-peer-check", False, "With --in-place, go on although an old peer URL accepts connections"),
-    Flag("go-back", "", "With --in-place and no source, put this member.before-TIME back in place"),
+    Flag(
+        "set-aside", False, "Keep the data in --data-dir as member.before-TIME, so that the member can join"
+    ),
+    Flag(
+        "go-back", "", "With --in-place, put back the data with this cluster id or name, and remove its fence"
+    ),
     Flag("dry-run", False, "Show what each source has and which would be chosen, and build nothing"),
     Flag("choose", "", "Build from this one of the sources, even if others have writes that it lacks"),
     Flag("name", "", "Name of the new member (default: that of the replaced or the first directory)"),

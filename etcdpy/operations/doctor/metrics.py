@@ -30,6 +30,8 @@ _SENT_BYTES: Final = "etcd_network_peer_sent_bytes_total"
 _WRITABLE_BYTES: Final = "etcdpy_volume_writable_bytes"
 _UNARCHIVED_AGE: Final = "etcdpy_backup_unarchived_age_seconds"
 _DROPPED_AUDIT_LINES: Final = "etcdpy_audit_dropped_lines_total"
+_SPLIT_BRAIN: Final = "etcdpy_split_brain"
+_LEFT_OUT_WRITES: Final = "etcdpy_recovery_left_out_writes"
 _SERIES: Final = re.compile(
     rf"^((?:{_LOG_SYNCS}|{_COMMITS}|{_ROUND_TRIPS}|etcd_server_|etcd_debugging_mvcc_|etcd_network_active_peers"
     rf"|{_SENT_BYTES}|process_start_time_seconds|etcdpy_)\w*+)"
@@ -87,6 +89,10 @@ def parse_metrics(text: str) -> Metrics:
         ),
         sent_bytes={int(one.get("To", ""), 16): int(count) for one, count in series[_SENT_BYTES]},
         history_id=int(labels_of("etcdpy_history_info").get("history_id", "0"), 16),
+        split_clusters=tuple(
+            (other.get("cluster_id", ""), other.get("peer_urls", "")) for other, _ in series[_SPLIT_BRAIN]
+        ),
+        left_out_writes={old.get("member", ""): int(writes) for old, writes in series[_LEFT_OUT_WRITES]},
         volumes=tuple(Volume(name, sizes[name], free) for name, free in available.items() if name in sizes),
         writable_bytes=int(value(_WRITABLE_BYTES)) if series[_WRITABLE_BYTES] else None,
         flags={name.replace("_", "-"): text for name, text in labels_of("etcdpy_flags_info").items()},

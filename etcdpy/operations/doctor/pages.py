@@ -29,6 +29,8 @@ PAGES: Final = {
     "partial-audit": "undo.md#turn-the-audit-log-on",
     "audit-lines-dropped": "alerts.md#etcdauditlinesdropped",
     "different-clusters": "corruption.md#split-brain",
+    "split-brain": "corruption.md#split-brain",
+    "left-out-writes": "corruption.md#split-brain",
     "split-cluster": "corruption.md#split-brain",
     "duplicate-member": "corruption.md#split-brain",
     "removed-member": "corruption.md#split-brain",

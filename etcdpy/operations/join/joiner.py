@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 from contextlib import AsyncExitStack
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from etcdpy.api.peer.initial_cluster import is_version_reported, resolve_url
@@ -12,6 +13,7 @@ from etcdpy.api.peer.port import peer_client
 from etcdpy.client.errors import EtcdError
 from etcdpy.config.validation import check_initial_cluster, check_replica
 from etcdpy.foundation.advice import SEE_RECOVERY
+from etcdpy.operations.fencing.files import is_set_aside
 from etcdpy.operations.join.archive_check import find_obstacle, wait_or_refuse
 from etcdpy.operations.join.cluster_api import ClusterApi, describe_denial, is_denial
 from etcdpy.operations.join.decision import (
@@ -29,6 +31,7 @@ from etcdpy.operations.join.founding import founding_cluster
 from etcdpy.operations.join.survey import Survey
 from etcdpy.operations.join.waiting_port import WaitingPort
 from etcdpy.server.apply.quota import QUOTA_BYTES_DEFAULT
+from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.cluster.bootstrap import BootstrapError, check_advertised_urls
 from etcdpy.state.cluster.founding import FoundingReport, Stage
 
@@ -60,6 +63,8 @@ async def find_place(
     """
     check_replica(config)
     applicant, listed = await _read_settings(config)
+    if is_set_aside(layout(config)):
+        applicant = replace(applicant, founding=None)
     ids = (0, 0) if applicant.founding is None else (applicant.founding.id, applicant.founding.local.id)
     report = FoundingReport(Stage.EMPTY, *ids, config.client_urls, secrets.token_hex(16))
     port = WaitingPort(report, log, tls, applicant.founding)

@@ -45,8 +45,13 @@ def way_out(
 
 def in_place_flags(data_dir: Path, wal_dir: Path | None) -> str:
     """Return the flags with which `etcdpyutl recover` replaces this member's data."""
+    return f"{directory_flags(data_dir, wal_dir)} --in-place"
+
+
+def directory_flags(data_dir: Path, wal_dir: Path | None) -> str:
+    """Return the flags that name this member's directories."""
     log_flag = f" --wal-dir={quote(str(wal_dir))}" if _is_log_apart(data_dir, wal_dir) else ""
-    return f"--data-dir={quote(str(data_dir))}{log_flag} --in-place"
+    return f"--data-dir={quote(str(data_dir))}{log_flag}"
 
 
 def missed_restore(data_dir: Path, wal_dir: Path | None, peer: str) -> str:
@@ -61,16 +66,44 @@ def missed_restore(data_dir: Path, wal_dir: Path | None, peer: str) -> str:
     )
 
 
-def replaced_by_recovery(data_dir: Path, wal_dir: Path | None, marker: Path) -> str:
-    """Return the error of a fenced member."""
+def replaced_by_recovery(data_dir: Path, wal_dir: Path, marker: Path, cluster: str, left_out: int) -> str:
+    """Return the error of an old member that is fenced."""
+    go_back = f"{_RECOVER} {in_place_flags(data_dir.absolute(), wal_dir.absolute())} --go-back={cluster}"
     return (
-        "a recovery has replaced this member's cluster, so this member is fenced. Nothing was deleted, and "
-        "its data may have writes that the new cluster lacks. To join the new cluster, move "
-        f"{_own_files(data_dir, wal_dir)} away, and start this member with --join and the new members' "
-        "client URLs. To go back to the old cluster, first stop every new member, set its data aside, and "
-        "put its old data back (a recovery keeps it as member.before-TIME). Then delete the file "
-        f"{marker.absolute()} here and on the other old members, and start them. {SEE_RECOVERY}"
+        "a recovery has replaced this member's cluster, so this member is fenced "
+        f"({marker.absolute()}). {_what_is_kept(left_out, 'the new cluster')}. To join the new cluster, "
+        f"{_join_steps(data_dir, wal_dir)}. To go back to the old cluster, stop all members, and run "
+        f"`{go_back}` for each, with its own directories. {SEE_RECOVERY}"
     )
+
+
+def gave_way(data_dir: Path, wal_dir: Path, marker: Path, winner: str, left_out: int) -> str:
+    """Return the error of a recovered member that is fenced."""
+    return (
+        f"this member was recovered, but {winner} is in use. No client has written here, so this member is "
+        f"fenced ({marker.absolute()}). {_what_is_kept(left_out, 'that cluster')}. To join that cluster, "
+        f"{_join_steps(data_dir, wal_dir)}. To insist on a recovery, stop all its members, recover again "
+        f"with their data or their archive among the sources, and start only this one. {SEE_RECOVERY}"
+    )
+
+
+def must_join(mark: Path) -> str:
+    """Return the error of a member that would bootstrap after `recover --set-aside`."""
+    return (
+        "this member's data was set aside, so it must not bootstrap an empty cluster. Start it with --join "
+        "and the client URLs of the running members. To use the old data again, run `etcdpyutl recover` "
+        f"with --go-back. To start empty on purpose, delete {mark.absolute()}. {SEE_RECOVERY}"
+    )
+
+
+def _what_is_kept(left_out: int, cluster: str) -> str:
+    writes = f"{left_out} write{'s' * (left_out != 1)}" if left_out else "writes"
+    return f"Nothing was deleted, and its data may have {writes} that {cluster} lacks"
+
+
+def _join_steps(data_dir: Path, wal_dir: Path) -> str:
+    command = f"{_RECOVER} {directory_flags(data_dir.absolute(), wal_dir.absolute())} --set-aside"
+    return f"run `{command}`, and start this member with --join and the client URLs of its members"
 
 
 def with_way_out(text: str, data_dir: Path, wal_dir: Path | None) -> str:

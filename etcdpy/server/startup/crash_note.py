@@ -13,6 +13,10 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.read_errors import is_unreadable
+from etcdpy.server.base.errors import PermanentlyRemoved, UnreadableEntry
+from etcdpy.state.cluster.bootstrap import BootstrapError
+from etcdpy.storage.backend import BackendCorrupt, BackendError
+from etcdpy.storage.wal import WalError
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -57,3 +61,12 @@ class CrashNote:
         # Not truncated, which would free the allocated space.
         with suppress(OSError), open(os.open(self._path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
             file.write(text.encode(errors="replace")[:NOTE_BYTES].ljust(NOTE_BYTES, b"\x00"))
+
+
+def may_be_damage(error: Exception) -> bool:
+    """Return whether a damaged database could have caused the error that has stopped the member."""
+    if isinstance(error, BackendError):
+        return isinstance(error, BackendCorrupt)
+    return not isinstance(
+        error, PermanentlyRemoved | BootstrapError | UnreadableEntry | WalError | OSError | MemoryError
+    )

@@ -1,17 +1,22 @@
-"""Keeps a member stopped once it has learned that a recovery has replaced its cluster.
+"""Keeps a member stopped once it has yielded to another cluster. `operations.fencing` decides about that.
 
-The recovered cluster lists the old member IDs as removed, and responds to their streams with 410. Exiting is
-not enough: a service manager restarts the old members, and they would form a quorum whenever the new cluster
-is unreachable. So a member also leaves a marker, which only an operator removes.
+Exiting is not enough: a service manager restarts the old members, and they would form a quorum whenever the
+new cluster is unreachable. So a member also leaves a marker, which only an operator removes.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import json
+from contextlib import suppress
+from typing import TYPE_CHECKING, NamedTuple
 
-from etcdpy.server.startup.advice import replaced_by_recovery
+from google.protobuf.message import DecodeError
+
+from etcdpy.proto.etcdserver_pb2 import Metadata
+from etcdpy.server.startup.advice import gave_way, replaced_by_recovery
 from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.storage import wal
+from etcdpy.storage.wal.recovery import read_metadata
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -19,8 +24,30 @@ if TYPE_CHECKING:
     from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
 
-# Marker file in the WAL directory. It is empty, so that it needs no block of a full disk.
+# Files in the WAL directory. The marker holds a `Cause` as JSON, or nothing.
 FENCED_NAME = "fenced"
+RECORD_NAME = "recovery"
+LAST_WRITE_NAME = "last-write"
+
+
+class Cause(NamedTuple):
+    """Why a member is fenced.
+
+    Attributes:
+        gave_way_to: the cluster to which a recovered member has yielded. Empty for an old member.
+        left_out: the number of its writes that the other cluster may lack, or 0 if that is unknown.
+    """
+
+    gave_way_to: str = ""
+    left_out: int = 0
+
+
+def read_cause(files: wal.Files, wal_dir: Path) -> Cause:
+    """Return the cause in a marker. It is empty if the disk was full, or if 0.7.0 has written it."""
+    with suppress(OSError, ValueError, TypeError, KeyError):
+        fields = json.loads(files.read(wal_dir / FENCED_NAME))
+        return Cause(str(fields["gave_way_to"]), int(fields["left_out"]))
+    return Cause()
 
 
 class Fence:
@@ -38,15 +65,24 @@ class Fence:
         it would make this member a second cluster that dials no peer.
         """
         if FENCED_NAME in self._files.list_directory(self._path.parent):
-            raise self.error()
+            raise self._error(read_cause(self._files, self._path.parent))
 
-    def mark(self, log: Logger) -> None:
-        """Create the marker durably. A failure is only logged, because the member must stop anyway."""
+    def mark(self, log: Logger, cause: Cause) -> BootstrapError:
+        """Create the marker durably, and return the error with which the member must stop in any case."""
         try:
-            wal.replace_file(self._files, self._path, b"")
+            wal.replace_file(self._files, self._path, b"")  # this needs no block of a full disk
         except OSError as error:
             log.warn("failed to mark this member as fenced; do not restart it", error=error)
+        with suppress(OSError):
+            wal.replace_file(self._files, self._path, json.dumps(cause._asdict()).encode())
+        return self._error(cause)
 
-    def error(self) -> BootstrapError:
-        """Return the error that says how to join the new cluster, and how to go back."""
-        return BootstrapError(replaced_by_recovery(self._config.data_dir, self._config.wal_dir, self._path))
+    def _error(self, cause: Cause) -> BootstrapError:
+        data_dir = self._config.data_dir
+        wal_dir = self._path.parent
+        if cause.gave_way_to:
+            return BootstrapError(gave_way(data_dir, wal_dir, self._path, cause.gave_way_to, cause.left_out))
+        cluster = "CLUSTER-ID"
+        with suppress(OSError, wal.WalError, DecodeError):
+            cluster = f"{Metadata.FromString(read_metadata(self._files, wal_dir)).ClusterID:x}"
+        return BootstrapError(replaced_by_recovery(data_dir, wal_dir, self._path, cluster, cause.left_out))

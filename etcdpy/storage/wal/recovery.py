@@ -143,6 +143,15 @@ def scan_segments(files: Files, directory: Path, names: Sequence[SegmentName]) -
         crc = scan.record.crc
 
 
+def read_metadata(files: Files, directory: Path) -> bytes:
+    """Return the metadata of a log without opening it, or nothing if it has none. Raises WalError."""
+    for scan in scan_segments(files, directory, list_segments(files, directory)[-1:]):
+        while scan.advance():
+            if scan.record.kind is _METADATA:
+                return scan.record.body
+    return b""
+
+
 class Recovery:
     """Collects the entries and hard state written after a snapshot, one segment at a time.
 

@@ -13,6 +13,7 @@ Read `decision` first, then `recovery`.
 
     facts       what is known about a source
     decision    the choice, as a pure function of the facts
+    losses      the writes that each choice gives up
     timelines   the choice among the timelines of an archive, also pure; `timeline_facts` reads them
     command     the forms of the command
     recovery    the steps
@@ -21,7 +22,9 @@ Read `decision` first, then `recovery`.
     continuation    applying one source's log to a base
     member_log  reading parts of an intact or damaged log
     replaced    the data that `--in-place` replaces
-    old_members the ids to fence, and the check that their members have stopped
+    scope       the clusters that it replaces, and the record of them
+    old_members their members, and the check that those have stopped
+    moves       `--set-aside` and `--go-back`
     exchange    moving the new data into the place of the old, despite crashes
     report      the output, as text or JSON
 """

@@ -14,6 +14,7 @@ from etcdpy.commands.utl.backup.restore import backup_notes
 from etcdpy.commands.utl.new_member import data_of
 from etcdpy.commands.utl.recover.decision import covers
 from etcdpy.commands.utl.recover.facts import Facts, Fingerprint, Kind
+from etcdpy.commands.utl.recover.losses import describe_losses, describe_unknown
 from etcdpy.commands.utl.recover.old_members import OldMembers
 from etcdpy.commands.utl.recover.source import Loaded, Source
 from etcdpy.commands.utl.recover.timeline_facts import TimelineChoice, add_members
@@ -21,6 +22,7 @@ from etcdpy.foundation.escaping import printable
 from etcdpy.operations.backup.errors import BackupError, DamagedError, NotRestorableError, WrongKeyError
 from etcdpy.operations.backup.moments import Moment
 from etcdpy.operations.backup.replay import Replay, replayed
+from etcdpy.operations.fencing.sides import History
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -28,6 +30,7 @@ if TYPE_CHECKING:
 
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.utl.recover.directory import DirectorySource
+    from etcdpy.operations.backup.catalog import TimelineCatalog
     from etcdpy.raft.messages import Entry
     from etcdpy.server.core.state import State
     from etcdpy.state.cluster.v2_format import ClusterState
@@ -86,6 +89,27 @@ class ArchiveSource(Source):
             damage=damage,
             is_end_unknown=end is None or any(first > end.index for first in timeline.segments[-1:]),
         )
+
+    @property
+    def timelines(self) -> Sequence[TimelineCatalog]:
+        return self._catalog.timelines
+
+    def later_log_ends(self) -> Iterator[tuple[History, int]]:
+        """Yield the last index of each timeline after this one. The recovery ends their clusters too."""
+        for timeline in self.timelines[self.timelines.index(self._timeline) + 1 :]:
+            if (end := timeline.newest()) is not None:
+                yield History(timeline.timeline.cluster_id), end.index
+
+    def describe_losses(self, timeline_id: str, sources: Sequence[Facts]) -> list[str]:
+        """Return what the choice of one timeline gives up. Only this source's timeline was compared."""
+        losses = [
+            f"the writes that only timeline {timeline.id} has, up to revision {timeline.highest_revision()}"
+            for timeline in self.timelines
+            if timeline.id != timeline_id and timeline.id in self.choice.candidates
+        ]
+        if timeline_id == self.facts.timeline:
+            return losses + describe_losses(self.facts, sources)
+        return losses + [describe_unknown(other) for other in sources if other is not self.facts]
 
     def highest_revision(self) -> int:
         return self._catalog.highest_revision()

@@ -38,15 +38,7 @@ def check_flags(names: Sequence[str], options: Options) -> None:
     """Raise CommandError for a mistake that shows without reading a source."""
     if options.text("write-out") not in ("simple", "json"):
         raise CommandError("recover supports the output formats simple and json", EXIT_BAD_FEATURE)
-    changes_data = options.is_set("in-place") and not options.is_set("dry-run")
-    if "go-back" in options.given and (names or not changes_data or not options.text("go-back")):
-        raise _bad("--go-back needs the name of a copy and --in-place, but no source and no --dry-run")
-    if options.is_set("in-place") and not options.text("data-dir"):
-        raise _bad("--in-place needs the member's --data-dir")
-    if not (names or changes_data) or not all(names):
-        raise _bad("recover requires sources: data directories, snapshots, or the URL of an archive")
-    if not options.text("data-dir") and not options.is_set("dry-run"):
-        raise _bad("--data-dir must name the new directory. To only compare the sources, pass --dry-run")
+    _check_form(names, options)
     check_bump(options)
     if "choose" in options.given and options.text("choose") not in names:
         raise _bad(f"--choose must be one of the sources: {', '.join(names)}")
@@ -146,6 +138,23 @@ def choice_command(options: Options, *flags: str) -> str:
     end = words.index("--") if "--" in words else len(words)
     target = [] if options.text("data-dir") else ["--data-dir=recovered.etcd"]
     return shlex.join(["etcdpyutl", *words[:end], *target, *flags, *words[end:]])
+
+
+def _check_form(names: Sequence[str], options: Options) -> None:
+    """Raise CommandError unless the sources and flags give one form of the command."""
+    sets_aside = options.is_set("set-aside")
+    if sets_aside and (names or options.is_set("dry-run") or "go-back" in options.given):
+        raise _bad("--set-aside takes no source, no --dry-run and no --go-back")
+    changes_data = sets_aside or (options.is_set("in-place") and not options.is_set("dry-run"))
+    if "go-back" in options.given and (names or not changes_data or not options.text("go-back")):
+        raise _bad("--go-back needs a cluster id or a copy, and --in-place, but no source and no --dry-run")
+    for flag in ("in-place", "set-aside"):
+        if options.is_set(flag) and not options.text("data-dir"):
+            raise _bad(f"--{flag} needs the member's --data-dir")
+    if not (names or changes_data) or not all(names):
+        raise _bad("recover requires sources: data directories, snapshots, or the URL of an archive")
+    if not options.text("data-dir") and not options.is_set("dry-run"):
+        raise _bad("--data-dir must name the new directory. To only compare the sources, pass --dry-run")
 
 
 def _read_wal_dirs(directories: Sequence[str], options: Options) -> dict[str, str]:

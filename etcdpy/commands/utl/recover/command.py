@@ -1,4 +1,4 @@
-"""The forms of `recover`: a dry run, a new directory, and `--in-place`."""
+"""The forms of `recover`: a dry run, a new directory, `--in-place`, `--set-aside` and `--go-back`."""
 
 from __future__ import annotations
 
@@ -7,21 +7,18 @@ import json
 import shutil
 import sys
 import tempfile
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.utl.data_directory import create_data_directory, resolve_layout
-from etcdpy.commands.utl.recover import arguments
+from etcdpy.commands.utl.recover import arguments, moves
 from etcdpy.commands.utl.recover.exchange import Exchange, locked_exchange
-from etcdpy.commands.utl.recover.old_members import check_stopped
 from etcdpy.commands.utl.recover.recovery import Recovery, errors_of
-from etcdpy.commands.utl.recover.replaced import Replaced
 from etcdpy.commands.utl.recover.report import Report
 from etcdpy.commands.utl.salvage.command import REPORT_MEMORY_BYTES
 from etcdpy.server.startup.unfinished_recovery import unfinished_exchange
-from etcdpy.storage import wal
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -39,7 +36,7 @@ def recover(words: Sequence[str], options: Options) -> None:
     arguments.check_flags(names, options)
     layout = resolve_layout(options.text("data-dir"), options.text("wal-dir"))
     report = Report(is_json=options.text("write-out") == "json")
-    if options.is_set("in-place") and not options.is_set("dry-run"):
+    if options.is_set("set-aside") or (options.is_set("in-place") and not options.is_set("dry-run")):
         _change_in_place(names, layout, options, report)
         return
     directories = _find_directories(names, layout, options)
@@ -59,9 +56,10 @@ def recover(words: Sequence[str], options: Options) -> None:
 
 
 def _change_in_place(names: Sequence[str], layout: Layout, options: Options, report: Report) -> None:
-    copy_name = Path(options.text("go-back")).name
+    back_to = Path(options.text("go-back")).name
+    only_moves = bool(back_to) or options.is_set("set-aside")
     if not unfinished_exchange(layout):  # fail before any directory is created
-        if not names and not copy_name:
+        if not names and not only_moves:
             text = f"recover requires sources, and {layout.data_dir} has no interrupted recovery to finish"
             raise CommandError(text, EXIT_BAD_ARGUMENTS)
         _find_directories(names, layout, options)
@@ -70,42 +68,47 @@ def _change_in_place(names: Sequence[str], layout: Layout, options: Options, rep
         with locked_exchange(layout, options.seconds("timeout")) as exchange:
             if (journal := exchange.finish_interrupted()) is not None:
                 sys.stderr.write(f"Finished the interrupted exchange of the data in {layout.data_dir}.\n")
-                is_done = journal.command == command or not (names or copy_name)
+                is_done = journal.command == command or not (names or only_moves)
                 _print_result(exchange, sys.stdout if is_done else sys.stderr)
                 if is_done:
                     return
-            kept_name = exchange.new_kept_name()
-            kept = exchange.places_of(kept_name) if kept_name else []
-            if copy_name:
-                with ExitStack() as stack:
-                    if not options.is_set("skip-peer-check"):  # a new leader would fence the member at once
-                        check_stopped(Replaced(layout, [], options, stack).members.urls)
-                exchange.go_back(copy_name, kept_name, command)
-                report.end_gone_back(layout, kept)
-                return
-            directories = _find_directories(names, layout, options)
-            recovery = Recovery(layout, options, report)
-            copies = [kept_name] * wal.exists(layout.wal_dir) + exchange.usable_copies()
-            scratch_dir = exchange.staging.data_dir
-            with (
-                exchange.building(kept_name, command),
-                _spooled_file(scratch_dir) as details,
-                recovery.opened(names, directories, scratch_dir),
-                (scratch_dir / _RESULT_NAME).open("x", encoding="utf-8") as result,
-            ):
-                report.end_built(recovery.build(exchange.staging, details), details, result, kept, copies)
-            _print_result(exchange, sys.stdout)
+            if back_to:
+                report.end_gone_back(layout, moves.go_back(layout, exchange, options, back_to, command))
+            elif only_moves:
+                report.end_set_aside(layout, moves.set_aside(layout, exchange, options, command))
+            else:
+                _build_in_place(names, layout, options, report, exchange, command)
     except OSError as error:
         if error.filename is None and error.strerror and not isinstance(error, BrokenPipeError):
             raise CommandError(f"write {layout.data_dir}: {error.strerror.lower()}") from error
         raise
 
 
+def _build_in_place(
+    names: Sequence[str], layout: Layout, options: Options, report: Report, exchange: Exchange, command: str
+) -> None:
+    kept_name = exchange.new_kept_name()
+    kept = exchange.places_of(kept_name) if kept_name else []
+    directories = _find_directories(names, layout, options)
+    recovery = Recovery(layout, options, report)
+    scratch_dir = exchange.staging.data_dir
+    with (
+        exchange.building(kept_name, command),
+        _spooled_file(scratch_dir) as details,
+        recovery.opened(names, directories, scratch_dir),
+        (scratch_dir / _RESULT_NAME).open("x", encoding="utf-8") as result,
+    ):
+        member = recovery.build(exchange.staging, details)
+        report.end_built(member, details, result, kept, recovery.ways_back(exchange, kept_name))
+    _print_result(exchange, sys.stdout)
+
+
 def _find_directories(names: Sequence[str], layout: Layout, options: Options) -> dict[str, Layout]:
-    if options.is_set("in-place"):
+    is_in_place = options.is_set("in-place") or options.is_set("set-aside")
+    if is_in_place:
         arguments.check_in_place_target(layout, options)
     directories = arguments.find_directories(names, options)
-    if options.text("data-dir") and not options.is_set("in-place"):
+    if options.text("data-dir") and not is_in_place:
         with errors_of("the archive"):
             arguments.check_target(layout, names, directories)
     return directories

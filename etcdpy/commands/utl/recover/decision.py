@@ -87,7 +87,7 @@ def decide(sources: Sequence[Facts]) -> Decision:
     logs = [one for one in used if one.kind is not Kind.SNAPSHOT]
     if not logs:
         reason = "snapshots have no log, so nothing shows that one continues another"
-        return Decision(Code.SNAPSHOT, reason, recommended=_highest(used).name)
+        return Decision(Code.SNAPSHOT, reason, recommended=_recommend(_highest(used), used))
     pairs = [_compare(own, other) for own, other in permutations(logs, 2)]
     if refusal := next(filter(None, map(_contradiction, pairs)), None):
         with_keys = [source.name for source in used if source.revision is None or source.revision_max > 1]
@@ -104,12 +104,32 @@ def decide(sources: Sequence[Facts]) -> Decision:
             return _confirm(damaged, used, *max(bases, key=lambda found: found[1]))
     name = complete[0].name
     reason = f"{name} has the newest log but is damaged, so another source may have keys that it has lost"
-    return Decision(Code.DAMAGED, reason, recommended=name if complete[0].kind is Kind.DIRECTORY else None)
+    recommended = _recommend(complete[0], used) if complete[0].kind is Kind.DIRECTORY else None
+    return Decision(Code.DAMAGED, reason, recommended=recommended)
 
 
 def are_related(own: Facts, other: Facts) -> bool:
     """Return whether two sources provably come from one bootstrap or restore."""
     return _compare(own, other).is_related
+
+
+def belong_together(own: Facts, other: Facts) -> bool:
+    """Return whether there is evidence that two sources come from one cluster.
+
+    A snapshot has no cluster id and no log. It must list a member of the other source, and be further in
+    the log if it is further in revisions.
+    """
+    if Kind.SNAPSHOT not in (own.kind, other.kind):
+        return are_related(own, other)
+    if (own.members | {own.member_id}).isdisjoint((other.members | {other.member_id}) - {0}):
+        return False
+    behind, ahead = sorted((own, other), key=lambda source: source.revision or 0)
+    return (behind.revision or 0) == (ahead.revision or 0) or behind.committed <= ahead.last_index
+
+
+def shared_index(own: Facts, other: Facts) -> int:
+    """Return the index up to which two logs are equal, or 0 if they have no entry in common."""
+    return _compare(own, other).shared
 
 
 def covers(own: Facts, other: Facts) -> bool:
@@ -147,7 +167,7 @@ def _confirm(best: Facts, sources: Sequence[Facts], base: Facts | None = None, i
             Code.SNAPSHOT if other.kind is Kind.SNAPSHOT else Code.OTHER_WRITES,
             f"{other.name} has a higher revision than {best.name}, which has the newest log. "
             "It has later writes, or is from another cluster",
-            recommended=other.name,
+            recommended=_recommend(other, sources),
         )
     stored_revision = best.revision or (0 if base is None else base.revision or 0)
     for snapshot in sources:
@@ -179,6 +199,14 @@ def _diverges(snapshot: Facts, log: Facts, stored_revision: int) -> bool:
     if index in log.entries:
         return log.entries[index].term != snapshot.last_term
     return index > log.last_index and snapshot.revision_max > stored_revision
+
+
+def _recommend(best: Facts, sources: Sequence[Facts]) -> str | None:
+    """Return a source's name if each other one belongs to its cluster, as it or a third source shows."""
+    linked = [best]
+    for source in linked:
+        linked += [other for other in sources if other not in linked and belong_together(source, other)]
+    return best.name if len(linked) == len(sources) else None
 
 
 def _highest(sources: Sequence[Facts]) -> Facts:

@@ -28,6 +28,7 @@ from etcdpy.commands.utl.stopped_member import read_member_quickly, replay_membe
 from etcdpy.operations.backup.applying import offline_state
 from etcdpy.operations.backup.archiver.notes import Place
 from etcdpy.operations.backup.bases import temporary_backend
+from etcdpy.operations.fencing.files import read_notes
 from etcdpy.raft import codec as raft_codec
 from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
 from etcdpy.server.base.errors import UnreadableEntry
@@ -37,7 +38,7 @@ from etcdpy.server.core.stored_id import decode_id
 from etcdpy.server.report.backup_settings import PLACE_KEY
 from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM, IDENTITY_IDS, IDENTITY_KEY
-from etcdpy.server.startup.fence import FENCED_NAME
+from etcdpy.server.startup.fence import FENCED_NAME, read_cause
 from etcdpy.state.cluster.ids import format_id
 from etcdpy.state.cluster.member import MemberRecord, decode_member
 from etcdpy.state.mvcc import CorruptStore
@@ -84,7 +85,8 @@ class DirectorySource(Source):
         members: the members of its cluster, as far as the log shows them.
         own_record: that of its own member, if the log or the database has it.
         place: the timeline of the continuous backup that it has last used.
-        is_fenced: whether its member has met the cluster of an earlier recovery.
+        is_fenced: whether its member has met a cluster that replaces its own.
+        record: that of the recovery which has begun its cluster.
         is_restored: whether a restore may have raised its revision.
     """
 
@@ -106,7 +108,10 @@ class DirectorySource(Source):
                 "--from-wal-dir and --wal-dir, or move one of them away"
             )
         self.members, self._snapshot_index = tail.members, tail.snapshot_index
-        self.is_fenced = (layout.wal_dir / FENCED_NAME).exists()
+        gave_way = bool(read_cause(wal.RealFiles(), layout.wal_dir).gave_way_to)
+        self.is_fenced = (layout.wal_dir / FENCED_NAME).exists() and not gave_way
+        notes = read_notes(layout.wal_dir, cluster_id)
+        self.record = None if notes is None else notes.record
         self.is_restored = (layout.wal_dir / ORIGIN_NAME).exists()
         self.own_record = next((member for member in tail.members if member.id == member_id), None)
         self.own_record = self.own_record or _stored_record(head)
@@ -175,6 +180,13 @@ class DirectorySource(Source):
             with suppress(wal.WalError, DecodeError):
                 unbroken_from = member_log.find_unbroken_start(self.layout)
         return replace(self.facts, damage=damage, unbroken_from=unbroken_from, is_verified=True)
+
+    @property
+    def has_written(self) -> bool:
+        """Whether a client may have written since its cluster began."""
+        # The raft snapshot of a restore is in the bootstrap term. Any later one may hide writes.
+        entries = self.facts.entries.values()
+        return any(entry.write_id or (not entry.content and entry.term > BOOTSTRAP_TERM) for entry in entries)
 
     def read_members(self, scratch_dir: Path | None) -> OldMembers:
         return self._old_members

@@ -43,6 +43,7 @@ from etcdpy.commands.utl.lock import lock_for_reading
 from etcdpy.commands.utl.ownership import hand_over, hand_over_tree
 from etcdpy.foundation.fsync import sync_path
 from etcdpy.foundation.interruption import DeferredSignals
+from etcdpy.operations.fencing.files import SET_ASIDE_NAME, WENT_BACK_NAME
 from etcdpy.server.startup import crash_note
 from etcdpy.server.startup.bootstrap import STAGING_NAME, Layout, make_directories
 from etcdpy.server.startup.unfinished_recovery import JOURNAL_NAME, in_place_command
@@ -130,7 +131,7 @@ class Exchange:
     @contextmanager
     def building(self, kept_name: str, command: str) -> Iterator[None]:
         """Let the block fill `staging`, and then exchange the data. Call `clean` afterwards."""
-        needs_mark = not wal.exists(self._layout.wal_dir) and not self._building.exists()
+        needs_mark = not self.has_log and not self._building.exists()
         with DeferredSignals() as signals:
             try:
                 if needs_mark:
@@ -160,18 +161,24 @@ class Exchange:
             name for name in names if os.path.isdir(snap.inside(name)) and any(log.inside(name).glob("*.wal"))
         ]
 
+    @property
+    def has_log(self) -> bool:
+        return wal.exists(self._layout.wal_dir)
+
+    def log_of(self, copy_name: str) -> Path:
+        return self._parts[1].inside(copy_name)
+
     def go_back(self, copy_name: str, kept_name: str, command: str) -> None:
-        """Exchange the data with an earlier copy."""
-        copies = self.usable_copies()
-        if copy_name not in copies:
-            names = ", ".join(copies) or "none"
-            raise CommandError(
-                f"--go-back={copy_name} must name a copy that has a log; check --wal-dir too. The copies in "
-                f"{self._layout.data_dir} are: {names}"
-            )
+        """Exchange the data with one of the `usable_copies`."""
         with DeferredSignals():
             self.clean()
             self._finish(self._begin(copy_name, kept_name, command))
+
+    def set_aside(self, kept_name: str, command: str) -> None:
+        """Exchange the data with none."""
+        with self.building(kept_name, command):
+            pass
+        self.clean()
 
     def finish_interrupted(self) -> Journal | None:
         """Finish the exchange of an earlier run, if there is one, and return its journal."""
@@ -262,7 +269,7 @@ class Exchange:
     def _files_in(self, directory: Path) -> list[Path]:
         """Return the member's files. `--wal-dir` may be the data directory, which also has the journal."""
         # A start creates its crash note even if it is refused, which can happen between any two renames.
-        others = (self._layout.lock.name, crash_note.NAME, *VOLUME_NAMES)
+        others = (self._layout.lock.name, crash_note.NAME, SET_ASIDE_NAME, WENT_BACK_NAME, *VOLUME_NAMES)
         paths = sorted(directory.iterdir()) if directory.is_dir() else []
         return [
             path for path in paths if not (path.is_dir() or path.name in others or JOURNAL_NAME in path.name)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.operations.backup.archiver.entries import has_no_effect, is_login
 from etcdpy.operations.backup.format import Anchor
+from etcdpy.operations.fencing.last_write import write_id
 from etcdpy.raft import codec as raft_codec
 from etcdpy.server.apply.requests import kind_of
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
@@ -43,6 +44,7 @@ class Fingerprint(NamedTuple):
         is_request: whether it has a unique id.
         is_write: whether it may change what a recovery keeps.
         is_forced: whether `--force-new-cluster` has appended it.
+        write_id: its request id if fencing counts it as a write, or 0.
     """
 
     term: int
@@ -51,9 +53,14 @@ class Fingerprint(NamedTuple):
     is_request: bool = False
     is_write: bool = True
     is_forced: bool = False
+    write_id: int = 0
 
     @classmethod
     def of(cls, entry: Entry) -> Fingerprint:
+        return cls._without_write_id(entry)._replace(write_id=write_id(entry))
+
+    @classmethod
+    def _without_write_id(cls, entry: Entry) -> Fingerprint:
         data = b"" if is_login(entry) else entry.data
         content = hashlib.sha256(bytes((entry.type,)) + data).hexdigest()[:16]
         if entry.type:

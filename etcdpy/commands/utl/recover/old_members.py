@@ -1,7 +1,7 @@
 """The members of the clusters that `--in-place` ends.
 
-The new cluster lists their ids as removed, so each exits when it reaches a new member. That comes too late
-for members that are running during the recovery, because the result would lack their next writes.
+They may be fenced when they reach a new member. That comes too late for members that are running during the
+recovery, because the result would lack their next writes.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from etcdpy.state.cluster.urls import valid_urls
 from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Callable, Iterable
 
     from etcdpy.raft.messages import Entry
     from etcdpy.state.cluster.urls import Url
@@ -80,32 +80,15 @@ class OldMembers:
                     self.peer_urls.pop(change.node_id, None)
 
 
-def ids_to_fence(
-    own: OldMembers, others: Sequence[OldMembers], new_urls: Iterable[str], warnings: list[str]
-) -> frozenset[int]:
-    """Return the ids to list as removed. Raises CommandError while the member's own cluster runs.
-
-    Args:
-        own: the members in the data that is replaced.
-        others: those of the sources and the earlier copies. Each that has a new URL is its own cluster too.
-    """
-    addresses = _with_addresses(new_urls)
-    related = [own, *(members for members in others if addresses & _with_addresses(members.urls))]
-    check_stopped(url for members in related for url in members.urls)
-    ids = {member_id for members in others for member_id in members.ids}
-    # A running cluster may know this member's URL although its old snapshot does not. It must not be stopped.
-    for members in others:
-        if members not in related and (listening := _listening(members.urls)):
-            ids -= members.ids
-            warnings.append(
-                f"a source's cluster still runs at {listening}. It is not fenced, so there are two"
-            )
-    return frozenset(ids.union(*(members.ids for members in related)))
+def lists_any(members: OldMembers, peer_urls: Iterable[str]) -> bool:
+    """Return whether a cluster has a member at one of these URLs, perhaps under another host name."""
+    urls = set(peer_urls)
+    return bool(urls & members.urls or _with_addresses(urls) & _with_addresses(members.urls))
 
 
 def check_stopped(peer_urls: Iterable[str]) -> None:
     """Raise CommandError if one of these URLs accepts a connection. Silence proves nothing."""
-    if listening := _listening(peer_urls):
+    if listening := find_listening(peer_urls):
         raise CommandError(
             f"a member is still running at {listening}, so nothing was "
             "changed. If its cluster has a quorum, start this member empty with --join instead. Otherwise "
@@ -124,7 +107,8 @@ def _with_addresses(peer_urls: Iterable[str]) -> set[tuple[str, int]]:
     return found
 
 
-def _listening(peer_urls: Iterable[str]) -> str:
+def find_listening(peer_urls: Iterable[str]) -> str:
+    """Return the URLs that accept a connection, separated by commas."""
     urls = sorted(set(valid_urls(peer_urls)))
     with ThreadPoolExecutor() as pool:
         return ", ".join(compress(urls, pool.map(_accepts, urls)))

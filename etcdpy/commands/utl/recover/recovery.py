@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 import sys
+import time
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from typing import IO, TYPE_CHECKING
@@ -26,18 +27,23 @@ from etcdpy.commands.utl.recover.decision import (
 )
 from etcdpy.commands.utl.recover.directory import DirectorySource
 from etcdpy.commands.utl.recover.facts import Facts, Kind
-from etcdpy.commands.utl.recover.old_members import check_stopped, ids_to_fence
+from etcdpy.commands.utl.recover.losses import describe_losses
+from etcdpy.commands.utl.recover.moves import WayBack, find_ways_back
+from etcdpy.commands.utl.recover.old_members import check_stopped
 from etcdpy.commands.utl.recover.replaced import OldData, Replaced
-from etcdpy.commands.utl.recover.report import NewMember, Report
+from etcdpy.commands.utl.recover.report import Choice, NewMember, Report
+from etcdpy.commands.utl.recover.scope import Scope
 from etcdpy.commands.utl.recover.snapshot import SnapshotSource
 from etcdpy.commands.utl.salvage.accounts import with_root_password
 from etcdpy.commands.utl.salvage.command import read_root_password
 from etcdpy.operations.backup.errors import BackupError, DamagedError, NotRestorableError, SettingError
+from etcdpy.operations.fencing.files import Notes, write_notes
 from etcdpy.server.base.errors import UnreadableEntry
 from etcdpy.server.report.backup_settings import ORIGIN_KEY, Origin
+from etcdpy.server.runtime import NS_PER_S
 from etcdpy.state.auth.store import ENABLED_KEY
 from etcdpy.state.mvcc import CorruptStore
-from etcdpy.storage import bolt
+from etcdpy.storage import bolt, wal
 from etcdpy.storage.backend import BackendError, Bucket
 from etcdpy.storage.wal.entry_reader import EntryUnavailable
 
@@ -46,6 +52,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.utl.recover.exchange import Exchange
     from etcdpy.commands.utl.recover.source import Loaded, Source
     from etcdpy.server.startup.bootstrap import Layout
 
@@ -62,6 +69,7 @@ class Recovery:
         self._archives: list[ArchiveSource] = []
         self._snapshots: list[SnapshotSource] = []
         self._replaced: Replaced | None = None
+        self._began_at = time.time_ns() / NS_PER_S
 
     @contextmanager
     def opened(
@@ -102,7 +110,7 @@ class Recovery:
     def preview(self) -> None:
         """Report the choice and what it leaves out. Raises CommandError if there is none."""
         source, _ = self._choose()
-        self._ids_to_fence(None)
+        self._find_scope(None)
         self._report.warnings += self._omissions(source.facts)
 
     def build(self, staging: Layout, details: IO[str]) -> NewMember:
@@ -117,9 +125,12 @@ class Recovery:
                 revision = max(self._new_revision(source, loaded.revision), loaded.data.last_record + 1)
                 data = loaded.data if root_hash is None else with_root_password(loaded.data, root_hash)
                 data = self._with_parent_timeline(data, source)
-                removed = self._ids_to_fence(staging.data_dir)
+                scope = self._find_scope(staging.data_dir)
+                removed = frozenset() if scope is None else scope.member_ids
                 with errors_of(source.facts.name):
                     write_new_member(data, staging, cluster, revision, removed)
+                if scope is not None and (record := scope.record(source.facts, self._began_at)) is not None:
+                    write_notes(wal.RealFiles(), staging.wal_dir, cluster.id, Notes(record))
                 loaded.describe(details, revision)
                 has_auth = dict(data.contents.items(Bucket.AUTH)).get(ENABLED_KEY) == b"\x01"
         except BackendError as error:
@@ -137,6 +148,9 @@ class Recovery:
         fenced = None if self._replaced is None else removed
         client_url = urls[0] if urls else "CLIENT-URL"
         return NewMember(options.text("data-dir"), wal_dir, cluster, client_url, revision, has_auth, fenced)
+
+    def ways_back(self, exchange: Exchange, kept_name: str) -> list[WayBack]:
+        return [] if self._replaced is None else find_ways_back(self._replaced, exchange, kept_name)
 
     def _load(self, scratch_dir: Path, stack: ExitStack) -> tuple[Source, Loaded]:
         """Load the best data. Only loading reads all files of an archive, so it can change the choice."""
@@ -244,30 +258,35 @@ class Recovery:
     def _require_choice(self, decision: Decision) -> Source:
         if decision.chosen is not None:
             return self._sources[decision.chosen]
-        commands = {}
+        choices = {}
         for name, source in self._sources.items():
             if isinstance(source, ArchiveSource) and source.choice.doubt:
-                for flag in (f"--timeline={timeline}" for timeline in source.choice.candidates):
-                    commands[f"{name} {flag}"] = arguments.choice_command(
-                        self._options, f"--choose={name}", flag
+                for timeline in source.choice.candidates:
+                    flag = f"--timeline={timeline}"
+                    command = arguments.choice_command(self._options, f"--choose={name}", flag)
+                    choices[f"{name} {flag}"] = Choice(
+                        command, source.describe_losses(timeline, self._facts())
                     )
             elif self._options.text("choose") in ("", name):
-                commands[name] = arguments.choice_command(self._options, f"--choose={name}")
-        self._report.end_undecided(decision, commands)
+                command = arguments.choice_command(self._options, f"--choose={name}")
+                choices[name] = Choice(command, describe_losses(source.facts, self._facts()))
+        self._report.end_undecided(decision, choices)
         raise CommandError(f"cannot decide, so nothing was built: {decision.reason}")
 
-    def _ids_to_fence(self, scratch_dir: Path | None) -> frozenset[int]:
-        """Return the old members' ids. A drill fences none, because their cluster is still in use."""
-        replaced = self._replaced
-        if replaced is None:
-            return frozenset()
-        clusters = [source.read_members(scratch_dir) for source in self._sources.values()]
-        clusters += [old.members for old in replaced.all]
-        self._report.warnings += [warning for members in clusters for warning in members.warnings]
-        if self._options.is_set("skip-peer-check"):
-            return frozenset(member_id for members in clusters for member_id in members.ids)
-        new_urls = arguments.read_cluster(self._options, self._directories, replaced).local.peer_urls
-        return ids_to_fence(replaced.members, clusters, new_urls, self._report.warnings)
+    def _find_scope(self, scratch_dir: Path | None) -> Scope | None:
+        """Return the clusters to replace. A drill has none, because its cluster is still in use."""
+        if self._replaced is None:
+            return None
+        scope = Scope(
+            self._replaced,
+            list(self._sources.values()),
+            arguments.read_cluster(self._options, self._directories, self._replaced).local.peer_urls,
+            scratch_dir,
+            checks_peers=not self._options.is_set("skip-peer-check"),
+        )
+        self._report.warnings += scope.warnings
+        self._report.show_scope(scope.replaced_names, scope.copied_names)
+        return scope
 
     def _check_stopped(self) -> None:
         if self._replaced is not None and not self._options.is_set("skip-peer-check"):

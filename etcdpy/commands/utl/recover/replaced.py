@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from etcdpy.commands.commandline.parser import Options
+    from etcdpy.operations.fencing.sides import Record
     from etcdpy.server.startup.bootstrap import Layout
     from etcdpy.state.cluster.member import MemberRecord
 
@@ -46,11 +47,18 @@ _UNREADABLE: Final = (
 
 @dataclass(frozen=True, slots=True)
 class OldData:
-    """A member's data. `member` is its own record, if it is known."""
+    """A member's data.
+
+    Attributes:
+        member: its own record, if it is known.
+        record, has_written: see `DirectorySource`.
+    """
 
     facts: Facts
     members: OldMembers
     member: MemberRecord | None = None
+    record: Record | None = None
+    has_written: bool = True
 
 
 class Replaced:
@@ -59,7 +67,8 @@ class Replaced:
     Attributes:
         current: None if the member has no data.
         source: the same data, unless etcd has written it.
-        all: the current data and its earlier copies, newest first.
+        copies: its earlier copies, newest first.
+        all: the current data and those copies.
     """
 
     def __init__(
@@ -72,9 +81,10 @@ class Replaced:
             self.current = _read_etcd(layout, options)
         elif has_member_data(layout):
             self.source = self.source or DirectorySource(str(layout.data_dir), layout, options, stack)
-            self.current = _summarize(self.source)
+            self.current = summarize(self.source)
+        self.copies = {copy: _read_copy(copy, options) for copy in earlier_copies(layout)}
         self.all = [] if self.current is None else [self.current]
-        self.all += [_read_copy(copy, options) for copy in earlier_copies(layout)]
+        self.all += self.copies.values()
 
     @property
     def members(self) -> OldMembers:
@@ -94,12 +104,22 @@ class Replaced:
         ]
 
 
+def read_current(layout: Layout, options: Options) -> OldData | None:
+    """Return what can be read of a stopped member's data, however damaged. None if it has no data."""
+    if not has_member_data(layout):
+        return None
+    with lock_for_reading(layout, options.seconds("timeout")):
+        return _read_copy(layout, options)
+
+
 def is_same_place(first: Layout, second: Layout) -> bool:
     return first.snap_dir.resolve() == second.snap_dir.resolve()
 
 
-def _summarize(source: DirectorySource) -> OldData:
-    return OldData(source.facts, source.read_members(None), source.own_record)
+def summarize(source: DirectorySource) -> OldData:
+    return OldData(
+        source.facts, source.read_members(None), source.own_record, source.record, source.has_written
+    )
 
 
 def _read_copy(layout: Layout, options: Options) -> OldData:
@@ -107,22 +127,24 @@ def _read_copy(layout: Layout, options: Options) -> OldData:
     with suppress(*_UNREADABLE), ExitStack() as stack:
         if is_bbolt(layout.backend):
             return _read_etcd(layout, options)
-        return _summarize(DirectorySource(name, layout, options, stack))
+        return summarize(DirectorySource(name, layout, options, stack))
     return OldData(Facts(name, Kind.DIRECTORY), OldMembers())
 
 
 def _read_etcd(layout: Layout, options: Options) -> OldData:
     members = OldMembers()
     member = None
-    revision = None
+    facts = Facts(str(layout.data_dir), Kind.DIRECTORY)
     with suppress(*_UNREADABLE):
         tail = member_log.read_intact_tail(layout)
         members = tail.old_members
+        ids = tail.identity
+        facts = replace(facts, cluster_id=ids.cluster_id, member_id=ids.member_id, committed=tail.committed)
         member = next((record for record in tail.members if record.id == tail.identity.member_id), None)
     without_hash = replace(options, values={**options.values, "skip-hash-check": True})
     with suppress(*_UNREADABLE), ExitStack() as stack:
         database = SnapshotSource(str(layout.backend), without_hash, None, stack)
-        revision = database.facts.revision
+        facts = replace(facts, revision=database.facts.revision)
         stored = database.read_members(None)
         members = OldMembers(stored.ids | members.ids, stored.peer_urls | members.peer_urls)
-    return OldData(Facts(str(layout.data_dir), Kind.DIRECTORY, revision), members, member)
+    return OldData(facts, members, member)

@@ -7,11 +7,12 @@ import shlex
 import shutil
 import sys
 from dataclasses import dataclass
-from typing import IO, TYPE_CHECKING, Final
+from typing import IO, TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.commands.utl.data_directory import resolve_layout
 from etcdpy.commands.utl.recover.decision import Code
 from etcdpy.commands.utl.recover.facts import Kind
+from etcdpy.commands.utl.recover.moves import describe
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.backup.catalog import time_text
 from etcdpy.server.startup.unfinished_recovery import in_place_command
@@ -22,14 +23,13 @@ if TYPE_CHECKING:
 
     from etcdpy.commands.utl.recover.decision import Decision
     from etcdpy.commands.utl.recover.facts import Facts
+    from etcdpy.commands.utl.recover.moves import Moved, WayBack
     from etcdpy.operations.backup.catalog import TimelineCatalog
     from etcdpy.server.startup.bootstrap import Layout
     from etcdpy.state.cluster.bootstrap import Cluster
 
 _AFTER_GOING_BACK: Final = (
-    "On each other member that has joined the new cluster, move its data away, and put its old data back.",
-    "Then delete the file `fenced` from each WAL directory that has one, and start the members.",
-    "Restart the clients that have used the new cluster, because the revision goes back.",
+    "Start the members. Restart the clients that have used the other cluster, because the revision goes back."
 )
 _ADVICE: Final = {
     Code.FOREIGN: "Choose the cluster that your clients have used.",
@@ -59,6 +59,13 @@ class NewMember:
     fenced: frozenset[int] | None
 
 
+class Choice(NamedTuple):
+    """A command that builds from one source, and the writes that it gives up."""
+
+    command: str
+    losses: Sequence[str]
+
+
 class Report:
     """Prints text as soon as it is known, or one JSON object when an `end_` method is called."""
 
@@ -85,19 +92,36 @@ class Report:
         self._note(decision)
         self._print("", f"The choice is {decision.chosen}: {decision.reason}.")
 
+    def show_scope(self, replaced: Sequence[str], copied: Sequence[str]) -> None:
+        """Say which data belongs to clusters that `--in-place` replaces, and which does not."""
+        self._fields |= {"replaces": replaced, "copies": copied}
+        if replaced:
+            self._print(f"This recovery replaces the cluster of {' and of '.join(replaced)}.")
+        if copied:
+            self._print(
+                f"It is only a copy of {' and of '.join(copied)}, whose cluster does not list this member's "
+                "peer URL. It neither fences that cluster nor gives way to it."
+            )
+
     def end_dry_run(self) -> None:
         self._print(*self._warning_lines(), "This was a dry run, so nothing was built.")
         self._end()
 
-    def end_undecided(self, decision: Decision, commands: Mapping[str, str]) -> None:
+    def end_undecided(self, decision: Decision, choices: Mapping[str, Choice]) -> None:
         self._note(decision)
-        self._fields |= {"commands": commands, "recommended": decision.recommended}
+        self._fields |= {
+            "commands": {name: choice.command for name, choice in choices.items()},
+            "gives_up": {name: choice.losses for name, choice in choices.items()},
+            "recommended": decision.recommended,
+        }
         self._print(
             "",
             f"Undecided ({decision.code}): {decision.reason}.",
-            "You have to choose. Each command builds from one source, and gives up what only others have:",
-            *(f"  {command}" for command in commands.values()),
+            "You have to choose. Each command builds from one source:",
         )
+        for command, losses in choices.values():
+            lines = [f"      gives up {loss}" for loss in losses or ["no write that another source shows"]]
+            self._print(f"  {command}", *lines)
         if decision.recommended:
             self._print(f"Recommended: --choose={decision.recommended}")
         if decision.code in _ADVICE:
@@ -111,17 +135,17 @@ class Report:
         details: IO[str],
         output: IO[str],
         kept: Sequence[Path] = (),
-        copies: Sequence[str] = (),
+        ways_back: Sequence[WayBack] = (),
     ) -> None:
         """Write the result. `details` describes the data, and can be long.
 
         Args:
             kept: where the replaced data is.
-            copies: the names that `--go-back` accepts, newest first.
+            ways_back: the likeliest one first.
         """
         local = member.cluster.local
         steps = _next_steps(member)
-        way_back = _steps_back(member, copies) if kept and copies else []
+        way_back = _steps_back(member, ways_back) if ways_back else []
         if self._is_json:
             self._fields |= {
                 "data_dir": member.data_dir,
@@ -154,9 +178,28 @@ class Report:
                 lines += ["", title, *(f"{number}. {text}" for number, text in enumerate(texts, 1))]
         output.writelines(f"{printable(line)}\n" for line in lines)
 
-    def end_gone_back(self, layout: Layout, kept: Sequence[Path]) -> None:
-        self._fields = {"data_dir": str(layout.data_dir), "previous_data": list(map(str, kept))}
-        self._print(f"{layout.data_dir} has its earlier data again.", *_kept_lines(kept), *_AFTER_GOING_BACK)
+    def end_gone_back(self, layout: Layout, moved: Moved) -> None:
+        assert moved.facts is not None, "going back always restores data"
+        self._fields = _moved_fields(layout, moved)
+        self._print(
+            f"{layout.data_dir} has {describe(moved.facts)} in place, without a fence.",
+            *_kept_lines(moved.kept),
+            "Run this for each other member too, before you start any.",
+            _AFTER_GOING_BACK,
+        )
+        self._end()
+
+    def end_set_aside(self, layout: Layout, moved: Moved) -> None:
+        self._fields = _moved_fields(layout, moved)
+        if moved.facts is None:
+            self._print(f"{layout.data_dir} has no data to set aside.")
+        else:
+            self._print(
+                f"Set aside {describe(moved.facts)}. Writes that only it has are no longer served.",
+                *_kept_lines(moved.kept),
+                f"To undo this, run: {in_place_command(layout)} --go-back={moved.kept[0].name}",
+            )
+        self._print("Start this member with --join and the client URLs of the running members.")
         self._end()
 
     def _note(self, decision: Decision) -> None:
@@ -198,24 +241,43 @@ def _next_steps(member: NewMember) -> list[str]:
         ]
     else:
         first_steps = [
-            "Keep the other old members stopped. Each exits when it reaches the new cluster, but those that "
-            "do not, such as one that was forced or recovered by itself, would be a second cluster.",
-            f"{start} Remove --force-new-cluster if it is set.",
+            "Keep the other old members stopped. If they take a write, they are not fenced: this member "
+            "gives way to them, or reports a split brain if it has written too.",
+            f"{start} Remove --force-new-cluster if it is set. Recover no other member.",
         ]
     return [
         *first_steps,
-        "If there are other members, rename the directory `member` of each to member.before-TIME, move the "
-        f"files of any --wal-dir away, and start it with --join={member.client_url}{login}.",
+        "For each other member, run `etcdpyutl recover --data-dir=DIR --set-aside` with its --data-dir and "
+        f"any --wal-dir. Then start it with --join={member.client_url}{login}.",
         "Clients can keep running. Their watches end as compacted, so they read all keys again. "
         "Leases and locks stay valid if the chosen source has them. "
         "If it may lack some, first restart the clients that hold locks.",
     ]
 
 
-def _steps_back(member: NewMember, copies: Sequence[str]) -> list[str]:
+def _steps_back(member: NewMember, ways_back: Sequence[WayBack]) -> list[str]:
     command = in_place_command(resolve_layout(member.data_dir, member.wal_dir))
-    older = f" For an older cluster, write {' or '.join(copies[1:])} in the next step." if copies[1:] else ""
-    return [f"Stop all members.{older}", f"Here, run: {command} --go-back={copies[0]}", *_AFTER_GOING_BACK]
+    likeliest, *others = ways_back
+    steps = [
+        "Stop all members.",
+        f"This restores {describe(likeliest.facts)}. For each member, with its own directories, "
+        f"run: {command} --go-back={likeliest.target}",
+        _AFTER_GOING_BACK,
+    ]
+    if others:
+        flags = (f"--go-back={way.target} for {describe(way.facts)}" for way in others)
+        steps.append(f"This member has other data too. To restore that instead, write {', or '.join(flags)}.")
+    return steps
+
+
+def _moved_fields(layout: Layout, moved: Moved) -> dict[str, object]:
+    facts = moved.facts
+    return {
+        "data_dir": str(layout.data_dir),
+        "previous_data": list(map(str, moved.kept)),
+        "cluster_id": f"{facts.cluster_id:x}" if facts is not None and facts.cluster_id else None,
+        "revision": None if facts is None or facts.revision is None else facts.revision_max,
+    }
 
 
 def _kept_lines(kept: Sequence[Path]) -> list[str]:

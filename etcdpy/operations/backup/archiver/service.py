@@ -8,7 +8,7 @@ import threading
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, TypeVar, cast
 
 from etcdpy.api.callbacks import result_of
 from etcdpy.config.value_types import ConfigError
@@ -17,7 +17,7 @@ from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.archiver.archiver import Archiver
 from etcdpy.operations.backup.archiver.environment import Environment
 from etcdpy.operations.backup.archiver.rpc import backup_methods
-from etcdpy.operations.backup.archiver.survey import find_data_after
+from etcdpy.operations.backup.archiver.survey import find_data_after, find_ends
 from etcdpy.operations.backup.encryption import Recipients
 from etcdpy.operations.backup.errors import BackupError, SettingError, StoreError
 from etcdpy.operations.backup.location import parse_url
@@ -31,7 +31,7 @@ from etcdpy.storage.backend.volume import volume_of
 from etcdpy.storage.wal import SEGMENT_BYTES, EntryUnavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Collection
 
     from etcdpy.api.rpc.grpc.router import Method
     from etcdpy.config.logs.logger import Logger
@@ -69,11 +69,12 @@ class Backup:
 
     async def find_data(self) -> str | Exception:
         """Return the id of a timeline in which a key was written, "" if there is none, or the error."""
-        loop = MemberLoop(asyncio.get_running_loop())
-        loop.attach(operator.call)  # there is no member yet
-        worker = DaemonWorker(loop)
-        job = partial(find_data_after, self._archive, EMPTY_REVISION)
-        return await result_of(lambda done: worker.run(job, lambda found, error: done(error or found or "")))
+        return await _read_in_thread(partial(find_data_after, self._archive, EMPTY_REVISION))
+
+    async def read_ends(self, cluster_ids: Collection[int]) -> dict[str, tuple[int, int]]:
+        """See `find_ends`. Return nothing if the archive cannot be read."""
+        ends = await _read_in_thread(partial(find_ends, self._archive, cluster_ids))
+        return {} if isinstance(ends, Exception) else ends
 
     def attach(self, runtime: Runtime, platform: Platform) -> None:
         """Create the archiver for a member that has not started yet."""
@@ -105,6 +106,18 @@ class Backup:
         self.archiver.close(closed.set)
         with suppress(TimeoutError):
             await asyncio.wait_for(closed.wait(), ABORT_S if finished.is_set() else 0)
+
+
+async def _read_in_thread(job: Callable[[], T]) -> T | Exception:
+    """Return the result of a job, or its error. This also works before the member runs."""
+    loop = MemberLoop(asyncio.get_running_loop())
+    loop.attach(operator.call)
+    worker = DaemonWorker(loop)
+    outcome: tuple[T | None, Exception | None] = await result_of(
+        lambda done: worker.run(job, lambda found, error: done((found, error)))
+    )
+    found, error = outcome
+    return error or cast("T", found)
 
 
 def open_archive(config: Config) -> Archive:

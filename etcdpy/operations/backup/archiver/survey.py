@@ -13,7 +13,7 @@ from etcdpy.operations.backup.errors import DamagedError, MissingError, NewerFor
 from etcdpy.operations.backup.format import Timeline, recorded_retention_s
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Collection, Iterable
 
     from etcdpy.operations.backup.archive import Archive
     from etcdpy.operations.backup.format import Anchor, BaseManifest, SegmentHeader
@@ -139,6 +139,19 @@ def find_data_after(archive: Archive, revision: int, timeline_ids: Iterable[str]
         if not catalog.is_empty and (catalog.highest_revision() > revision or catalog.problems):
             return timeline_id
     return ""
+
+
+def find_ends(archive: Archive, cluster_ids: Collection[int]) -> dict[str, tuple[int, int]]:
+    """Return the cluster id and the last revision of each timeline of these clusters, by its id."""
+    ends = {}
+    for timeline_id in archive.timeline_ids():
+        timeline = _read_timeline(archive, timeline_id, lists=False)
+        if isinstance(timeline, Timeline) and timeline.cluster_id in cluster_ids and not timeline.is_claim:
+            ends[timeline_id] = (
+                timeline.cluster_id,
+                TimelineCatalog(archive, timeline_id).highest_revision(),
+            )
+    return ends
 
 
 def look(archive: Archive, known: Survey, *, lists: bool) -> Survey | None:

@@ -19,6 +19,7 @@ from etcdpy.operations.doctor.rules import (
     members,
     network,
     overload,
+    recovery,
     security,
     settings,
     timing,
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
 
 RULES: Final = (
     availability.check_endpoints,
+    recovery.check_split_brain,
     identity.check_clusters,
     identity.check_histories,
     identity.check_leaders,
@@ -49,6 +51,7 @@ RULES: Final = (
     volumes.check_volumes,
     members.check_learners,
     identity.check_force_flag,
+    recovery.check_left_out_writes,
     backup.check_backup,
     availability.check_versions,
     settings.check_flags,
@@ -73,6 +76,7 @@ _FAILING_TITLES: Final = {
     "flush-stalled": "The cluster accepts no writes",
     "different-clusters": "The endpoints belong to different clusters",
     "different-histories": "The members have the data of different clusters",
+    "split-brain": "Two clusters have written since a recovery",
     "split-cluster": "The cluster is split",
     "different-members": "The members disagree about who belongs to the cluster",
     "removed-member": "An endpoint no longer belongs to the cluster",

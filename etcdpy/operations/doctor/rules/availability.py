@@ -111,6 +111,7 @@ def _without_quorum(spare: int | None, seen: Observations) -> Finding:
         text = f"The cluster cannot write until {-spare} more {'member' if spare == -1 else 'members'} "
         text += f"{'runs' if spare == -1 else 'run'}{' with data and connections' if waiting else ''}."
     remedy = (
+        "The other members may be serving behind a network partition, so run doctor on their side too. "
         "Bring the missing members back with their data; that loses nothing. Mount their volumes, and start "
         f"no empty member without --join. Only if the data of a majority is lost for good: {RECOVER}"
     )

@@ -15,7 +15,7 @@ from etcdpy.operations.doctor.rules.quorum import (
     own_contacts,
     state_of,
 )
-from etcdpy.operations.doctor.rules.remedies import RECOVER_FROM_ONE, REPLACE
+from etcdpy.operations.doctor.rules.remedies import KEEP_ONE, REPLACE
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -24,12 +24,6 @@ if TYPE_CHECKING:
 
 # The reported start time of one process varies by less than this between requests.
 START_JITTER_S: Final = 2.0
-_KEEP_ONE: Final = (
-    "Copy the other side's writes to the side that you keep: `etcdpyctl dump ''` saves its keys, and `apply` "
-    "writes those that you leave in the file. Only then stop the members that you do not keep, move their "
-    "data directories away, start them with --join, and restart the clients. To keep a member that has no "
-    f"quorum, {RECOVER_FROM_ONE}"
-)
 
 
 def refused_members(seen: Observations) -> set[int]:
@@ -62,7 +56,7 @@ def check_clusters(seen: Observations) -> Iterator[Finding]:
     groups = "; ".join(f"{', '.join(places)} to {cluster:x}" for cluster, places in clusters.items())
     remedy = (
         "A member was restored or bootstrapped beside the others, and each side can have writes that the "
-        f"other lacks. Stop the clients, and save a snapshot of each side that responds. {_KEEP_ONE}"
+        f"other lacks. Stop the clients, and save a snapshot of each side that responds. {KEEP_ONE}"
     )
     yield Finding(
         Severity.FAILING,
@@ -86,7 +80,7 @@ def check_leaders(seen: Observations) -> Iterator[Finding | Unchecked]:
             "split-cluster",
             f"The cluster has {len(sides)} leaders, and each accepts writes: {groups}.",
             "Stop the clients, and do not reconnect the sides: each has writes that the other lacks. Save a "
-            f"snapshot of each side. Remove --force-new-cluster everywhere. {_KEEP_ONE}",
+            f"snapshot of each side. Remove --force-new-cluster everywhere. {KEEP_ONE}",
             tuple(one.member_id for side in sides[1:] for one in side),
         )
     for side in sides:
@@ -167,7 +161,7 @@ def check_histories(seen: Observations) -> Iterator[Finding]:
         "different-histories",
         f"Other members refuse {', '.join(one.label for one in refused)}: their data is from different "
         "clusters that were bootstrapped or restored with the same flags.",
-        f"Decide which data is right; none was deleted. {_KEEP_ONE}",
+        f"Decide which data is right; none was deleted. {KEEP_ONE}",
         tuple(one.id for one in refused),
     )
 
