@@ -173,6 +173,16 @@ groups:
         The keys of {{ $labels.instance }} differ from those of {{ $value }} of its peers.
         `etcdpyctl doctor` names them.
 
+  - alert: EtcdSplitBrain
+    expr: etcdpy_split_brain > 0
+    for: 1m
+    labels:
+      severity: critical
+    annotations:
+      runbook_url: docs/operate/alerts.md#etcdsplitbrain
+      description: >-
+        The cluster of {{ $labels.instance }} and cluster {{ $labels.cluster_id }} have both written since a recovery.
+
   - alert: EtcdMemberOutvoted
     # A member that has found damage of its own is being repaired, or else causes EtcdDatabaseDamaged.
     expr: etcdpy_db_outvoted > 0 unless etcdpy_db_damaged > 0

@@ -89,6 +89,7 @@ tests:
   - {series: 'etcdpy_backup_protection_lost{job="etcd", instance="a", flag="backup-url"}', values: 1x60}
   - {series: 'etcdpy_db_damaged{job="etcd", instance="a"}', values: 1x60}
   - {series: 'etcdpy_db_disagreements{job="etcd", instance="b"}', values: 2x60}
+  - {series: 'etcdpy_split_brain{job="etcd", instance="b", cluster_id="1"}', values: 1x60}
   # Only b needs a decision, because a has found damage.
   - {series: 'etcdpy_db_outvoted{job="etcd", instance="a"}', values: 1x60}
   - {series: 'etcdpy_db_outvoted{job="etcd", instance="b"}', values: 1x60}
@@ -133,6 +134,7 @@ tests:
     - {labels: '{alertname="EtcdSlowCommit"}', value: 1}
     - {labels: '{alertname="EtcdSlowFsync"}', value: 1}
     - {labels: '{alertname="EtcdSlowPeer"}', value: 1}
+    - {labels: '{alertname="EtcdSplitBrain"}', value: 1}
     - {labels: '{alertname="EtcdVolumeFillsUp"}', value: 2}
 
 - name: only voters count for the quorum

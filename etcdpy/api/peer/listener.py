@@ -258,7 +258,13 @@ class PeerListener:
         body = json.dumps({"OK": True, "Now": now}, separators=(",", ":")) + "\n"
         return Response(200, body, JSON, self._cluster_header() if CLUSTER_ID in request.headers else {})
 
+    def _check_not_yielding(self) -> None:
+        """A member that joins the recovered cluster asks the old URLs too. It must not find two clusters."""
+        if (guard := self._transport.guard) is not None and guard.is_yielding:
+            raise Refused(503, "this member is yielding to another cluster")
+
     async def _members(self, request: Request) -> Response | None:
+        self._check_not_yielding()
         return Response(200, self._local_member.members_json(), JSON, self._cluster_header())
 
     async def _version(self, request: Request) -> Response | None:
@@ -348,6 +354,7 @@ class PeerListener:
         return await _response_of(lambda done: self._local_member.promote(int(text), token, done), JSON)
 
     async def _downgrade_enabled(self, request: Request) -> Response | None:
+        self._check_not_yielding()
         response = await _response_of(self._local_member.downgrade_enabled, "text/plain")
         response.headers.update(self._cluster_header())
         return response

@@ -25,6 +25,10 @@ class Treatment(Enum):
 class RecoveryGuard(Protocol):
     """Decides whether this member stops when it meets another cluster."""
 
+    @property
+    def is_yielding(self) -> bool:
+        """Whether this member takes no part in its cluster, because it may soon be fenced."""
+
     def answer(self, body: bytes) -> bytes:
         """Take another member's report, and return this one's. Raises ValueError."""
 

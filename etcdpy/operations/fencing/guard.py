@@ -4,7 +4,8 @@ A member exchanges reports with:
 
 - its peers, whenever it connects to a leader. It inherits the record of a recovery from them, and the time of
   the writes on which it catches up;
-- the old peer URLs, while it is the only voter of a recovered cluster;
+- the old peer URLs that have not joined, while it leads a recovered cluster. Old members would dial it, but
+  another recovery would not;
 - each member of a related cluster that it has met, about once a second.
 """
 
@@ -37,8 +38,10 @@ if TYPE_CHECKING:
 
 # The longest time for which a recovered member asks before it serves.
 START_DELAY_S_MAX: Final = 3.5
-# The interval for the old URLs after the first write, when this member can no longer give way.
-WRITTEN_INTERVAL_S: Final = 5.0
+# After the first write, the old URLs are asked at this share of the recovery's age, within these limits.
+AGE_SHARE: Final = 0.001
+OLD_URLS_INTERVAL_S_MIN: Final = 5.0
+OLD_URLS_INTERVAL_S_MAX: Final = 3600.0
 
 
 class Guard:
@@ -99,6 +102,10 @@ class Guard:
 
     # For the peer port.
 
+    @property
+    def is_yielding(self) -> bool:
+        return self._member.node.is_paused
+
     def answer(self, body: bytes) -> bytes:
         """Take another member's report, and return this one's. Raises ValueError."""
         other = codec.load_side(body, self._known.clock())
@@ -141,10 +148,16 @@ class Guard:
             self._review()
             self._ask_each(self._contacts.urls)
         record = self._known.record
-        if record is not None and self._member.node.is_alone and self._loop.time() >= self._old_urls_at:
-            if self._known.activity.has_written:
-                self._old_urls_at = self._loop.time() + WRITTEN_INTERVAL_S
+        if record is not None and self._member.is_leader and self._loop.time() >= self._old_urls_at:
+            self._old_urls_at = self._loop.time() + self._old_urls_interval_s(record)
             self._ask_each(self._old_urls(record))
+
+    def _old_urls_interval_s(self, record: Record) -> float:
+        """Ask at each tick while this member may give way. Later, a host is ever less likely to return."""
+        if not self._known.activity.has_written:
+            return 0.0
+        interval_s = AGE_SHARE * (self._known.clock() - record.time)
+        return min(max(interval_s, OLD_URLS_INTERVAL_S_MIN), OLD_URLS_INTERVAL_S_MAX)
 
     def _link(self) -> object:
         """Return a value that changes whenever this member may catch up, or None if it has no leader."""
@@ -187,8 +200,9 @@ class Guard:
         return [url for peer in peers if peer.id != member.member_id for url in peer.peer_urls]
 
     def _old_urls(self, record: Record) -> list[str]:
-        own = self._member.config.initial_advertise_peer_urls
-        return [url for url in record.peer_urls if url not in own]
+        """Return the old peer URLs that no member of this cluster has."""
+        used = {url for member in self._member.state.membership.members for url in member.peer_urls}
+        return [url for url in record.peer_urls if url not in used]
 
     def _ask_each(self, urls: Iterable[str]) -> list[asyncio.Task[None]]:
         """Send a request to each URL that has none running, and return the tasks for all of them."""

@@ -3,7 +3,6 @@
 import json
 import random
 import shlex
-import shutil
 import signal
 
 import pytest
@@ -192,18 +191,17 @@ def test_a_drill_disturbs_nothing_and_the_printed_steps_undo_a_mistaken_recovery
     site.kill(fenced)
     result = site.recover(first, [first.name], random.Random(0))
     assert len(site.given_up) == 3
+    with site.connect(first) as client:
+        client.put("recovered", "")
     site.check_fenced(joined, fenced)
-    data = site.directory / joined.name
-    old_data = (data / "member").rename(site.directory / "old")
+    utl.run_ok("recover", f"--data-dir={joined.name}", "--set-aside")
     site.rejoin(joined, first)
 
     site.kill(first)
     site.kill(joined)
-    utl.run_ok(*shlex.split(result["steps_back"][1].partition("run: etcdpyutl")[2]))
-    shutil.rmtree(data / "member")
-    old_data.rename(data / "member")
-    for marker in site.directory.glob("*/member/wal/fenced"):
-        marker.unlink()
+    words = shlex.split(result["steps_back"][1].partition("run: etcdpyutl")[2])
+    for member in (first, joined, fenced):
+        utl.run_ok(*words, f"--data-dir={member.name}")
     site.boot(first, joined, fenced)
     site.ready(first, joined, fenced)
     assert site.keys(first) == site.archived.keys()

@@ -17,8 +17,10 @@ import pytest
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.utl.backup_file import open_backup
 from etcdpy.commands.utl.data_directory import resolve_layout
+from etcdpy.commands.utl.new_member import write_new_member
 from etcdpy.commands.utl.recover import recovery
 from etcdpy.commands.utl.stopped_member import read_member
+from etcdpy.operations.fencing.files import is_set_aside, read_set_aside
 from etcdpy.server.core.stored_id import encode_id
 from etcdpy.server.startup.bootstrap import DataDirectoryError, check_is_usable, lock_data_directory
 from etcdpy.server.startup.crash_note import CrashNote
@@ -163,6 +165,89 @@ def test_a_running_member_is_refused(utl, data, ports):
         clone = in_place(utl, "other", *NEW_MEMBER)
         assert (clone["fenced_members"], "It is not fenced" in clone["warnings"][0]) == ([], True)
         assert in_place(utl, "other", "--name=m1", "--skip-peer-check")["name"] == "m1"
+
+
+def test_a_member_that_starts_during_the_recovery_is_refused(utl, data, ports):
+    with ExitStack() as stack:
+
+        def write_and_listen(*arguments):
+            write_new_member(*arguments)
+            stack.enter_context(socket.create_server(("127.0.0.1", ports[1])))
+
+        with patch.object(recovery, "write_new_member", write_and_listen):
+            assert "still running" in refusal(utl, "file")
+
+
+def test_a_recovery_at_another_address_is_a_copy_although_the_cluster_is_silent(utl, data):
+    data.rename(utl.directory / "production")
+    result = in_place(utl, "production", *NEW_MEMBER)
+    assert (result["replaces"], result["copies"], result["fenced_members"]) == ([], ["production"], [])
+    assert not (data / "member/wal/recovery").exists()
+    output = utl.run_ok("recover", "production", *IN_PLACE, "--skip-peer-check")
+    assert "replaces the cluster of data." in output
+    assert "only a copy of production" in output
+    assert set(removed_ids(data)).isdisjoint(result["sources"][0]["members"])
+
+
+def cluster_of(data):
+    return f"{read_member(resolve_layout(str(data), '')).identity.cluster_id:x}"
+
+
+def test_going_back_by_id_skips_an_attempt_and_can_be_repeated(utl, data):
+    original = cluster_of(data)
+    attempt = in_place(utl, "file")["cluster_id"]
+    (data / "member/wal/fenced").write_text('{"gave_way_to": "cluster 1", "left_out": 0}')
+    steps = in_place(utl, "file")["steps_back"]
+    assert steps[1].endswith(f"--go-back={original}")
+    assert f"--go-back={attempt} for cluster" in steps[-1]
+    for kept in (1, 0):
+        result = in_place(utl, f"--go-back={original.upper()}")
+        assert (result["cluster_id"], len(result["previous_data"])) == (original, kept)
+        assert result["revision"] < BILLION
+        assert cluster_of(data) == original
+    assert f"has cluster {attempt} at revision" in utl.run_ok("recover", *IN_PLACE, f"--go-back={attempt}")
+    assert not (data / "member/wal/fenced").exists()
+
+
+def test_going_back_lists_several_copies_of_a_cluster_and_changes_nothing_for_a_wrong_id(utl, data):
+    original = cluster_of(data)
+    longer = copy(data / "member", data / "member.before-1")
+    assert "use --set-aside" in refusal(utl, "--go-back=abc")
+    data_of_copy = utl.directory / "longer"
+    data_of_copy.mkdir()
+    longer.rename(data_of_copy / "member")
+    append(data_of_copy, [put(b"later", b"")])
+    (data_of_copy / "member").rename(longer)
+    assert "several copies" in refusal(utl, f"--go-back={original}")
+    steps = in_place(utl, "file")["steps_back"]
+    assert f"--go-back={original}" not in " ".join(steps)
+    assert refusal(utl, f"--go-back={original}").count(f": cluster {original} at revision") == 2
+
+
+@pytest.mark.parametrize("wal_dir", ["", "log"])
+def test_a_crash_while_setting_aside_leaves_the_data_or_the_mark(tmp_path, original, wal_dir):
+    volumes = Volumes(tmp_path, original, wal_dir)
+    _, images = volumes.crashes("--set-aside")
+    for image in images:
+        volumes.load(image)
+        assert volumes.files() == volumes.old_files or is_set_aside(volumes.layout)
+        volumes.utl.run_ok("recover", *volumes.flags, "--set-aside")
+        check_is_usable(volumes.layout)
+        assert volumes.files() == {}
+        assert files_of(*tmp_path.rglob("member.before-*/*")) == volumes.old_files
+        assert read_set_aside(volumes.layout).last_index > 0
+
+
+def test_damaged_data_can_be_set_aside_but_not_that_of_a_running_member(utl, data):
+    lock = lock_data_directory(resolve_layout(str(data), ""))
+    assert "stop the member first" in refusal(utl, "--set-aside", "--timeout=10ms")
+    os.close(lock)
+    assert "takes no source" in refusal(utl, "--set-aside", "file")
+    in_place(utl, "file")
+    shutil.copy(next(data.glob("member.before-*/wal/*.wal")), segment(data))  # the log of another member
+    before = files_of(data / "member/snap", data / "member/wal")
+    output = utl.run_ok("recover", "--data-dir=data", "--set-aside")
+    assert files_of(*(data / output.rpartition("--go-back=")[2].split()[0]).iterdir()) == before
 
 
 def test_a_fenced_directory_needs_its_successor_or_a_bump(utl, data):

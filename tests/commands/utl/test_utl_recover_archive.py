@@ -201,7 +201,7 @@ def test_writes_of_a_forced_member_before_its_timeline_count(machine, utl):
 def test_a_moment_selects_its_timeline_and_later_clusters_are_fenced(machine, utl):
     machine.write("b", "c", timelines=1)
     between = datetime.now(UTC).isoformat()
-    machine.in_place(machine.url, "--revision=3")
+    result = machine.in_place(machine.url, "--revision=3")
     machine.write("d", timelines=2)
     parent, child = machine.timelines()
     assert child.timeline.parent_index < parent.newest().index
@@ -211,7 +211,7 @@ def test_a_moment_selects_its_timeline_and_later_clusters_are_fenced(machine, ut
         "no timeline has that moment" in utl.run("recover", machine.url, "--revision=9", "--dry-run").errors
     )
     machine.use(None)
-    result = machine.in_place(machine.url, "--revision=2", "--initial-cluster=new=http://127.0.0.1:1")
+    result = machine.in_place(machine.url, "--revision=2", f"--initial-cluster=new={result['peer_urls'][0]}")
     assert stored_keys(machine.data / DATABASE) == {b"a"}
     assert len(result["fenced_members"]) == 2
 

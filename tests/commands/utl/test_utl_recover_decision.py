@@ -7,6 +7,7 @@ import pytest
 
 from etcdpy.commands.utl.recover.decision import covers, decide
 from etcdpy.commands.utl.recover.facts import Facts, Fingerprint, Kind
+from etcdpy.commands.utl.recover.losses import describe_losses
 
 
 def log(text, **facts):
@@ -119,3 +120,38 @@ def test_undecided(case):
 def test_no_log_covers_one_whose_end_is_unknown():
     assert covers(log("2a 2b 2c"), log("2a 2"))
     assert not covers(log("2a 2b 2c"), log("2a 2", is_end_unknown=True))
+
+
+FOREIGN = {"member_id": 0, "members": frozenset({8, 9})}
+
+
+@pytest.mark.parametrize(
+    ("sources", "recommended"),
+    [
+        ([log("2a"), snapshot(11, ". 2")], "1"),
+        ([log("2a"), replace(snapshot(11, ". 2"), **FOREIGN)], None),
+        # The same flags give the same ids, but a later state cannot be at an earlier index.
+        ([log("2a 2b 2c |"), snapshot(11, "2")], None),
+        ([archive("2a"), snapshot(11, ". 2")], None),
+        ([log("2a"), snapshot(11, ". 2"), archive("2a")], "1"),
+        ([snapshot(1, "2"), snapshot(2, ". 2")], "1"),
+        ([snapshot(1, "2"), replace(snapshot(2, ". 2"), **FOREIGN)], None),
+    ],
+)
+def test_a_recommendation_needs_evidence_that_the_sources_belong_together(sources, recommended):
+    assert {(decision.chosen, decision.recommended) for decision in decisions(sources)} == {
+        (None, recommended)
+    }
+
+
+@pytest.mark.parametrize(
+    ("chosen", "other", "losses"),
+    [
+        (log("2a 2b"), log("2a"), []),
+        (log("2a | 3- 3x"), log("2a | 2b 2c"), ["up to 2 writes of other, after index 1"]),
+        (log("2a"), snapshot(12, ". . 2"), ["revisions 11 to 12 of other"]),
+        (log("2a"), log("2x", history_id=8), ["all writes of other, which may be from another cluster"]),
+    ],
+)
+def test_each_choice_says_what_it_gives_up(chosen, other, losses):
+    assert describe_losses(chosen, [chosen, replace(other, name="other")]) == losses

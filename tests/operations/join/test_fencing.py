@@ -1,5 +1,6 @@
 """The members of a cluster return after a recovery has replaced it."""
 
+import re
 import shutil
 from contextlib import closing
 from http.client import HTTPConnection
@@ -7,7 +8,9 @@ from http.client import HTTPConnection
 import pytest
 
 from etcdpy.api.peer.headers import request_headers
+from etcdpy.client import rpcs
 from etcdpy.commands.utl.main import main as utl
+from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.startup.fence import FENCED_NAME
 from tests.damage.test_earlier_releases import extracted
 from tests.operations.join.members import NO_DELAY, Members
@@ -36,7 +39,7 @@ def start(members, *started, flags=(), command=()):
         members.run(member, members.initial(*members.members[:3]), *flags, command=command)
 
 
-def recover(members, old_command=()):
+def recover(members, old_command=(), *, writes=True):
     """Run a cluster, and recover its first member. Return the ids of the old members by name."""
     survivor, *old = members.members
     start(members, survivor)
@@ -52,6 +55,9 @@ def recover(members, old_command=()):
     assert utl(["recover", str(directory), f"--data-dir={directory}", "--in-place"]) == 0
     start(members, survivor)
     members.ready(survivor)
+    if writes:
+        with members.connect(survivor) as client:
+            client.put("recovered", "")
     return ids
 
 
@@ -74,29 +80,29 @@ def test_old_members_exit_and_stay_out_until_the_operator_goes_back(members):
     for flags in ([], [members.join(survivor)], ["--force-new-cluster"]):
         assert_fenced(members, *old, flags=flags)
 
-    directory = members.directory / survivor.name
-    (directory / "member").rename(members.directory / "mistake")
-    next(directory.glob("member.before-*")).rename(directory / "member")
-    for member in old:
-        marker(members, member).unlink()
+    (flag,) = set(re.findall(r"--go-back=\w+", members.log(old[0])))
+    for member in members.members:
+        assert utl(["recover", f"--data-dir={members.directory / member.name}", "--in-place", flag]) == 0
     start(members, *members.members)
     members.ready(*members.members)
     assert members.voters(old[0]) == ids
 
 
-def test_a_running_old_cluster_stops_when_the_new_member_appears(members):
+def test_an_idle_old_cluster_stops_when_the_new_member_appears(members):
     survivor, *old = members.members
     recover(members)
     members.kill(survivor)
     start(members, *old)
     members.ready(*old)
+    with members.connect(*old) as client:
+        client.call(rpcs.ALARM, pb.AlarmRequest())
     start(members, survivor)
     assert [members.ends_with(member, FENCED) for member in old] == [1, 1]
 
 
 def test_a_wiped_member_that_bootstraps_again_is_fenced_and_can_join(members):
     survivor, wiped, _ = members.members
-    recover(members)
+    recover(members, writes=False)
     members.lose_data(wiped)
     assert_fenced(members, wiped)
     shutil.rmtree(members.directory / wiped.name / "member/snap")
@@ -175,15 +181,33 @@ def test_old_members_of_etcd_exit(members, release):
 
 
 @pytest.mark.external
-def test_the_previous_release_is_fenced_and_opens_the_recovered_directory(members, tmp_path):
+@pytest.mark.parametrize(("release", "text"), [("a6e5b428", "permanently removed"), ("27ca04bf", FENCED)])
+def test_an_earlier_release_is_fenced_and_opens_the_recovered_directory(members, tmp_path, release, text):
     survivor, *old = members.members
-    command = extracted("a6e5b428", tmp_path / "release").command
-    recover(members, command)
+    command = extracted(release, tmp_path / "release").command
+    recover(members, command, writes=False)
     start(members, *old, command=command)
     for member in old:
-        members.ends_with(member, "permanently removed")
+        members.ends_with(member, text)
     members.stop_member(survivor)
     start(members, survivor, command=command)
     members.ready(survivor)
     with members.connect(survivor) as client:
         assert client.put("key", "new", prev_kv=True).prev_kv.value == b"value"
+
+
+@pytest.mark.external
+@pytest.mark.parametrize("members", [False, True], ids=["plain", "tls"], indirect=True)
+@pytest.mark.parametrize("release", ["3.7", "27ca04bf"])
+def test_a_recovered_member_gives_way_to_an_earlier_release_with_a_leader(members, tmp_path, release):
+    survivor, *old = members.members
+    command = (built_kind(release) if "." in release else extracted(release, tmp_path / "release")).command
+    recover(members, command, writes=False)
+    members.kill(survivor)
+    start(members, *old, command=command)
+    members.ready(*old)
+    start(members, survivor)
+    assert members.ends_with(survivor, "this member was recovered, but cluster") == 1
+    with members.connect(*old) as client:
+        client.put("key", "still served")
+    assert all(member.is_running for member in old)

@@ -30,7 +30,7 @@ def describe_unknown(other: Facts) -> str:
 
 def _describe_loss(chosen: Facts, other: Facts) -> str:
     if not belong_together(chosen, other):
-        return f"all writes of {other.name}, if it is from another cluster. Nothing shows that it is not"
+        return f"all writes of {other.name}, which may be from another cluster"
     has_logs = Kind.SNAPSHOT not in (chosen.kind, other.kind)
     if has_logs and covers(chosen, other) and other.revision_max <= chosen.revision_max:
         return ""

@@ -1,0 +1,45 @@
+"""The directories that a release has recovered, fenced or set aside still start, stay out and go back."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from etcdpy.commands.utl.main import main as etcdpyutl
+from tests.releases import stored_data
+from tests.releases.stored_recovery import NEW_KEY, OLD_KEY, Site
+
+RECORDED = sorted(Path(__file__).parent.glob("*/recovery"))
+
+
+def test_the_directories_of_0_7_0_are_recorded():
+    assert "27ca04bf" in [recorded.parent.name for recorded in RECORDED]
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize("recorded", RECORDED, ids=lambda path: path.parent.name)
+def test_they_start_stay_out_and_go_back(recorded, tmp_path):
+    stored_data.unpack(recorded / "files.tar.xz", tmp_path)
+    contents = json.loads((recorded / "contents.json").read_text())
+    flag = f"--go-back={contents['old cluster']}"
+
+    def go_back(member):
+        assert etcdpyutl(["recover", f"--data-dir={tmp_path / member.name}", "--in-place", flag]) == 0
+
+    with Site(tmp_path) as site:
+        recovered, fenced, set_aside = site.members
+        site.boot(fenced)
+        assert site.ends_with(fenced, flag) == 1
+        site.boot(recovered, set_aside)
+        assert site.ends_with(set_aside, "is fenced") == 1, "it has bootstrapped with its old id"
+        site.ready(recovered)
+        with site.connect(recovered) as client:
+            assert client.get(NEW_KEY).kvs
+        site.kill(recovered)
+        for member in site.members:
+            go_back(member)
+        site.boot(*site.members)
+        site.ready(*site.members)
+        assert site.put(set_aside, "again") == contents["old cluster"]
+        with site.connect(set_aside) as client:
+            assert (len(client.get(OLD_KEY).kvs), len(client.get(NEW_KEY).kvs)) == (1, 0)
