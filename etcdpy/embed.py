@@ -48,7 +48,8 @@ from etcdpy.foundation.metrics.process import process_families
 from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
 from etcdpy.net.http1.listening import check_listen_urls
 from etcdpy.operations.console.console import Console, routes_when_off
-from etcdpy.operations.fencing import files as fencing_files
+from etcdpy.operations.fencing.files import read_append_time
+from etcdpy.operations.fencing.first_start import check_set_aside
 from etcdpy.operations.fencing.guard import Guard
 from etcdpy.raft.errors import MalformedMessage
 from etcdpy.server.background.corruption_check import DataInconsistent, check_before_start
@@ -70,7 +71,7 @@ from etcdpy.server.report.raft_status import raft_status
 from etcdpy.server.runtime import NS_PER_S, Runtime
 from etcdpy.server.space.defragmentation import defragment, is_worthwhile
 from etcdpy.server.startup import bootstrap, force_flag, root_user
-from etcdpy.server.startup.advice import must_join, with_archive, with_database_reminder, with_way_out
+from etcdpy.server.startup.advice import with_archive, with_database_reminder, with_way_out
 from etcdpy.server.startup.crash_note import CrashNote, may_be_damage
 from etcdpy.server.startup.databases import DatabaseFiles
 from etcdpy.server.startup.fence import Fence
@@ -172,7 +173,7 @@ class Server:
             scheduler=Scheduler(self._loop.call_soon),
             extension=V2Extension,
         )
-        appended_at = fencing_files.read_append_time(bootstrap.layout(config).wal_dir)
+        appended_at = read_append_time(bootstrap.layout(config).wal_dir)
         with explained(databases.path):
             runtime = Runtime(config, log, cluster, platform, self._fail)
         self._runtime, self._platform = runtime, platform
@@ -565,8 +566,7 @@ async def _check_first_start(config: Config, log: Logger, root_password: str) ->
     where = bootstrap.layout(config)
     with explained(where.backend):
         bootstrap.check_no_database(where, _databases_before_start(config, log))
-    if fencing_files.is_set_aside(where) and not (config.is_joining or config.join):
-        raise BootstrapError(must_join(where.data_dir / fencing_files.SET_ASIDE_NAME))
+    check_set_aside(config, log)
     config.create_tokens()
     if not (config.is_joining or config.join):
         _check_root_password(config, root_password)

@@ -165,9 +165,22 @@ RECOVER_FLAGS = (
         "set-aside", False, "Keep the data in --data-dir as member.before-TIME, so that the member can join"
     ),
     Flag(
-        "go-back", "", "With --in-place, put back the data with this cluster id or name, and remove its fence"
+        "go-back",
+        "",
+        "With --in-place, put back the data of this cluster id, copy or `previous`, without its fence",
     ),
-    Flag("dry-run", False, "Show what each source has and which would be chosen, and build nothing"),
+    Flag(
+        "other-member",
+        (),
+        "Description of another member, or its directory to set aside or go back too (repeatable)",
+    ),
+    Flag("require-auth", False, "Build nothing if the data has no authentication"),
+    Flag("resume-command", "", "For scripts: the command that members name after an interruption"),
+    Flag(
+        "dry-run",
+        False,
+        "Show what each source has and which would be chosen; without sources, describe --data-dir",
+    ),
     Flag("choose", "", "Build from this one of the sources, even if others have writes that it lacks"),
     Flag("name", "", "Name of the new member (default: that of the replaced or the first directory)"),
     Flag("initial-advertise-peer-urls", "", "Peer URLs of the new member (default: those that it had)"),

@@ -15,6 +15,7 @@ Read `rule` first, then `guard`.
     guard       collects the reports, and acts on the decision
     knowledge   builds this member's report; `saver` stores what it has learned
     contacts    the other clusters that a member has met, and its logs and metrics about them
+    first_start keeps a member that was set aside from bootstrapping
     asking      the requests to other peer ports, also to those of etcd and earlier releases
     last_write  finds the last write of a client in a member's log
     files       what is stored: the record, the last write, and the marks of `etcdpyutl recover`

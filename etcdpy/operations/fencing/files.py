@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 from etcdpy.operations.fencing import codec
 from etcdpy.server.startup.fence import LAST_WRITE_NAME, RECORD_NAME
+from etcdpy.server.startup.unfinished_recovery import RESUME_NAME
 from etcdpy.storage import wal
 
 if TYPE_CHECKING:
@@ -115,14 +116,20 @@ def read_set_aside(layout: Layout) -> LogTail | None:
     return _read(layout.data_dir / SET_ASIDE_NAME, codec.decode_tail)
 
 
-def write_set_aside(layout: Layout, tail: LogTail) -> Path:
+def read_kept_name(layout: Layout) -> str:
+    """Return the name of the copy that `recover --set-aside` has made, or an empty text."""
+    return _read(layout.data_dir / SET_ASIDE_NAME, lambda fields: str(fields["kept"])) or ""
+
+
+def write_set_aside(layout: Layout, tail: LogTail, kept_name: str) -> Path:
     path = layout.data_dir / SET_ASIDE_NAME
-    wal.replace_file(wal.RealFiles(), path, _encode(codec.encode_tail(tail)))
+    wal.replace_file(wal.RealFiles(), path, _encode(codec.encode_tail(tail) | {"kept": kept_name}))
     return path
 
 
 def remove_set_aside(files: wal.Files, layout: Layout) -> None:
-    wal.remove_file(files, layout.data_dir / SET_ASIDE_NAME)
+    for name in (RESUME_NAME, SET_ASIDE_NAME):
+        wal.remove_file(files, layout.data_dir / name)
 
 
 def read_went_back(layout: Layout, cluster_id: int) -> float | None:

@@ -12,11 +12,21 @@ if TYPE_CHECKING:
 
 # The phase follows after a dot. See `commands.utl.recover.exchange`.
 JOURNAL_NAME: Final = "recovery-in-progress"
+# Holds the value of `--resume-command`, which a script passes.
+RESUME_NAME: Final = "resume-command"
 
 
 def in_place_command(layout: Layout) -> str:
     """Return the command, without sources, that works on this member's data from any directory."""
     return f"etcdpyutl recover {in_place_flags(layout.data_dir.absolute(), layout.wal_dir.absolute())}"
+
+
+def read_resume_command(layout: Layout) -> str:
+    """Return the command of the script that was last working on this member's data, or an empty text."""
+    try:
+        return (layout.data_dir / RESUME_NAME).read_text(encoding="utf-8", errors="replace")
+    except OSError:
+        return ""
 
 
 def unfinished_exchange(layout: Layout) -> str:
@@ -32,7 +42,10 @@ def unfinished_exchange(layout: Layout) -> str:
 def unfinished_recovery(layout: Layout) -> str:
     """Return why the member must not start, or an empty text."""
     mark = layout.data_dir / f"{JOURNAL_NAME}.building"
-    if (text := unfinished_exchange(layout)) or not os.path.exists(mark):
+    text = unfinished_exchange(layout)
+    if (text or os.path.exists(mark)) and (command := read_resume_command(layout)):
+        return f"a recovery has not finished, and nothing is lost. Stop all members, and run: {command}"
+    if text or not os.path.exists(mark):
         return text
     return (
         f"a recovery of {layout.data_dir} has not finished. Run `{in_place_command(layout)}` again with its "

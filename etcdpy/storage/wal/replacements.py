@@ -22,13 +22,14 @@ class Replacements:
 
     Attributes:
         unbroken_from: the log has every entry from this index to its end. 0 if it ends in a gap.
+        term_starts: the first index of each term, and that term.
     """
 
     def __init__(self, discard_from: Callable[[int], None]) -> None:
         self._discard_from = discard_from
         self.unbroken_from = 0
         self._last_index = 0
-        self._term_starts: list[tuple[int, int]] = []  # the first index of each term, and that term
+        self.term_starts: list[tuple[int, int]] = []
         self._received_index = 0  # of a leader's snapshot that no entry has followed yet
         self._first_doubtful = 0  # the first entry that this snapshot replaces, or 0
 
@@ -42,15 +43,15 @@ class Replacements:
         self._truncate(index)
         if index > self._last_index + 1 or not self.unbroken_from:
             self.unbroken_from = index
-        if not self._term_starts or self._term_starts[-1][1] != term:
-            self._term_starts.append((index, term))
+        if not self.term_starts or self.term_starts[-1][1] != term:
+            self.term_starts.append((index, term))
         self._last_index = index
 
     def add_snapshot(self, index: int, term: int, commit: int) -> None:
         """Add the record of a snapshot. `commit` is the commit index of the last hard state before it."""
-        position = bisect_left(self._term_starts, (index + 1, 0))
+        position = bisect_left(self.term_starts, (index + 1, 0))
         # One leader never replaces its own entries. After another term, only committed entries are certain.
-        if position and self._term_starts[position - 1][1] != term:
+        if position and self.term_starts[position - 1][1] != term:
             self._truncate(index)
             self._first_doubtful = self._first_doubtful or commit + 1
         if index > self._last_index:
@@ -66,7 +67,7 @@ class Replacements:
     def _truncate(self, first: int) -> None:
         if first > self._last_index:
             return
-        del self._term_starts[bisect_left(self._term_starts, (first, 0)) :]
+        del self.term_starts[bisect_left(self.term_starts, (first, 0)) :]
         self._last_index = first - 1
         if first <= self.unbroken_from:
             self.unbroken_from = 0

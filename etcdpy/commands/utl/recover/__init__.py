@@ -19,12 +19,13 @@ Read `decision` first, then `recovery`.
     recovery    the steps
     arguments   the sources and the new member, from the command line
     source      the base class of `directory`, `archive` and `snapshot`, which collect facts and load data
+    description a stand-in for a directory on another machine; `describing` writes it
     continuation    applying one source's log to a base
     member_log  reading parts of an intact or damaged log
     replaced    the data that `--in-place` replaces
     scope       the clusters that it replaces, and the record of them
     old_members their members, and the check that those have stopped
-    moves       `--set-aside` and `--go-back`
+    moves       `--set-aside` and `--go-back`; `way_back` chooses what the latter restores
     exchange    moving the new data into the place of the old, despite crashes
     report      the output, as text or JSON
 """

@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import IO, TYPE_CHECKING
 
 from etcdpy.commands.commandline.progress import Progress
-from etcdpy.commands.utl.backup.flags import open_catalog, read_moment, read_timeline_id
+from etcdpy.commands.utl.backup.flags import read_moment, read_timeline_id
 from etcdpy.commands.utl.backup.outcome import REVISION_MARGIN, describe_replay
 from etcdpy.commands.utl.backup.restore import backup_notes
 from etcdpy.commands.utl.new_member import data_of
@@ -16,11 +16,11 @@ from etcdpy.commands.utl.recover.decision import covers
 from etcdpy.commands.utl.recover.facts import Facts, Fingerprint, Kind
 from etcdpy.commands.utl.recover.losses import describe_losses, describe_unknown
 from etcdpy.commands.utl.recover.old_members import OldMembers
-from etcdpy.commands.utl.recover.source import Loaded, Source
+from etcdpy.commands.utl.recover.source import Loaded, MemberSource, Source
 from etcdpy.commands.utl.recover.timeline_facts import TimelineChoice, add_members
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.backup.errors import BackupError, DamagedError, NotRestorableError, WrongKeyError
-from etcdpy.operations.backup.moments import Moment
+from etcdpy.operations.backup.moments import Moment, choose_files
 from etcdpy.operations.backup.replay import Replay, replayed
 from etcdpy.operations.fencing.sides import History
 
@@ -29,8 +29,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.utl.recover.directory import DirectorySource
-    from etcdpy.operations.backup.catalog import TimelineCatalog
+    from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
     from etcdpy.raft.messages import Entry
     from etcdpy.server.core.state import State
     from etcdpy.state.cluster.v2_format import ClusterState
@@ -47,14 +46,15 @@ class ArchiveSource(Source):
     def __init__(
         self,
         name: str,
+        catalog: Catalog,
         options: Options,
-        directories: Sequence[DirectorySource],
-        replaced: DirectorySource | None,
+        directories: Sequence[MemberSource],
+        replaced: MemberSource | None,
         scratch_dir: Path | None,
     ) -> None:
         super().__init__(options)
         self._moment = read_moment(options)
-        self._catalog = open_catalog(name, options)
+        self._catalog = catalog
         self._directories = directories
         self._notes: list[Row] = []
         self._final_members: ClusterState | None = None
@@ -110,6 +110,13 @@ class ArchiveSource(Source):
         if timeline_id == self.facts.timeline:
             return losses + describe_losses(self.facts, sources)
         return losses + [describe_unknown(other) for other in sources if other is not self.facts]
+
+    def check_moment(self) -> None:
+        """Raise BackupError unless the archive has the requested moment, and a key opens its base."""
+        if self._moment != Moment():
+            base = choose_files(self._timeline, self._moment).base
+            if base.recipients:
+                self._timeline.archive.identities.check(base.name, base.recipients)
 
     def highest_revision(self) -> int:
         return self._catalog.highest_revision()

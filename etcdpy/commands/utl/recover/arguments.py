@@ -9,14 +9,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CommandError
-from etcdpy.commands.utl.data_directory import MemberLayout, has_member_data, resolve_layout
+from etcdpy.commands.utl.data_directory import MEMBER_DIRECTORY, MemberLayout, has_member_data, resolve_layout
 from etcdpy.commands.utl.database import require_exists
-from etcdpy.commands.utl.recover.exchange import earlier_copies
+from etcdpy.commands.utl.recover.exchange import earlier_copies, find_own_data
 from etcdpy.commands.utl.recover.replaced import Replaced, is_same_place
 from etcdpy.commands.utl.salvage.command import check_apart, check_bump, check_source
 from etcdpy.commands.utl.snapshot import read_member_flags
 from etcdpy.commands.utl.verify import is_bbolt
 from etcdpy.operations.backup.location import parse_url
+from etcdpy.operations.fencing.files import is_set_aside
 from etcdpy.server.startup.unfinished_recovery import unfinished_exchange
 from etcdpy.state.cluster.urls import parse_initial_cluster
 from etcdpy.storage import wal
@@ -60,6 +61,28 @@ def find_directories(names: Sequence[str], options: Options) -> dict[str, Layout
     directories = [name for name in paths if Path(name).is_dir()]
     wal_dirs = _read_wal_dirs(directories, options)
     return {name: _find_layout(name, wal_dirs.get(name, ""), options) for name in directories}
+
+
+def find_other_members(target: Layout, options: Options) -> list[Layout]:
+    """Return the values of `--other-member` that are directories, without the target."""
+    paths = [name for name in options.texts("other-member") if not Path(name).is_file()]
+    for name in paths:
+        require_exists(Path(name).absolute().parent)
+    layouts = {Path(name).resolve(): resolve_layout(name, "") for name in paths}
+    return [layout for layout in layouts.values() if not is_same_place(layout, target)]
+
+
+def without_empty(names: Sequence[str]) -> list[str]:
+    """Leave out the members that were set aside without data. An interrupted run may have done that."""
+
+    def is_empty(name: str) -> bool:
+        layout = _member_at(Path(name))
+        return not is_url(name) and is_set_aside(layout) and find_own_data(layout) is None
+
+    kept = [name for name in names if not is_empty(name)]
+    if names and not kept:
+        raise CommandError(f"{' and '.join(names)}: there is no data to recover from")
+    return kept
 
 
 def check_target(target: Layout, names: Sequence[str], directories: Mapping[str, Layout]) -> None:
@@ -143,17 +166,27 @@ def choice_command(options: Options, *flags: str) -> str:
 def _check_form(names: Sequence[str], options: Options) -> None:
     """Raise CommandError unless the sources and flags give one form of the command."""
     sets_aside = options.is_set("set-aside")
-    if sets_aside and (names or options.is_set("dry-run") or "go-back" in options.given):
-        raise _bad("--set-aside takes no source, no --dry-run and no --go-back")
-    changes_data = sets_aside or (options.is_set("in-place") and not options.is_set("dry-run"))
-    if "go-back" in options.given and (names or not changes_data or not options.text("go-back")):
-        raise _bad("--go-back needs a cluster id or a copy, and --in-place, but no source and no --dry-run")
+    is_dry = options.is_set("dry-run")
+    has_others = bool(options.texts("other-member"))
+    if sets_aside and (names or is_dry or has_others or "go-back" in options.given):
+        raise _bad("--set-aside takes no source, no --dry-run, no --other-member and no --go-back")
+    if "go-back" in options.given:
+        has_target = has_others if is_dry else options.is_set("in-place")
+        if names or not has_target or not options.text("go-back"):
+            raise _bad(
+                "--go-back needs a cluster id or a copy, and --in-place, but no source and no --dry-run"
+            )
+    elif has_others and not (options.is_set("in-place") and names):
+        raise _bad("--other-member needs --in-place, with sources or --go-back")
     for flag in ("in-place", "set-aside"):
         if options.is_set(flag) and not options.text("data-dir"):
             raise _bad(f"--{flag} needs the member's --data-dir")
-    if not (names or changes_data) or not all(names):
+    needs_no_source = (
+        sets_aside or has_others or (options.is_set("in-place") != is_dry and options.text("data-dir"))
+    )
+    if not (names or needs_no_source) or not all(names):
         raise _bad("recover requires sources: data directories, snapshots, or the URL of an archive")
-    if not options.text("data-dir") and not options.is_set("dry-run"):
+    if not options.text("data-dir") and not is_dry:
         raise _bad("--data-dir must name the new directory. To only compare the sources, pass --dry-run")
 
 
@@ -178,6 +211,14 @@ def _find_layout(name: str, wal_dir: str, options: Options) -> Layout:
         layout = next(
             (own for own in (target, *earlier_copies(target)) if is_same_place(own, layout)), layout
         )
+    member = _member_at(path)
+    is_target = options.is_set("in-place") and path.resolve() == Path(options.text("data-dir")).resolve()
+    if (
+        (is_set_aside(member) or is_target)
+        and not has_member_data(layout)
+        and not unfinished_exchange(member)
+    ):
+        layout = find_own_data(replace(member, wal_dir=layout.wal_dir)) or layout
     if not layout.snap_dir.is_dir() and any(path.glob("*/timeline.json")):
         raise _bad(f"{name} is an archive, so name it by its URL: {path.absolute().as_uri()}")
     if is_bbolt(layout.backend):
@@ -186,10 +227,15 @@ def _find_layout(name: str, wal_dir: str, options: Options) -> Layout:
             f"etcdpyutl import --from={shlex.quote(str(layout.snap_dir.parent.parent))} --data-dir=NEW"
         )
     is_empty = not (has_member_data(layout) or unfinished_exchange(layout))
-    if is_empty and options.is_set("in-place") and path.resolve() == Path(options.text("data-dir")).resolve():
+    if is_empty and is_target:
         raise CommandError(f"{name} has no data. If its volume is mounted, leave it out of the sources")
     check_source(layout, options, has_wal_flag=bool(wal_dir))
     return layout
+
+
+def _member_at(path: Path) -> Layout:
+    """Return the layout for a data directory, or for its `member`."""
+    return resolve_layout(str(path.parent if path.name == MEMBER_DIRECTORY else path), "")
 
 
 def _bad(text: str) -> CommandError:

@@ -13,10 +13,19 @@ from typing import IO, TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.utl.data_directory import create_data_directory, resolve_layout
-from etcdpy.commands.utl.recover import arguments, moves
-from etcdpy.commands.utl.recover.exchange import Exchange, locked_exchange
+from etcdpy.commands.utl.recover import arguments
+from etcdpy.commands.utl.recover.describing import describe_member
+from etcdpy.commands.utl.recover.description import DescriptionSource
+from etcdpy.commands.utl.recover.moves import StoppedMember, naming_resume_command, stopped_members
 from etcdpy.commands.utl.recover.recovery import Recovery, errors_of
 from etcdpy.commands.utl.recover.report import Report
+from etcdpy.commands.utl.recover.way_back import (
+    PREVIOUS,
+    Holdings,
+    find_cluster,
+    find_ways_back,
+    plan_going_back,
+)
 from etcdpy.commands.utl.salvage.command import REPORT_MEMORY_BYTES
 from etcdpy.server.startup.unfinished_recovery import unfinished_exchange
 
@@ -24,6 +33,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.utl.recover.exchange import Exchange
     from etcdpy.server.startup.bootstrap import Layout
 
 # The result lists lost keys, so it waits among the staged files for the run that finishes the exchange.
@@ -36,16 +46,34 @@ def recover(words: Sequence[str], options: Options) -> None:
     arguments.check_flags(names, options)
     layout = resolve_layout(options.text("data-dir"), options.text("wal-dir"))
     report = Report(is_json=options.text("write-out") == "json")
-    if options.is_set("set-aside") or (options.is_set("in-place") and not options.is_set("dry-run")):
-        _change_in_place(names, layout, options, report)
-        return
-    directories = _find_directories(names, layout, options)
-    recovery = Recovery(layout, options, report)
     if options.is_set("dry-run"):
-        with recovery.opened(names, directories, None):
+        _preview(names, layout, options, report)
+    elif options.is_set("set-aside") or options.is_set("in-place"):
+        _change_in_place(names, layout, options, report)
+    else:
+        _build_elsewhere(arguments.without_empty(names), layout, options, report)
+
+
+def _preview(names: Sequence[str], layout: Layout, options: Options, report: Report) -> None:
+    if options.text("go-back"):
+        described = {name: DescriptionSource(name, options) for name in options.texts("other-member")}
+        members = {name: source.holdings for name, source in described.items()}
+        report.end_planned(plan_going_back(members, options.text("go-back")))
+    elif not names:
+        with errors_of(options.text("data-dir")):
+            report.end_described(layout, *describe_member(layout, options))
+    else:
+        names = arguments.without_empty(names)
+        recovery = Recovery(layout, options, report)
+        with recovery.opened(names, _find_directories(names, layout, options), None):
+            recovery.show_description()
             recovery.preview()
         report.end_dry_run()
-        return
+
+
+def _build_elsewhere(names: Sequence[str], layout: Layout, options: Options, report: Report) -> None:
+    directories = _find_directories(names, layout, options)
+    recovery = Recovery(layout, options, report)
     with _spooled_file(layout.data_dir) as details:
         with (
             create_data_directory(layout, directories.values()) as staging,
@@ -57,50 +85,89 @@ def recover(words: Sequence[str], options: Options) -> None:
 
 def _change_in_place(names: Sequence[str], layout: Layout, options: Options, report: Report) -> None:
     back_to = Path(options.text("go-back")).name
-    only_moves = bool(back_to) or options.is_set("set-aside")
-    if not unfinished_exchange(layout):  # fail before any directory is created
-        if not names and not only_moves:
+    has_task = bool(names or back_to) or options.is_set("set-aside")
+    layouts = [layout, *arguments.find_other_members(layout, options)]
+    if not any(map(unfinished_exchange, layouts)):  # fail before any directory is created
+        if not has_task:
             text = f"recover requires sources, and {layout.data_dir} has no interrupted recovery to finish"
             raise CommandError(text, EXIT_BAD_ARGUMENTS)
-        _find_directories(names, layout, options)
+        _find_directories(arguments.without_empty(names), layout, options)
     command = hashlib.sha256(json.dumps(options.argv).encode()).hexdigest()
     try:
-        with locked_exchange(layout, options.seconds("timeout")) as exchange:
-            if (journal := exchange.finish_interrupted()) is not None:
+        with stopped_members(layouts, options, command) as members:
+            target, *others = members
+            for other in others:
+                other.exchange.finish_interrupted()
+            if (journal := target.exchange.finish_interrupted()) is not None:
                 sys.stderr.write(f"Finished the interrupted exchange of the data in {layout.data_dir}.\n")
-                is_done = journal.command == command or not (names or only_moves)
-                _print_result(exchange, sys.stdout if is_done else sys.stderr)
+                # Going back with several members has more steps after this one.
+                is_done = not has_task or (journal.command == command and not (back_to and others))
+                _print_result(target.exchange, sys.stdout if is_done else sys.stderr)
                 if is_done:
                     return
-            if back_to:
-                report.end_gone_back(layout, moves.go_back(layout, exchange, options, back_to, command))
-            elif only_moves:
-                report.end_set_aside(layout, moves.set_aside(layout, exchange, options, command))
-            else:
-                _build_in_place(names, layout, options, report, exchange, command)
+            if options.is_set("set-aside"):
+                target.note_resume_command(options.text("resume-command"))
+                report.end_set_aside(layout, target.set_aside())
+                return
+            with naming_resume_command(members, options):
+                if back_to:
+                    _go_back(members, back_to, report)
+                else:
+                    _build_in_place(arguments.without_empty(names), members, options, report, command)
     except OSError as error:
         if error.filename is None and error.strerror and not isinstance(error, BrokenPipeError):
             raise CommandError(f"write {layout.data_dir}: {error.strerror.lower()}") from error
         raise
 
 
+def _go_back(members: Sequence[StoppedMember], target: str, report: Report) -> None:
+    if len(members) == 1:
+        (member,) = members
+        cluster = (
+            find_cluster({member.name: member.read_holdings()}, target) if target == PREVIOUS else target
+        )
+        report.end_gone_back(member.layout, member.go_back(cluster))
+        return
+    plan = plan_going_back({member.name: member.read_holdings() for member in members}, target)
+    for member in members:
+        if member.name in plan.set_aside:
+            member.set_aside()
+    for member in members:
+        if member.name in plan.go_back:
+            member.go_back(plan.go_back[member.name])
+    report.end_planned(plan, is_done=True)
+
+
 def _build_in_place(
-    names: Sequence[str], layout: Layout, options: Options, report: Report, exchange: Exchange, command: str
+    names: Sequence[str], members: Sequence[StoppedMember], options: Options, report: Report, command: str
 ) -> None:
+    """Build the member, and set the others aside before it gets its data. So no crash leaves two clusters."""
+    target, *others = members
+    exchange = target.exchange
     kept_name = exchange.new_kept_name()
     kept = exchange.places_of(kept_name) if kept_name else []
-    directories = _find_directories(names, layout, options)
-    recovery = Recovery(layout, options, report)
+    directories = _find_directories(names, target.layout, options)
+    recovery = Recovery(target.layout, options, report)
     scratch_dir = exchange.staging.data_dir
     with (
         exchange.building(kept_name, command),
         _spooled_file(scratch_dir) as details,
-        recovery.opened(names, directories, scratch_dir),
         (scratch_dir / _RESULT_NAME).open("x", encoding="utf-8") as result,
     ):
-        member = recovery.build(exchange.staging, details)
-        report.end_built(member, details, result, kept, recovery.ways_back(exchange, kept_name))
+        with recovery.opened(names, directories, scratch_dir):
+            member = recovery.build(exchange.staging, details)
+        for other in others:
+            other.set_aside()
+        ways_back = find_ways_back(
+            [_after_keeping(target, kept_name), *map(StoppedMember.read_holdings, others)]
+        )
+        report.end_built(member, details, result, kept, ways_back)
     _print_result(exchange, sys.stdout)
+
+
+def _after_keeping(member: StoppedMember, kept_name: str) -> Holdings:
+    current, copies = member.read_holdings()
+    return Holdings(None, {kept_name: current, **copies} if current and member.exchange.has_log else copies)
 
 
 def _find_directories(names: Sequence[str], layout: Layout, options: Options) -> dict[str, Layout]:

@@ -15,11 +15,13 @@ from itertools import permutations
 from typing import TYPE_CHECKING
 
 from etcdpy.commands.utl.recover.facts import Kind
+from etcdpy.operations.fencing.sides import History
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from etcdpy.commands.utl.recover.facts import Facts, Fingerprint
+    from etcdpy.operations.fencing.sides import Record
 
 
 class Code(StrEnum):
@@ -93,7 +95,9 @@ def decide(sources: Sequence[Facts]) -> Decision:
         with_keys = [source.name for source in used if source.revision is None or source.revision_max > 1]
         return replace(refusal, recommended=with_keys[0]) if len(with_keys) == 1 else refusal
     beaten = {pair.own.name for pair in pairs if _is_beaten(pair)}
-    ranked = sorted(logs, key=lambda one: (one.name not in beaten, *_rank(one)), reverse=True)
+    ranked = sorted(
+        logs, key=lambda log: (log.name not in beaten, *_rank(log), not log.is_described), reverse=True
+    )
     complete = [one for one in ranked if one.name not in beaten and len(_covered(one, pairs)) == len(logs)]
     if not complete:
         return _explain(ranked[0], pairs)
@@ -111,6 +115,14 @@ def decide(sources: Sequence[Facts]) -> Decision:
 def are_related(own: Facts, other: Facts) -> bool:
     """Return whether two sources provably come from one bootstrap or restore."""
     return _compare(own, other).is_related
+
+
+def is_superseded(old: Facts, recovered: Facts, record: Record) -> bool:
+    """Return whether a recovery has taken all that a source has, so that its result is the better source."""
+    history = History(old.cluster_id, old.history_id)
+    ends = [index for known, index in record.log_ends.items() if known.cluster_id and known.matches(history)]
+    is_read = bool(old.cluster_id and ends) and old.last_index <= max(ends) and not old.is_end_unknown
+    return is_read and not recovered.damage and old.revision is not None and old.revision <= record.revision
 
 
 def belong_together(own: Facts, other: Facts) -> bool:
@@ -146,7 +158,7 @@ def last_shared_request(own: Facts, other: Facts) -> int:
 
 def _continuation(base: Facts, damaged: Facts) -> int:
     """Return the index after which the log of a damaged source continues an intact one, or 0."""
-    if base.damage or not damaged.unbroken_from:
+    if base.damage or base.is_described or not damaged.unbroken_from:
         return 0
     if base.kind is Kind.SNAPSHOT:
         index = base.committed if damaged.name in base.continued_by else 0
@@ -220,6 +232,10 @@ def _rank(source: Facts) -> tuple[int, int, bool]:
 
 def _compare(own: Facts, other: Facts) -> _Pair:
     is_related = bool(own.history_id) and own.history_id == other.history_id
+    # A description has too few requests to show this, if the archive lags.
+    is_related |= any(
+        first.archived_in == second.timeline != "" for first, second in ((own, other), (other, own))
+    )
     # After `--force-new-cluster`, both sides use the same terms and indexes for different entries.
     trusts_terms = not (_excludes(own, other) or _excludes(other, own))
     shared = 0
@@ -328,9 +344,11 @@ def _explain(best: Facts, pairs: Sequence[_Pair]) -> Decision:
     if not pair.difference or not pair.shared:
         reason = f"the logs of {names} do not overlap. {best.name} looks newer, but that cannot be proved"
         return Decision(Code.NO_OVERLAP, reason, recommended=recommended)
+    # A later term does not show that the other writes were never acknowledged.
+    gives_up_nothing = len(pairs) == 2 and not (best.writes_after(pair.shared) or other.damage)
     return Decision(
         Code.OTHER_WRITES,
         f"{best.name} has the newest log, but lacks the writes of {other.name} after index {pair.shared}, "
         "which may have been acknowledged",
-        recommended=recommended,
+        recommended=other.name if gives_up_nothing else None,
     )

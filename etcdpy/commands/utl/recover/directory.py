@@ -20,7 +20,7 @@ from etcdpy.commands.utl.new_member import inherited_backup_notes
 from etcdpy.commands.utl.recover import member_log
 from etcdpy.commands.utl.recover.continuation import continued
 from etcdpy.commands.utl.recover.facts import Facts, Fingerprint, Kind
-from etcdpy.commands.utl.recover.source import Loaded, Source
+from etcdpy.commands.utl.recover.source import Loaded, MemberSource
 from etcdpy.commands.utl.salvage.command import salvaged_data, write_report
 from etcdpy.commands.utl.salvage.log import Log
 from etcdpy.commands.utl.salvage.rebuild import LEASE_TTL_MIN_S, open_database
@@ -78,16 +78,12 @@ class _Head(NamedTuple):
     small_rows: Mapping[Bucket, Sequence[Row]] = {}
 
 
-class DirectorySource(Source):
+class DirectorySource(MemberSource):
     """A data directory, which stays locked until `stack` is closed.
 
     Attributes:
         members: the members of its cluster, as far as the log shows them.
         own_record: that of its own member, if the log or the database has it.
-        place: the timeline of the continuous backup that it has last used.
-        is_fenced: whether its member has met a cluster that replaces its own.
-        record: that of the recovery which has begun its cluster.
-        is_restored: whether a restore may have raised its revision.
     """
 
     def __init__(self, name: str, layout: Layout, options: Options, stack: ExitStack) -> None:
@@ -140,6 +136,11 @@ class DirectorySource(Source):
         if _may_hide_force(tail, head):
             damage = facts.damage or "the log has lost its end, which may have removed members"
             facts = replace(facts, damage=damage, is_end_unknown=True)
+        # The raft snapshot of a restore is in the bootstrap term. Any later one may hide writes.
+        self.has_written = any(
+            entry.write_id or (not entry.content and entry.term > BOOTSTRAP_TERM)
+            for entry in entries.values()
+        )
         has_data = facts.has_data or facts.history_id
         self.facts = replace(
             facts, pending_writes=facts.writes_after(head.applied or 0), is_unused=not has_data
@@ -181,12 +182,12 @@ class DirectorySource(Source):
                 unbroken_from = member_log.find_unbroken_start(self.layout)
         return replace(self.facts, damage=damage, unbroken_from=unbroken_from, is_verified=True)
 
-    @property
-    def has_written(self) -> bool:
-        """Whether a client may have written since its cluster began."""
-        # The raft snapshot of a restore is in the bootstrap term. Any later one may hide writes.
-        entries = self.facts.entries.values()
-        return any(entry.write_id or (not entry.content and entry.term > BOOTSTRAP_TERM) for entry in entries)
+    def read_terms(self) -> list[tuple[int, int]]:
+        """Return the first index of each term that the log still has, and that term. Nothing if in doubt."""
+        if self._is_log_complete:
+            with suppress(wal.WalError, DecodeError):
+                return member_log.read_terms(self.layout)
+        return []
 
     def read_members(self, scratch_dir: Path | None) -> OldMembers:
         return self._old_members

@@ -43,10 +43,10 @@ from etcdpy.commands.utl.lock import lock_for_reading
 from etcdpy.commands.utl.ownership import hand_over, hand_over_tree
 from etcdpy.foundation.fsync import sync_path
 from etcdpy.foundation.interruption import DeferredSignals
-from etcdpy.operations.fencing.files import SET_ASIDE_NAME, WENT_BACK_NAME
+from etcdpy.operations.fencing.files import SET_ASIDE_NAME, WENT_BACK_NAME, read_kept_name
 from etcdpy.server.startup import crash_note
 from etcdpy.server.startup.bootstrap import STAGING_NAME, Layout, make_directories
-from etcdpy.server.startup.unfinished_recovery import JOURNAL_NAME, in_place_command
+from etcdpy.server.startup.unfinished_recovery import JOURNAL_NAME, RESUME_NAME, in_place_command
 from etcdpy.storage import wal
 
 if TYPE_CHECKING:
@@ -54,7 +54,8 @@ if TYPE_CHECKING:
 
 KEPT_PREFIX: Final = "member.before"
 _STAGED: Final = f"{STAGING_NAME}/{MEMBER_DIRECTORY}"
-_KEPT_NAME: Final = re.compile(r"member\.before[^/]*")
+_MARK_NAMES: Final = (SET_ASIDE_NAME, WENT_BACK_NAME, RESUME_NAME)
+_KEPT_NAME: Final = re.compile(r"member\.before[^/]*|\.\./[^/]+\.before-[^/]+/member")
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,8 +158,11 @@ class Exchange:
         """Return the names of the earlier copies that a member can go back to, newest first."""
         snap, log = self._parts
         names = sorted((path.name for path in snap.home.glob(f"{KEPT_PREFIX}*")), reverse=True)
+        names += [path.name for path in _copies_beside(self._layout)]
         return [
-            name for name in names if os.path.isdir(snap.inside(name)) and any(log.inside(name).glob("*.wal"))
+            name
+            for name in names
+            if os.path.isdir(snap.inside(_place_of(name))) and any(log.inside(_place_of(name)).glob("*.wal"))
         ]
 
     @property
@@ -166,13 +170,13 @@ class Exchange:
         return wal.exists(self._layout.wal_dir)
 
     def log_of(self, copy_name: str) -> Path:
-        return self._parts[1].inside(copy_name)
+        return self._parts[1].inside(_place_of(copy_name))
 
     def go_back(self, copy_name: str, kept_name: str, command: str) -> None:
         """Exchange the data with one of the `usable_copies`."""
         with DeferredSignals():
             self.clean()
-            self._finish(self._begin(copy_name, kept_name, command))
+            self._finish(self._begin(_place_of(copy_name), kept_name, command))
 
     def set_aside(self, kept_name: str, command: str) -> None:
         """Exchange the data with none."""
@@ -269,7 +273,7 @@ class Exchange:
     def _files_in(self, directory: Path) -> list[Path]:
         """Return the member's files. `--wal-dir` may be the data directory, which also has the journal."""
         # A start creates its crash note even if it is refused, which can happen between any two renames.
-        others = (self._layout.lock.name, crash_note.NAME, SET_ASIDE_NAME, WENT_BACK_NAME, *VOLUME_NAMES)
+        others = (self._layout.lock.name, crash_note.NAME, *_MARK_NAMES, *VOLUME_NAMES)
         paths = sorted(directory.iterdir()) if directory.is_dir() else []
         return [
             path for path in paths if not (path.is_dir() or path.name in others or JOURNAL_NAME in path.name)
@@ -312,10 +316,27 @@ def earlier_copies(layout: Layout) -> list[Layout]:
         log = next((home / name / "wal" for home in homes if os.path.isdir(home / name / "wal")), None)
         place = place or layout.data_dir / name
         copies.append(MemberLayout(place, log or place / "wal"))
-    # The Jobs in `deploy/restore` rename the whole data directory.
-    beside = sorted(glob.glob(f"{glob.escape(str(layout.data_dir))}.before-*"), reverse=True)
-    copies += (resolve_layout(path, "") for path in beside)
+    copies += (resolve_layout(str(path), "") for path in _copies_beside(layout))
     return [copy for copy in copies if _may_have_data(copy)]
+
+
+def find_own_data(layout: Layout) -> Layout | None:
+    """Return a member's data. If it has none, return the copy that waits for a recovery to end, if any."""
+    if _may_have_data(layout):
+        return layout
+    names = [read_kept_name(layout), *(path.name for path in _copies_beside(layout))]
+    copies = {copy.data_dir.name: copy for copy in earlier_copies(layout)}
+    return next((copies[name] for name in names if name in copies), None)
+
+
+def _copies_beside(layout: Layout) -> list[Path]:
+    """Return the whole data directories that the scripts and Jobs up to 0.7.0 have renamed, newest first."""
+    return sorted(map(Path, glob.glob(f"{glob.escape(str(layout.data_dir))}.before-*")), reverse=True)
+
+
+def _place_of(copy_name: str) -> str:
+    """Return the directory of a copy's `snap` and `wal`, relative to the data directory."""
+    return copy_name if copy_name.startswith(KEPT_PREFIX) else f"../{copy_name}/{MEMBER_DIRECTORY}"
 
 
 def _may_have_data(copy: Layout) -> bool:

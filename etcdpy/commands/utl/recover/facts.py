@@ -90,6 +90,8 @@ class Facts:
         damage: the first finding.
         unbroken_from: despite the damage, the log has every entry from this index to `last_index`; or 0.
         continued_by: the directories whose logs provably continue this snapshot.
+        archived_in: the timeline to which a described member has uploaded.
+        is_described: whether it is only the description of a directory.
         is_verified: whether all of its data was checked for damage.
         is_end_unknown: whether it may have data that `entries` do not describe.
         is_unused: whether it is a member that has never received a request or a snapshot.
@@ -110,6 +112,8 @@ class Facts:
     damage: str = ""
     unbroken_from: int = 0
     continued_by: frozenset[str] = frozenset()
+    archived_in: str = ""
+    is_described: bool = False
     is_verified: bool = False
     is_end_unknown: bool = False
     is_unused: bool = False

@@ -81,7 +81,20 @@ def read_committed(layout: Layout, wanted: set[int]) -> dict[int, Fingerprint]:
 
 def find_unbroken_start(layout: Layout) -> int:
     """Return the index from which an intact log has every entry, or 0. Raises WalError."""
-    return _scan(layout, 0, set())[1]
+    return _scan(layout, 0, set())[1].unbroken_from
+
+
+def read_terms(layout: Layout) -> list[tuple[int, int]]:
+    """Return the first index of each term in the unbroken end of a log, and that term. Raises WalError.
+
+    Return nothing for a forced member, whose entries share their terms and indexes with different ones.
+    """
+    changes, replacements = _scan(layout, 0, set(), wants_changes=True)
+    first = replacements.unbroken_from
+    if not first or any(change.is_forced for change in changes.values()):
+        return []
+    starts = {max(index, first): term for index, term in replacements.term_starts}
+    return list(starts.items())
 
 
 def has_torn_end(layout: Layout) -> bool:
@@ -101,7 +114,9 @@ def _segments_from(layout: Layout, index: int) -> Iterator[SegmentScan]:
     return scan_segments(files, layout.wal_dir, names[first:])
 
 
-def _scan(layout: Layout, first_index: int, wanted: set[int]) -> tuple[dict[int, Fingerprint], int]:
+def _scan(
+    layout: Layout, first_index: int, wanted: set[int], *, wants_changes: bool = False
+) -> tuple[dict[int, Fingerprint], Replacements]:
     found: dict[int, Fingerprint] = {}
     snapshots: dict[int, Fingerprint] = {}
 
@@ -115,9 +130,9 @@ def _scan(layout: Layout, first_index: int, wanted: set[int]) -> tuple[dict[int,
         record = scan.record
         while scan.advance():
             if record.kind is _ENTRY:
-                _, term, index, _ = read_entry_head(record.body) or _parse_head(record.body)
+                kind, term, index, _ = read_entry_head(record.body) or _parse_head(record.body)
                 replacements.add_entry(index, term)
-                if index in wanted:
+                if index in wanted or (wants_changes and kind):
                     found.update(fingerprints([raft_pb2.Entry.FromString(record.body)]))
             elif record.kind is _STATE:
                 state = record.body
@@ -127,7 +142,7 @@ def _scan(layout: Layout, first_index: int, wanted: set[int]) -> tuple[dict[int,
                 if mark.index in wanted:
                     snapshots[mark.index] = Fingerprint(mark.term)
     replacements.finish()
-    return snapshots | found, replacements.unbroken_from
+    return snapshots | found, replacements
 
 
 def fingerprints(entries: Iterable[raft_pb2.Entry]) -> dict[int, Fingerprint]:

@@ -1,28 +1,29 @@
-"""`--set-aside` and `--go-back`, which move a stopped member's data without building any."""
+"""`--set-aside` and `--go-back`, which move the data of stopped members without building any."""
 
 from __future__ import annotations
 
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.utl.data_directory import future_owner
 from etcdpy.commands.utl.ownership import hand_over
+from etcdpy.commands.utl.recover.exchange import Exchange, locked_exchange
 from etcdpy.commands.utl.recover.old_members import check_stopped
-from etcdpy.commands.utl.recover.replaced import Replaced, read_current
+from etcdpy.commands.utl.recover.replaced import read_copies, read_current
+from etcdpy.commands.utl.recover.way_back import Holdings, find_copy, history_of, is_in_place
 from etcdpy.operations.fencing import files
 from etcdpy.operations.fencing.sides import History, LogTail
 from etcdpy.server.runtime import NS_PER_S
 from etcdpy.server.startup.fence import FENCED_NAME
+from etcdpy.server.startup.unfinished_recovery import RESUME_NAME, unfinished_recovery
 from etcdpy.storage import wal
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterator, Sequence
     from pathlib import Path
 
     from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.utl.recover.exchange import Exchange
     from etcdpy.commands.utl.recover.facts import Facts
     from etcdpy.commands.utl.recover.replaced import OldData
     from etcdpy.server.startup.bootstrap import Layout
@@ -43,126 +44,102 @@ class Moved(NamedTuple):
     kept: Sequence[Path]
 
 
-class WayBack(NamedTuple):
-    """A value for `--go-back`, and the data that it restores."""
+class StoppedMember:
+    """A locked data directory. All methods raise CommandError and OSError.
 
-    target: str
-    facts: Facts
+    Args:
+        command: a digest of the command line, for the journal.
+    """
+
+    def __init__(self, layout: Layout, exchange: Exchange, options: Options, command: str) -> None:
+        self.layout = layout
+        self.exchange = exchange
+        self._options = options
+        self._command = command
+
+    @property
+    def name(self) -> str:
+        return str(self.layout.data_dir)
+
+    def read_holdings(self) -> Holdings:
+        copies = read_copies(self.layout, self._options)
+        usable = {name: copies[name] for name in self.exchange.usable_copies() if name in copies}
+        return Holdings(read_current(self.layout, self._options), usable)
+
+    def set_aside(self) -> Moved:
+        """Keep the member's data as a copy, and forbid it to bootstrap."""
+        current = read_current(self.layout, self._options)
+        kept_name = self.exchange.new_kept_name()
+        if current is not None or not files.is_set_aside(self.layout):
+            # The mark comes first, so that no crash leaves an empty member without it.
+            self._hand_over(files.write_set_aside(self.layout, _tail_of(current), kept_name))
+        self.exchange.set_aside(kept_name, self._command)
+        return Moved(None if current is None else current.facts, self._places_of(kept_name))
+
+    def go_back(self, target: str) -> Moved:
+        """Put back the copy that has a name or a cluster id, and remove its fence."""
+        holdings = self.read_holdings()
+        current = holdings.current
+        if current is not None and is_in_place(holdings, target):
+            self._revive(self.layout.wal_dir, current.facts)
+            return Moved(current.facts, [])
+        if current is not None and not self._options.is_set("skip-peer-check"):
+            check_stopped(current.members.urls)  # they would lose their quorum, or become a second cluster
+        name = find_copy(self.name, holdings, target)
+        facts = holdings.copies[name].facts
+        self._revive(self.exchange.log_of(name), facts)
+        kept_name = self.exchange.new_kept_name()
+        self.exchange.go_back(name, kept_name, self._command)
+        files.remove_set_aside(wal.RealFiles(), self.layout)
+        return Moved(facts, self._places_of(kept_name))
+
+    def note_resume_command(self, command: str) -> None:
+        """Store what the member names if it cannot start, or remove that for an empty text."""
+        path = self.layout.data_dir / RESUME_NAME
+        if command:
+            wal.replace_file(wal.RealFiles(), path, command.encode(errors="replace"))
+            self._hand_over(path)
+        else:
+            wal.remove_file(wal.RealFiles(), path)
+
+    def _revive(self, wal_dir: Path, facts: Facts) -> None:
+        """Remove a fence. Going back counts as a write, so that a leftover member sets no new one."""
+        self._hand_over(files.write_went_back(self.layout, facts.cluster_id, time.time_ns() / NS_PER_S))
+        wal.remove_file(wal.RealFiles(), wal_dir / FENCED_NAME)
+
+    def _places_of(self, kept_name: str) -> list[Path]:
+        return self.exchange.places_of(kept_name) if kept_name else []
+
+    def _hand_over(self, path: Path) -> None:
+        hand_over(future_owner(self.layout, ()), path)
 
 
-def set_aside(layout: Layout, exchange: Exchange, options: Options, command: str) -> Moved:
-    """Keep the member's data as a copy, and forbid it to bootstrap. Raises CommandError and OSError."""
-    current = read_current(layout, options)
-    if current is not None or not files.is_set_aside(layout):
-        # The mark comes first, so that no crash leaves an empty member without it.
-        hand_over(future_owner(layout, ()), files.write_set_aside(layout, _tail_of(current)))
-    kept_name = exchange.new_kept_name()
-    exchange.set_aside(kept_name, command)
-    return Moved(
-        None if current is None else current.facts, exchange.places_of(kept_name) if kept_name else []
-    )
-
-
-def go_back(layout: Layout, exchange: Exchange, options: Options, target: str, command: str) -> Moved:
-    """Put back the copy with a name or a cluster id, without its fence. Raises CommandError and OSError."""
+@contextmanager
+def stopped_members(
+    layouts: Sequence[Layout], options: Options, command: str
+) -> Iterator[list[StoppedMember]]:
+    """Lock data directories. Raises CommandError and OSError."""
     with ExitStack() as stack:
-        replaced = Replaced(layout, [], options, stack)
-    copies = _usable_copies(replaced, exchange)
-    current = replaced.current
-    if current is not None and _is_in_place(current, copies, target):
-        _revive(layout, layout.wal_dir, current.facts)
-        return Moved(current.facts, [])
-    if not options.is_set("skip-peer-check"):  # its members would lose their quorum, or split the brain
-        check_stopped(replaced.members.urls)
-    name = _find_copy(copies, current, target)
-    _revive(layout, exchange.log_of(name), copies[name].facts)
-    kept_name = exchange.new_kept_name()
-    exchange.go_back(name, kept_name, command)
-    return Moved(copies[name].facts, exchange.places_of(kept_name) if kept_name else [])
+        exchanges = [
+            stack.enter_context(locked_exchange(layout, options.seconds("timeout"))) for layout in layouts
+        ]
+        yield [StoppedMember(*pair, options, command) for pair in zip(layouts, exchanges, strict=True)]
 
 
-def find_ways_back(replaced: Replaced, exchange: Exchange, kept_name: str) -> list[WayBack]:
-    """Return what `--go-back` can restore after the current data is kept. The likeliest comes first."""
-    copies = _usable_copies(replaced, exchange)
-    if replaced.current is not None and exchange.has_log:
-        copies = {kept_name: replaced.current, **copies}
-    ways = []
-    for name in sorted(copies, key=lambda name: _is_attempt(copies[name], replaced.all)):
-        cluster = f"{copies[name].facts.cluster_id:x}"
-        is_unique = list(_of_cluster(copies, cluster)) == [name]
-        ways.append(WayBack(cluster if is_unique else name, copies[name].facts))
-    return ways
-
-
-def describe(facts: Facts) -> str:
-    """Return the cluster and the revision of a member's data."""
-    cluster = f"cluster {facts.cluster_id:x}" if facts.cluster_id else "an unknown cluster"
-    if facts.revision is None:
-        return f"{cluster} at an unknown revision"
-    return f"{cluster} at revision {'up to ' if facts.pending_writes else ''}{facts.revision_max}"
-
-
-def _is_attempt(old: OldData, others: Sequence[OldData]) -> bool:
-    """Return whether data comes from a recovery that was never used, or that its members have not joined."""
-    if old.record is None:
-        return False
-    sizes = [len(other.facts.members) for other in others if other.facts.cluster_id in old.record.cluster_ids]
-    return not old.has_written or len(old.facts.members) == 1 < max(sizes, default=0)
-
-
-def _usable_copies(replaced: Replaced, exchange: Exchange) -> dict[str, OldData]:
-    by_name = {copy.data_dir.name: old for copy, old in replaced.copies.items()}
-    return {name: by_name[name] for name in exchange.usable_copies() if name in by_name}
-
-
-def _of_cluster(copies: Mapping[str, OldData], target: str) -> dict[str, OldData]:
-    return {name: old for name, old in copies.items() if _has_id(old.facts, target)}
-
-
-def _has_id(facts: Facts, target: str) -> bool:
-    """Return whether data belongs to a cluster. An empty member that has bootstrapped only has its id."""
-    is_equal = bool(facts.cluster_id) and f"{facts.cluster_id:x}" == target.lower().lstrip("0")
-    return is_equal and not facts.is_unused
-
-
-def _is_in_place(current: OldData, copies: Mapping[str, OldData], target: str) -> bool:
-    """Return whether the member has the data of a cluster, and no copy of it is further or different."""
-    own = current.facts
-    return _has_id(own, target) and all(
-        old.facts.last_index <= own.last_index and _history_of(old.facts).matches(_history_of(own))
-        for old in _of_cluster(copies, target).values()
-    )
-
-
-def _find_copy(copies: Mapping[str, OldData], current: OldData | None, target: str) -> str:
-    if target in copies:
-        return target
-    found = _of_cluster(copies, target)
-    has_rival = current is not None and _has_id(current.facts, target)
-    if len(found) == 1 and not has_rival:
-        return next(iter(found))
-    if found:
-        problem = f"this member has several copies of cluster {target}, so give --go-back the name of one"
-    else:
-        problem = (
-            f"--go-back={target} must name a copy that has a log, or its cluster; check --wal-dir too. If "
-            "this member has no data of that cluster, use --set-aside, and start it with --join"
-        )
-    lines = [f"  {name}: {describe(old.facts)}" for name, old in (found or copies).items()]
-    if current is not None:
-        lines.append(f"  in use: {describe(current.facts)}")
-    raise CommandError("\n".join([f"{problem}. Nothing was changed", *lines]))
-
-
-def _revive(layout: Layout, wal_dir: Path, facts: Facts) -> None:
-    """Remove a fence. Going back counts as a write, so that a leftover recovered member sets no new one."""
-    now = time.time_ns() / NS_PER_S
-    hand_over(future_owner(layout, ()), files.write_went_back(layout, facts.cluster_id, now))
-    wal.remove_file(wal.RealFiles(), wal_dir / FENCED_NAME)
-
-
-def _history_of(facts: Facts) -> History:
-    return History(facts.cluster_id, facts.history_id)
+@contextmanager
+def naming_resume_command(members: Sequence[StoppedMember], options: Options) -> Iterator[None]:
+    """Let members that cannot start name `--resume-command`, until the block has succeeded."""
+    for member in members:
+        member.note_resume_command(options.text("resume-command"))
+    try:
+        yield
+    except BaseException:
+        for member in members:
+            if not (files.is_set_aside(member.layout) or unfinished_recovery(member.layout)):
+                member.note_resume_command("")
+        raise
+    for member in members:
+        member.note_resume_command("")
 
 
 def _tail_of(current: OldData | None) -> LogTail:
@@ -171,4 +148,4 @@ def _tail_of(current: OldData | None) -> LogTail:
     facts = current.facts
     recent = sorted(facts.entries)[-_DESCRIBED_ENTRIES:]
     others = (index for index in recent if facts.entries[index].content and not facts.entries[index].write_id)
-    return LogTail(_history_of(facts), facts.member_id, facts.last_index, frozenset(others))
+    return LogTail(history_of(facts), facts.member_id, facts.last_index, frozenset(others))

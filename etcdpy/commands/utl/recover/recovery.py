@@ -7,10 +7,12 @@ import sys
 import time
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
+from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.utl.backup.flags import open_catalog
 from etcdpy.commands.utl.backup.outcome import REVISION_MARGIN
 from etcdpy.commands.utl.database import REVISION_MAX
 from etcdpy.commands.utl.new_member import MemberData, write_new_member
@@ -23,19 +25,24 @@ from etcdpy.commands.utl.recover.decision import (
     are_related,
     covers,
     decide,
+    is_superseded,
     last_shared_request,
 )
+from etcdpy.commands.utl.recover.describing import describe_source
+from etcdpy.commands.utl.recover.description import DescriptionSource, is_description
 from etcdpy.commands.utl.recover.directory import DirectorySource
+from etcdpy.commands.utl.recover.exchange import find_own_data
 from etcdpy.commands.utl.recover.facts import Facts, Kind
 from etcdpy.commands.utl.recover.losses import describe_losses
-from etcdpy.commands.utl.recover.moves import WayBack, find_ways_back
 from etcdpy.commands.utl.recover.old_members import check_stopped
-from etcdpy.commands.utl.recover.replaced import OldData, Replaced
+from etcdpy.commands.utl.recover.replaced import OldData, Replaced, read_copy
 from etcdpy.commands.utl.recover.report import Choice, NewMember, Report
 from etcdpy.commands.utl.recover.scope import Scope
 from etcdpy.commands.utl.recover.snapshot import SnapshotSource
 from etcdpy.commands.utl.salvage.accounts import with_root_password
-from etcdpy.commands.utl.salvage.command import read_root_password
+from etcdpy.commands.utl.salvage.command import check_source, read_root_password
+from etcdpy.commands.utl.verify import is_bbolt
+from etcdpy.foundation.advice import SEE_RECOVERY
 from etcdpy.operations.backup.errors import BackupError, DamagedError, NotRestorableError, SettingError
 from etcdpy.operations.fencing.files import Notes, write_notes
 from etcdpy.server.base.errors import UnreadableEntry
@@ -49,11 +56,9 @@ from etcdpy.storage.wal.entry_reader import EntryUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
-    from pathlib import Path
 
     from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.utl.recover.exchange import Exchange
-    from etcdpy.commands.utl.recover.source import Loaded, Source
+    from etcdpy.commands.utl.recover.source import Loaded, MemberSource, Source
     from etcdpy.server.startup.bootstrap import Layout
 
 
@@ -66,6 +71,7 @@ class Recovery:
         self._report = report
         self._sources: dict[str, Source] = {}
         self._directories: list[DirectorySource] = []
+        self._descriptions: list[DescriptionSource] = []
         self._archives: list[ArchiveSource] = []
         self._snapshots: list[SnapshotSource] = []
         self._replaced: Replaced | None = None
@@ -76,29 +82,15 @@ class Recovery:
         self, names: Sequence[str], directories: Mapping[str, Layout], scratch_dir: Path | None
     ) -> Iterator[None]:
         """Read the facts of all sources, and keep their members from starting."""
-        options = self._options
         try:
             with ExitStack() as stack:
-                for name, layout in directories.items():
-                    with errors_of(name):
-                        self._directories.append(DirectorySource(name, layout, options, stack))
-                if options.is_set("in-place"):
-                    with errors_of(options.text("data-dir")):
-                        self._replaced = Replaced(self._layout, self._directories, options, stack)
-                    self._check_stopped()
-                for name in names:
-                    with errors_of(name):
-                        if arguments.is_url(name):
-                            self._archives.append(
-                                ArchiveSource(
-                                    name, options, self._directories, self._replaced_source, scratch_dir
-                                )
-                            )
-                        elif name not in directories:
-                            self._snapshots.append(SnapshotSource(name, options, scratch_dir, stack))
-                sources: list[Source] = [*self._directories, *self._archives, *self._snapshots]
-                sources.sort(key=lambda source: names.index(source.facts.name))
-                self._sources = {source.facts.name: source for source in sources}
+                self._open_members(names, directories, stack)
+                opened = {source.facts.name: source for source in self._members_data}
+                self._sources = {
+                    name: source
+                    for name in names
+                    if (source := opened.get(name) or self._open_backup(name, scratch_dir, stack)) is not None
+                }
                 self._check_successor()
                 self._read_overlaps()
                 yield
@@ -110,8 +102,21 @@ class Recovery:
     def preview(self) -> None:
         """Report the choice and what it leaves out. Raises CommandError if there is none."""
         source, _ = self._choose()
+        self._check_unknown_revisions(source.facts)
+        if isinstance(source, ArchiveSource):
+            with errors_of(source.facts.name):
+                source.check_moment()
         self._find_scope(None)
         self._report.warnings += self._omissions(source.facts)
+        if isinstance(source, DescriptionSource) and source.data is not None:
+            self._report.show_other_member(source.member_name or f"{source.facts.member_id:x}")
+
+    def show_description(self) -> None:
+        """Describe the only source, if it is a directory. It may be one that cannot be chosen unasked."""
+        if len(self._sources) == len(self._directories) == 1 and self._report.is_json:
+            (directory,) = self._directories
+            self._verify(directory)
+            self._report.add_description(describe_source(directory, self._options))
 
     def build(self, staging: Layout, details: IO[str]) -> NewMember:
         """Write the new member, and describe its data in `details`. Raises CommandError."""
@@ -125,6 +130,7 @@ class Recovery:
                 revision = max(self._new_revision(source, loaded.revision), loaded.data.last_record + 1)
                 data = loaded.data if root_hash is None else with_root_password(loaded.data, root_hash)
                 data = self._with_parent_timeline(data, source)
+                has_auth = self._check_auth(data)
                 scope = self._find_scope(staging.data_dir)
                 removed = frozenset() if scope is None else scope.member_ids
                 with errors_of(source.facts.name):
@@ -132,7 +138,6 @@ class Recovery:
                 if scope is not None and (record := scope.record(source.facts, self._began_at)) is not None:
                     write_notes(wal.RealFiles(), staging.wal_dir, cluster.id, Notes(record))
                 loaded.describe(details, revision)
-                has_auth = dict(data.contents.items(Bucket.AUTH)).get(ENABLED_KEY) == b"\x01"
         except BackendError as error:
             raise CommandError(
                 f"cannot write {options.text('data-dir')} ({error}): is the disk full?"
@@ -149,14 +154,83 @@ class Recovery:
         client_url = urls[0] if urls else "CLIENT-URL"
         return NewMember(options.text("data-dir"), wal_dir, cluster, client_url, revision, has_auth, fenced)
 
-    def ways_back(self, exchange: Exchange, kept_name: str) -> list[WayBack]:
-        return [] if self._replaced is None else find_ways_back(self._replaced, exchange, kept_name)
+    def _open_members(
+        self, names: Sequence[str], directories: Mapping[str, Layout], stack: ExitStack
+    ) -> None:
+        """Open the directories, the descriptions, and the data that `--in-place` replaces."""
+        options = self._options
+        for name, layout in directories.items():
+            with errors_of(name):
+                self._directories.append(DirectorySource(name, layout, options, stack))
+        others = options.texts("other-member")
+        files = filter(is_description, dict.fromkeys([*names, *others]))
+        descriptions = [DescriptionSource(name, options) for name in files]
+        if options.is_set("in-place"):
+            with errors_of(options.text("data-dir")):
+                descriptions = self._without_own(descriptions, names, stack)
+                self._replaced = Replaced(self._layout, self._directories, options, stack)
+            for layout in arguments.find_other_members(self._layout, options):
+                self._replaced.add_directory(layout, self._directories, options, stack)
+            for description in descriptions:
+                self._replaced.add_description(description, is_other_member=description.facts.name in others)
+            self._check_stopped()
+        for description in descriptions:
+            for directory in self._directories:
+                if description.is_about(directory.facts):
+                    description.check_matches(directory.facts, directory.layout.data_dir)
+        self._descriptions = [source for source in descriptions if source.facts.name in names]
+
+    def _without_own(
+        self, descriptions: list[DescriptionSource], names: Sequence[str], stack: ExitStack
+    ) -> list[DescriptionSource]:
+        """Return the descriptions of other members. This member's directory takes the place of its own."""
+        own = find_own_data(self._layout)
+        if not descriptions or own is None or is_bbolt(own.backend):
+            return descriptions
+        facts = read_copy(own, self._options).facts
+        for description in descriptions:
+            if description.is_about(facts):
+                description.check_matches(facts, own.data_dir)
+                if (name := description.facts.name) in names:
+                    check_source(own, self._options, has_wal_flag=False)
+                    self._directories.append(DirectorySource(name, own, self._options, stack))
+        return [description for description in descriptions if not description.is_about(facts)]
+
+    def _open_backup(self, name: str, scratch_dir: Path | None, stack: ExitStack) -> Source | None:
+        """Open a snapshot or an archive. Return None for an empty archive that is not needed."""
+        options = self._options
+        with errors_of(name):
+            if not arguments.is_url(name):
+                self._snapshots.append(SnapshotSource(name, options, scratch_dir, stack))
+                return self._snapshots[-1]
+            catalog = open_catalog(name, options)
+            if not catalog.timelines and options.text("choose") not in ("", name):
+                self._report.warnings.append(
+                    f"{name} is empty. If clients may have seen a higher revision than the new member's, "
+                    "recover again with a larger --bump-revision"
+                )
+                return None
+            replaced = self._replaced_source
+            self._archives.append(
+                ArchiveSource(name, catalog, options, self._members_data, replaced, scratch_dir)
+            )
+            return self._archives[-1]
+
+    def _check_auth(self, data: MemberData) -> bool:
+        """Return whether the data has authentication. Raises CommandError if `--require-auth` needs it."""
+        has_auth = dict(data.contents.items(Bucket.AUTH)).get(ENABLED_KEY) == b"\x01"
+        if self._options.is_set("require-auth") and not has_auth:
+            raise CommandError(
+                "this data has no authentication, so anyone could use the cluster, and nothing was built. "
+                f"Add a login first. {SEE_RECOVERY}"
+            )
+        return has_auth
 
     def _load(self, scratch_dir: Path, stack: ExitStack) -> tuple[Source, Loaded]:
         """Load the best data. Only loading reads all files of an archive, so it can change the choice."""
         while True:
             source, decision = self._choose()
-            self._check_unknown_revisions(source.facts, self._directories)
+            self._check_unknown_revisions(source.facts)
             base = self._sources[decision.base or source.facts.name]
             with errors_of(base.facts.name):
                 try:
@@ -212,17 +286,30 @@ class Recovery:
         return [source.facts for source in self._sources.values()]
 
     @property
+    def _members_data(self) -> list[MemberSource]:
+        """The sources that are directories or their descriptions."""
+        return [*self._directories, *self._descriptions]
+
+    @property
     def _replaced_source(self) -> DirectorySource | None:
         return None if self._replaced is None else self._replaced.source
 
+    @property
+    def _unlisted(self) -> list[MemberSource]:
+        """The readable data that is replaced without being a source."""
+        others = [] if self._replaced is None else self._replaced.other_sources
+        return [
+            source
+            for source in (self._replaced_source, *others)
+            if source and source not in self._members_data
+        ]
+
     def _old_data(self) -> list[OldData]:
-        return [] if self._replaced is None else self._replaced.all
+        return [] if self._replaced is None else [*self._replaced.all, *self._replaced.others]
 
     def _read_overlaps(self) -> None:
         """Add to each source's facts its entries near the ends of all logs."""
-        sources = list(self._sources.values())
-        if self._replaced_source is not None and self._replaced_source not in sources:
-            sources.append(self._replaced_source)
+        sources = [*self._sources.values(), *self._unlisted]
         windows = _merged([window for source in sources for window in source.facts.windows])
         for source in sources:
             name = source.facts.name
@@ -248,12 +335,17 @@ class Recovery:
         if requested:
             reason = "--choose names it. Writes that only other sources have are left out"
             return Decision(Code.REQUESTED, reason, requested)
-        decision = decide(self._facts())
+        decision = decide(self._contenders())
         if decision.chosen and any(archive.choice.left_out for archive in self._archives):
             return replace(
                 decision, reason=f"{decision.reason}. Writes that only other timelines have are left out"
             )
         return decision
+
+    def _contenders(self) -> list[Facts]:
+        """Leave out the sources of an earlier recovery whose result is a source too, as in a repetition."""
+        results = [(source.facts, source.record) for source in self._members_data if source.record]
+        return [old for old in self._facts() if not any(is_superseded(old, *result) for result in results)]
 
     def _require_choice(self, decision: Decision) -> Source:
         if decision.chosen is not None:
@@ -294,7 +386,7 @@ class Recovery:
 
     def _check_successor(self) -> None:
         """Refuse if a fenced directory proves that a later cluster has served, and nothing shows how far."""
-        for directory in filter(None, dict.fromkeys([*self._directories, self._replaced_source])):
+        for directory in (*self._members_data, *self._unlisted):
             is_known = self._highest_revision() > directory.facts.revision_max + REVISION_MARGIN // 2
             if not directory.is_fenced or is_known:
                 continue
@@ -317,13 +409,14 @@ class Recovery:
     def _omissions(self, chosen: Facts) -> Iterator[str]:
         """Yield warnings about the data that is not used."""
         others = [facts for facts in self._facts() if self._options.text("choose") and facts is not chosen]
-        directories = list(self._directories)
+        directories = [*self._members_data, *self._unlisted]
+        others += [source.facts for source in self._unlisted]
         replaced = self._replaced
-        if replaced is not None and replaced.current is not None and replaced.source not in directories:
-            others.append((replaced.source or replaced.current).facts)
-            directories += filter(None, [replaced.source])
+        if replaced is not None and replaced.current is not None and replaced.source is None:
+            others.append(replaced.current.facts)
         if replaced is not None:
-            others += replaced.unreported_copies(chosen)
+            listed = {directory.layout.data_dir.name for directory in self._directories}
+            others += [old for old in replaced.unreported_copies(chosen) if Path(old.name).name not in listed]
         has_moment = not {"revision", "time", "index"}.isdisjoint(self._options.given)
         for snapshot in (source.facts for source in self._snapshots):
             if snapshot.revision == chosen.revision_max and snapshot.committed > chosen.last_index:
@@ -344,11 +437,15 @@ class Recovery:
                     "higher one than the new member's, recover again with a larger --bump-revision"
                 )
 
-    def _check_unknown_revisions(self, chosen: Facts, directories: Sequence[DirectorySource]) -> None:
+    def _check_unknown_revisions(self, chosen: Facts) -> None:
         """Refuse if a restore may have raised the unreadable revision of another cluster's directory."""
-        for other in (one.facts for one in directories if one.is_restored and one.facts.revision is None):
+        described = [source for source in self._unlisted if isinstance(source, DescriptionSource)]
+        for source in (*self._members_data, *described):
+            other = source.facts
             is_same = other.name == chosen.name or are_related(chosen, other)
-            if not is_same and self._options.text("choose") and "bump-revision" not in self._options.given:
+            is_passed_over = source in described or bool(self._options.text("choose"))
+            is_unknown = source.is_restored and other.revision is None and not is_same
+            if is_unknown and is_passed_over and "bump-revision" not in self._options.given:
                 raise CommandError(
                     f"the last revision of {other.name} is unknown, and a restore may have raised it. Pass a "
                     "--bump-revision above every revision that clients have seen"

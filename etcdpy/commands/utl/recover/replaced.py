@@ -17,7 +17,7 @@ from etcdpy.commands.utl.data_directory import has_member_data
 from etcdpy.commands.utl.lock import lock_for_reading
 from etcdpy.commands.utl.recover import member_log
 from etcdpy.commands.utl.recover.directory import DirectorySource
-from etcdpy.commands.utl.recover.exchange import earlier_copies
+from etcdpy.commands.utl.recover.exchange import earlier_copies, find_own_data
 from etcdpy.commands.utl.recover.facts import Facts, Kind
 from etcdpy.commands.utl.recover.old_members import OldMembers
 from etcdpy.commands.utl.recover.snapshot import SnapshotSource
@@ -30,11 +30,13 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.utl.recover.description import DescriptionSource
+    from etcdpy.commands.utl.recover.source import MemberSource
     from etcdpy.operations.fencing.sides import Record
     from etcdpy.server.startup.bootstrap import Layout
     from etcdpy.state.cluster.member import MemberRecord
 
-_UNREADABLE: Final = (
+UNREADABLE: Final = (
     CommandError,
     OSError,
     DecodeError,
@@ -67,8 +69,9 @@ class Replaced:
     Attributes:
         current: None if the member has no data.
         source: the same data, unless etcd has written it.
-        copies: its earlier copies, newest first.
-        all: the current data and those copies.
+        all: the current data and its earlier copies, newest first.
+        others: the data and the copies of the other members that are known.
+        other_sources: the data of those members, as far as it is readable.
     """
 
     def __init__(
@@ -82,9 +85,31 @@ class Replaced:
         elif has_member_data(layout):
             self.source = self.source or DirectorySource(str(layout.data_dir), layout, options, stack)
             self.current = summarize(self.source)
-        self.copies = {copy: _read_copy(copy, options) for copy in earlier_copies(layout)}
         self.all = [] if self.current is None else [self.current]
-        self.all += self.copies.values()
+        self.all += read_copies(layout, options).values()
+        self.others: list[OldData] = []
+        self.other_sources: list[MemberSource] = []
+
+    def add_directory(
+        self, layout: Layout, listed: Sequence[DirectorySource], options: Options, stack: ExitStack
+    ) -> None:
+        """Add the data directory of another member."""
+        own = find_own_data(layout)
+        if own is not None:
+            source = next((source for source in listed if is_same_place(source.layout, own)), None)
+            if source is None and not is_bbolt(own.backend):
+                with suppress(*UNREADABLE):
+                    source = DirectorySource(str(own.data_dir), own, options, stack)
+            self.others.append(read_copy(own, options) if source is None else summarize(source))
+            self.other_sources += filter(None, [source])
+        self.others += [read_copy(copy, options) for copy in earlier_copies(layout) if copy != own]
+
+    def add_description(self, source: DescriptionSource, *, is_other_member: bool) -> None:
+        """Add the copies of a described member. Its data counts too, as a source's or as another member's."""
+        if source.data is not None and is_other_member:
+            self.others.append(source.data)
+            self.other_sources.append(source)
+        self.others += source.copies.values()
 
     @property
     def members(self) -> OldMembers:
@@ -93,7 +118,7 @@ class Replaced:
     def unreported_copies(self, chosen: Facts) -> list[Facts]:
         """Return the copies that may be ahead of the choice, if no earlier recovery has warned of them.
 
-        That is so if the member has no data, because a person or Compose's script has set it aside.
+        That is so if the member has no data, because it was set aside.
         """
         if self.current is not None:
             return []
@@ -104,12 +129,17 @@ class Replaced:
         ]
 
 
+def read_copies(layout: Layout, options: Options) -> dict[str, OldData]:
+    """Return what can be read of a member's earlier copies, by name and newest first."""
+    return {copy.data_dir.name: read_copy(copy, options) for copy in earlier_copies(layout)}
+
+
 def read_current(layout: Layout, options: Options) -> OldData | None:
     """Return what can be read of a stopped member's data, however damaged. None if it has no data."""
     if not has_member_data(layout):
         return None
     with lock_for_reading(layout, options.seconds("timeout")):
-        return _read_copy(layout, options)
+        return read_copy(layout, options)
 
 
 def is_same_place(first: Layout, second: Layout) -> bool:
@@ -122,9 +152,10 @@ def summarize(source: DirectorySource) -> OldData:
     )
 
 
-def _read_copy(layout: Layout, options: Options) -> OldData:
+def read_copy(layout: Layout, options: Options) -> OldData:
+    """Return what can be read of data that no member uses."""
     name = str(layout.data_dir)
-    with suppress(*_UNREADABLE), ExitStack() as stack:
+    with suppress(*UNREADABLE), ExitStack() as stack:
         if is_bbolt(layout.backend):
             return _read_etcd(layout, options)
         return summarize(DirectorySource(name, layout, options, stack))
@@ -135,14 +166,14 @@ def _read_etcd(layout: Layout, options: Options) -> OldData:
     members = OldMembers()
     member = None
     facts = Facts(str(layout.data_dir), Kind.DIRECTORY)
-    with suppress(*_UNREADABLE):
+    with suppress(*UNREADABLE):
         tail = member_log.read_intact_tail(layout)
         members = tail.old_members
         ids = tail.identity
         facts = replace(facts, cluster_id=ids.cluster_id, member_id=ids.member_id, committed=tail.committed)
         member = next((record for record in tail.members if record.id == tail.identity.member_id), None)
     without_hash = replace(options, values={**options.values, "skip-hash-check": True})
-    with suppress(*_UNREADABLE), ExitStack() as stack:
+    with suppress(*UNREADABLE), ExitStack() as stack:
         database = SnapshotSource(str(layout.backend), without_hash, None, stack)
         facts = replace(facts, revision=database.facts.revision)
         stored = database.read_members(None)

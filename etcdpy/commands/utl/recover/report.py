@@ -12,7 +12,7 @@ from typing import IO, TYPE_CHECKING, Final, NamedTuple
 from etcdpy.commands.utl.data_directory import resolve_layout
 from etcdpy.commands.utl.recover.decision import Code
 from etcdpy.commands.utl.recover.facts import Kind
-from etcdpy.commands.utl.recover.moves import describe
+from etcdpy.commands.utl.recover.way_back import describe
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.backup.catalog import time_text
 from etcdpy.server.startup.unfinished_recovery import in_place_command
@@ -23,7 +23,8 @@ if TYPE_CHECKING:
 
     from etcdpy.commands.utl.recover.decision import Decision
     from etcdpy.commands.utl.recover.facts import Facts
-    from etcdpy.commands.utl.recover.moves import Moved, WayBack
+    from etcdpy.commands.utl.recover.moves import Moved
+    from etcdpy.commands.utl.recover.way_back import Plan, WayBack
     from etcdpy.operations.backup.catalog import TimelineCatalog
     from etcdpy.server.startup.bootstrap import Layout
     from etcdpy.state.cluster.bootstrap import Cluster
@@ -70,7 +71,7 @@ class Report:
     """Prints text as soon as it is known, or one JSON object when an `end_` method is called."""
 
     def __init__(self, *, is_json: bool) -> None:
-        self._is_json = is_json
+        self.is_json = is_json
         self.warnings: list[str] = []
         self._left_out: dict[str, list[str]] = {}
         self._fields: dict[str, object] = {"left_out_timelines": self._left_out}
@@ -102,6 +103,37 @@ class Report:
                 f"It is only a copy of {' and of '.join(copied)}, whose cluster does not list this member's "
                 "peer URL. It neither fences that cluster nor gives way to it."
             )
+
+    def show_other_member(self, name: str) -> None:
+        self._fields["run_on"] = name
+        self._print(f"That is a description, so run the command with --in-place on the member {name}.")
+
+    def add_description(self, description: Mapping[str, object]) -> None:
+        self._fields["description"] = description
+
+    def end_described(self, layout: Layout, facts: Facts | None, description: Mapping[str, object]) -> None:
+        if facts is None:
+            self._fields = {"condition": "empty", "has_data": False}
+            self._print(f"{layout.data_dir} has no data.")
+        else:
+            self._fields = _source_fields(facts) | {"has_data": not facts.is_unused or bool(facts.damage)}
+            self._print(_source_line(facts))
+        self.add_description(description)
+        self._print("With `-w json`, the output can stand in for this member as a source on another machine.")
+        self._end()
+
+    def end_planned(self, plan: Plan, *, is_done: bool = False) -> None:
+        self._fields = plan._asdict()
+        empty = [name for name in plan.set_aside if name not in plan.go_back]
+        verb = "is now" if is_done else "would be"
+        self._print(
+            f"Cluster {plan.cluster} {verb} in place in {', '.join(plan.go_back)}.",
+            *(f"{name} has no data of it, and has to join." for name in empty),
+        )
+        if not plan.has_quorum:
+            self.warnings.append("these are too few members for a quorum, so the cluster will not serve")
+        self._print(*self._warning_lines(), *([_AFTER_GOING_BACK] if is_done else []))
+        self._end()
 
     def end_dry_run(self) -> None:
         self._print(*self._warning_lines(), "This was a dry run, so nothing was built.")
@@ -146,7 +178,7 @@ class Report:
         local = member.cluster.local
         steps = _next_steps(member)
         way_back = _steps_back(member, ways_back) if ways_back else []
-        if self._is_json:
+        if self.is_json:
             self._fields |= {
                 "data_dir": member.data_dir,
                 "name": local.name,
@@ -214,7 +246,7 @@ class Report:
         return [f"Warning: {warning}." for warning in self.warnings]
 
     def _print(self, *lines: str) -> None:
-        if not self._is_json:
+        if not self.is_json:
             sys.stdout.writelines(f"{printable(line)}\n" for line in lines)
             sys.stdout.flush()
 
@@ -222,7 +254,7 @@ class Report:
         return json.dumps(self._fields | {"warnings": self.warnings}, separators=(",", ":"))
 
     def _end(self) -> None:
-        if self._is_json:
+        if self.is_json:
             sys.stdout.write(f"{self._json()}\n")
 
 
@@ -301,7 +333,7 @@ def _last_digest(source: Facts) -> str:
 
 def _source_line(source: Facts) -> str:
     """Return a line that does not depend on the other sources, so that machines can be compared."""
-    parts = [f"{_condition(source)} {source.kind}"]
+    parts = [f"{_condition(source)} {source.kind}" + " (described)" * source.is_described]
     if source.kind is not Kind.SNAPSHOT:
         history = f"history {source.history_id:x}" if source.history_id else "history unknown"
         parts += [
@@ -324,6 +356,7 @@ def _source_fields(source: Facts) -> dict[str, object]:
     fields: dict[str, object] = {
         "source": source.name,
         "kind": source.kind,
+        "summary": _source_line(source).removeprefix(f"{source.name}: "),
         "condition": _condition(source),
         "damage": source.damage or None,
         "revision": source.revision,

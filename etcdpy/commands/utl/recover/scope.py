@@ -9,9 +9,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.utl.recover.archive import ArchiveSource
-from etcdpy.commands.utl.recover.directory import DirectorySource
 from etcdpy.commands.utl.recover.old_members import check_stopped, find_listening, lists_any
-from etcdpy.commands.utl.recover.replaced import OldData, summarize
+from etcdpy.commands.utl.recover.replaced import OldData
+from etcdpy.commands.utl.recover.source import MemberSource
 from etcdpy.operations.fencing.sides import History, Record
 
 if TYPE_CHECKING:
@@ -45,14 +45,15 @@ class Scope:
     ) -> None:
         listed = [_describe(source, scratch_dir) for source in sources]
         self.warnings = [warning for old in listed for warning in old.members.warnings]
-        own = list(target.all)
+        known = [*target.all, *target.others]
+        own = known
         if checks_peers:
             # The host may have left a cluster long ago, which still runs without it.
             own = [old for old in own if old is target.current or not _runs_elsewhere(old, new_urls)]
         evidence = [*own, *(old for old in listed if lists_any(old.members, new_urls))]
         self.replaced = [*own, *(old for old in listed if _belongs_to(old, evidence))]
         self.replaced_names = _names(self.replaced)
-        others = [old for old in (*target.all, *listed) if old.facts.name not in self.replaced_names]
+        others = [old for old in (*known, *listed) if old.facts.name not in self.replaced_names]
         self.copied_names = _names(others)
         self._archives = [source for source in sources if isinstance(source, ArchiveSource)]
         if checks_peers:
@@ -114,9 +115,10 @@ class Scope:
 
 
 def _describe(source: Source, scratch_dir: Path | None) -> OldData:
-    if isinstance(source, DirectorySource):
-        return summarize(source)
-    return OldData(source.facts, source.read_members(scratch_dir))
+    members = source.read_members(scratch_dir)
+    if isinstance(source, MemberSource):
+        return OldData(source.facts, members, None, source.record, source.has_written)
+    return OldData(source.facts, members)
 
 
 def _belongs_to(old: OldData, clusters: Sequence[OldData]) -> bool:

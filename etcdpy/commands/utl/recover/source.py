@@ -15,6 +15,8 @@ if TYPE_CHECKING:
     from etcdpy.commands.utl.new_member import MemberData
     from etcdpy.commands.utl.recover.facts import Facts, Fingerprint
     from etcdpy.commands.utl.recover.old_members import OldMembers
+    from etcdpy.operations.backup.archiver.notes import Place
+    from etcdpy.operations.fencing.sides import Record
     from etcdpy.raft.messages import Entry
     from etcdpy.server.core.state import State
     from etcdpy.state.mvcc.key_index import Row
@@ -78,3 +80,21 @@ class Source(ABC):
     def v2_rows(self) -> list[Row]:
         """Return the v2 store at the end of the log, for a base that lacks it."""
         return []
+
+
+class MemberSource(Source):
+    """The data directory of a member, or its description.
+
+    Attributes:
+        place: the timeline of the continuous backup that it has last used.
+        record: that of the recovery which has begun its cluster.
+        is_fenced: whether its member has met a cluster that replaces its own.
+        is_restored: whether a restore may have raised its revision.
+        has_written: whether a client may have written since its cluster began.
+    """
+
+    place: Place | None
+    record: Record | None
+    is_fenced: bool
+    is_restored: bool
+    has_written: bool

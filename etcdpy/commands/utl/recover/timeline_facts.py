@@ -26,8 +26,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
     from pathlib import Path
 
-    from etcdpy.commands.utl.recover.directory import DirectorySource
     from etcdpy.commands.utl.recover.old_members import OldMembers
+    from etcdpy.commands.utl.recover.source import MemberSource
     from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
     from etcdpy.operations.backup.format import Anchor
     from etcdpy.storage.bolt import BoltFile
@@ -49,7 +49,7 @@ class TimelineChoice:
         self,
         catalog: Catalog,
         moment: Moment,
-        directories: Sequence[DirectorySource],
+        directories: Sequence[MemberSource],
         scratch_dir: Path | None,
     ) -> None:
         self._catalog = catalog
@@ -62,7 +62,7 @@ class TimelineChoice:
         self.recommended = ""
         self.left_out: list[TimelineCatalog] = []
 
-    def choose(self, flag: str | None, replaced: DirectorySource | None) -> TimelineCatalog:
+    def choose(self, flag: str | None, replaced: MemberSource | None) -> TimelineCatalog:
         """Return the timeline for a value of `--timeline`. Raises NotRestorableError.
 
         Args:
@@ -77,7 +77,7 @@ class TimelineChoice:
         self.left_out = [timeline for timeline in timelines if timeline is not chosen]
         return chosen
 
-    def _pick(self, replaced: DirectorySource | None, *, wants_latest: bool) -> str:
+    def _pick(self, replaced: MemberSource | None, *, wants_latest: bool) -> str:
         branches = _branches_of(self._catalog.timelines)
         restorable = [branch for branch in branches if not self._by_id[branch.id].is_empty]
         timelines = [self._by_id[branch.id] for branch in worth_restoring(restorable)]
@@ -118,7 +118,7 @@ class TimelineChoice:
         if ahead == [start.parent] and not is_used and not self._has_writes(Rival(chosen), ()):
             self.recommended = ahead[0]
 
-    def _has_writes(self, rival: Rival, directories: Sequence[DirectorySource]) -> bool:
+    def _has_writes(self, rival: Rival, directories: Sequence[MemberSource]) -> bool:
         """Return whether a timeline may have writes that none of these directories has."""
         timeline = self._by_id[rival.id]
         if timeline.is_empty:
@@ -143,7 +143,7 @@ class TimelineChoice:
             return True
 
 
-def _recorded(timelines: Sequence[TimelineCatalog], directories: Sequence[DirectorySource]) -> list[str]:
+def _recorded(timelines: Sequence[TimelineCatalog], directories: Sequence[MemberSource]) -> list[str]:
     """Return the timelines of the directories. If a database is lost, go by its cluster id."""
     recorded = []
     for directory in directories:
@@ -156,7 +156,7 @@ def _recorded(timelines: Sequence[TimelineCatalog], directories: Sequence[Direct
     return recorded
 
 
-def _has_entry(directory: DirectorySource, index: int, wanted: Fingerprint) -> bool:
+def _has_entry(directory: MemberSource, index: int, wanted: Fingerprint) -> bool:
     found = directory.read_entries([range(index, index + 1)]).get(index) or directory.facts.entries.get(index)
     return found is not None and bool(is_same_entry(found, wanted))
 
