@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from contextlib import suppress
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final
@@ -11,18 +10,21 @@ from etcdpy.api.peer.initial_cluster import fetch_members
 from etcdpy.api.peer.recovery import RECOVERY_PATH
 from etcdpy.operations.fencing import codec
 from etcdpy.operations.fencing.sides import Activity, History, Side, Write
+from etcdpy.server.runtime import NS_PER_S
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Collection, Mapping
+    from collections.abc import Awaitable, Callable, Collection, Sequence
 
     from etcdpy.net.http1.client import HttpClient
+    from etcdpy.operations.backup.archiver.survey import TimelineEnd
     from etcdpy.operations.fencing.sides import Record
 
-    # Receives cluster ids. Returns the cluster id and the last revision of each of their timelines, by the
-    # timeline's id. Returns nothing if the archive cannot be read.
-    ReadEnds = Callable[[Collection[int]], Awaitable[Mapping[str, tuple[int, int]]]]
+    # See `find_ends`. It returns nothing if the archive cannot be read.
+    ReadEnds = Callable[[Collection[int], int], Awaitable[Sequence[TimelineEnd]]]
 
 TIMEOUT_S: Final = 2.0
+# An upload can also end while the archive is read.
+_SKEW_S: Final = 10.0
 
 
 class NoReport(Enum):
@@ -64,20 +66,16 @@ async def find_leader(client: HttpClient, url: str, record: Record) -> Side | No
     return None
 
 
-async def find_archived_writer(
-    read_ends: ReadEnds, record: Record, asked: asyncio.Future[None], clock: Callable[[], float]
-) -> Side | None:
+async def find_archived_writer(read_ends: ReadEnds, record: Record, now: float) -> Side | None:
     """Return a report for a replaced cluster whose archive has grown since the recovery.
 
-    The times in an archive come from other clocks. So a timeline that the recovery has not read counts only
-    if it grows while this member waits for the old URLs, which is until `asked` is done.
+    The times in an archive come from other clocks. So they count only for a timeline that the recovery has
+    not read, and only if they are not in the future.
     """
-    ends = await read_ends(record.cluster_ids)
-    known = {timeline: record.archived.get(timeline, revision) for timeline, (_, revision) in ends.items()}
-    if not ends.keys() <= record.archived.keys():
-        await asyncio.wait([asked])
-        ends = {**ends, **await read_ends(record.cluster_ids)}
-    for timeline, (cluster_id, revision) in ends.items():
-        if revision > known.get(timeline, revision):
-            return Side(History(cluster_id), 0, activity=Activity(Write(0, 0, 0, clock())))
+    for end in await read_ends(record.cluster_ids, int(record.time * NS_PER_S)):
+        known = record.archived.get(end.timeline_id)
+        if known is None and end.time_ns <= (now + _SKEW_S) * NS_PER_S:
+            known = max(end.earlier_revision, record.revision)
+        if known is not None and end.revision > known:
+            return Side(History(end.cluster_id), 0, activity=Activity(Write(0, 0, 0, now)))
     return None

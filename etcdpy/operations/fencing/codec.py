@@ -129,8 +129,8 @@ def encode_tail(tail: LogTail) -> Fields:
     return {
         "history": encode_history(tail.history),
         "member_id": tail.member_id,
-        "last_index": tail.last_index,
-        "other_indexes": sorted(tail.other_indexes),
+        "first_index": tail.first_index,
+        "writes": list(tail.writes.items()),
     }
 
 
@@ -138,8 +138,8 @@ def decode_tail(fields: Fields) -> LogTail:
     return LogTail(
         history=decode_history(fields["history"]),
         member_id=int(fields["member_id"]),
-        last_index=int(fields["last_index"]),
-        other_indexes=frozenset(map(int, fields["other_indexes"])),
+        first_index=int(fields["first_index"]),
+        writes={int(index): int(request_id) for index, request_id in fields["writes"]},
     )
 
 

@@ -184,15 +184,16 @@ class Guard:
                 if side is not None:
                     self._receive(side, side.peer_urls)
 
-        async def ask_all() -> None:
-            await asyncio.gather(*map(ask, self._old_urls(record)))
-
-        async with asyncio.TaskGroup() as group:
-            asked = group.create_task(ask_all())
+        async def read_archive() -> None:
             if read_ends is not None:
-                writer = await asking.find_archived_writer(read_ends, record, asked, self._known.clock)
+                writer = await asking.find_archived_writer(read_ends, record, self._known.clock())
                 if writer is not None:
                     self._receive(writer, ())
+
+        began_at = self._loop.time()
+        await asyncio.gather(read_archive(), *map(ask, self._old_urls(record)))
+        if self._loop.time() - began_at >= asking.TIMEOUT_S:  # silent members may have uploaded meanwhile
+            await read_archive()
 
     def _peer_urls(self) -> list[str]:
         member = self._member

@@ -10,7 +10,7 @@ from etcdpy.operations.fencing import files, last_write
 from etcdpy.operations.fencing.files import LeftOut, Notes
 from etcdpy.operations.fencing.rule import count_left_out, witnessed_after
 from etcdpy.operations.fencing.saver import Saver, Stored
-from etcdpy.operations.fencing.sides import Activity, History, LogTail, Side
+from etcdpy.operations.fencing.sides import DESCRIBED_ENTRIES_MAX, Activity, History, LogTail, Side
 from etcdpy.server.report.metric_names import family
 from etcdpy.server.runtime import NS_PER_S
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM, layout
@@ -25,8 +25,6 @@ if TYPE_CHECKING:
 
 # Nothing shows whether an operator has copied the writes that were left out, so the warning ends by itself.
 LEFT_OUT_S: Final = 24 * 3600.0
-# Counting decodes entries. Any before this number count as writes.
-COUNTED_ENTRIES_MAX: Final = 10_000
 
 
 class Knowledge:
@@ -68,7 +66,6 @@ class Knowledge:
         if record is not None and record.time > self.clock():
             # The clock was set back, so the age is unknown. A wrong age must not hide an old cluster's write.
             record = replace(record, time=0.0)
-        has_bootstrapped = member.node.term_at(1) == BOOTSTRAP_TERM and member.node.first_index == 1
         side = Side(
             history=self._history,
             member_id=member.member_id,
@@ -76,13 +73,17 @@ class Knowledge:
             peer_urls=tuple(map(str, member.config.initial_advertise_peer_urls)),
             has_leader=member.node.has_recent_leader,
             has_served=member.node.term > BOOTSTRAP_TERM,
-            is_empty=has_bootstrapped and member.state.store.revision == 1,
+            is_empty=last_write.has_bootstrapped(member.node) and member.state.store.revision == 1,
             activity=self.activity,
             record=record,
             witnessed={} if self._notes is None else self._notes.witnessed,
         )
         if receiver is None:
             return side
+        if receiver.cluster_id == member.cluster_id and member.state.membership.is_removed(
+            receiver.member_id
+        ):
+            return replace(side, activity=Activity())  # `--force-new-cluster` may have forked the log
         return replace(side, left_out=count_left_out(side, receiver, self._read_tail))
 
     def has_witnessed(self, cluster_id: int) -> bool:
@@ -93,16 +94,13 @@ class Knowledge:
     def learn_from_peer(self, peer: Side) -> None:
         """Take over what a member of the same cluster knows."""
         member = self._member
-        # A side that `--force-new-cluster` or a restore has split off has the same ids, but another log.
-        is_removed = member.state.membership.is_removed(peer.member_id)
-        if (
-            is_removed
-            or peer.member_id in member.history_id.foreign
-            or not peer.history.matches(self._history)
-        ):
-            return
-        self._check_log()
-        self.activity = self.activity.merged(peer.activity)
+        # A restore or a bootstrap with the same flags has the same ids, but another log. Its positions would
+        # hide this cluster's writes. Until both have a history id, only the leader is known to share the log.
+        is_leader = peer.has_leader and peer.member_id == member.leader_id
+        is_same_log = is_leader or (bool(member.history_id.value) and peer.history == self._history)
+        if is_same_log and not member.state.membership.is_removed(peer.member_id):
+            self._check_log()
+            self.activity = self.activity.merged(peer.activity)
         if self._notes is None and peer.record is not None:
             self._notes = Notes(peer.record, peer.witnessed)
             self.settle_set_aside()
@@ -159,7 +157,9 @@ class Knowledge:
 
     def _read_tail(self) -> LogTail:
         node = self._member.node
-        first_index = max(node.first_index, node.last_index - COUNTED_ENTRIES_MAX)
-        entries = node.entries(first_index, node.last_index)
-        others = frozenset(entry.index for entry in entries if not last_write.write_id(entry))
-        return LogTail(self._history, self._member.member_id, node.last_index, others)
+        first_index = max(node.first_index, node.last_index - DESCRIBED_ENTRIES_MAX)
+        ids = {
+            entry.index: last_write.write_id(entry) for entry in node.entries(first_index, node.last_index)
+        }
+        writes = {index: request_id for index, request_id in ids.items() if request_id}
+        return LogTail(self._history, self._member.member_id, first_index, writes)

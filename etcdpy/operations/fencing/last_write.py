@@ -72,19 +72,36 @@ def updated(known: Activity, node: RawNode, now: float, client_revocation: bytes
     """Add the entries after `checked_index`. A write among them gets the time `now`."""
     if node.last_index <= known.checked_index:
         return known
-    write = _search(node, known.checked_index, now, client_revocation)
+    write = _search(node, known, now, client_revocation)
     if write is None or (known.write is not None and write.position <= known.write.position):
         write = known.write
     return Activity(write, max(known.checked_index, node.commit), known.went_back_at)
 
 
-def _search(node: RawNode, after_index: int, now: float, client_revocation: bytes) -> Write | None:
+def has_bootstrapped(node: RawNode) -> bool:
+    """Return whether a log still begins with the initial members."""
+    return node.first_index == 1 and node.term_at(1) == BOOTSTRAP_TERM
+
+
+def _search(node: RawNode, known: Activity, now: float, client_revocation: bytes) -> Write | None:
+    after_index = known.checked_index
     compacted_index = node.first_index - 1
+    # With a root password, members that have lost their disks bootstrap and enable authentication themselves.
+    is_new = known.write is None and has_bootstrapped(node)
     for entry in reversed(node.entries(max(after_index, compacted_index) + 1, node.last_index)):
-        if request_id := write_id(entry, client_revocation):
+        request_id = write_id(entry, client_revocation)
+        if request_id and not (is_new and _sets_up_root(entry)):
             return Write(entry.term, entry.index, request_id, now)
     # A snapshot may hide a write, unless it is that of a restore.
     term = node.term_at(compacted_index) or 0
     if compacted_index > after_index and term > BOOTSTRAP_TERM:
         return Write(term, compacted_index, 0, now)
     return None
+
+
+def _sets_up_root(entry: Entry) -> bool:
+    if entry.type or not kind_of(entry.data).startswith("auth_"):
+        return False
+    request = InternalRaftRequest.FromString(entry.data)
+    names = (request.auth_user_add.name, request.auth_role_add.name, request.auth_user_grant_role.user)
+    return request.HasField("auth_enable") or "root" in names

@@ -6,10 +6,13 @@ Each time is in seconds on the clock of the member that holds the object. `codec
 from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
+
+# Describing the end of a log decodes its entries, and the record has the id of each uncommitted write.
+DESCRIBED_ENTRIES_MAX: Final = 5000
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,9 +90,9 @@ class Record:
         time: when the command began to read its sources.
         revision: that of the recovered data, before the bump.
         member_ids, peer_urls: those of the replaced clusters.
-        log_ends: the last index that the command has read, for each replaced history.
-        request_ids: the last writes in those logs. Terms and indexes would not identify them, because a
-            forced or a bootstrapped cluster uses the same ones for other entries.
+        log_ends: the last committed index that the command has read, for each replaced history.
+        request_ids: the uncommitted and the last writes in those logs. Terms and indexes would not identify
+            them, because a forced or a bootstrapped cluster uses the same ones for other entries.
         outdated_ids: the replaced clusters against which the recovered data already has writes, because it
             comes from an earlier recovery of them.
         archived: the revision up to which the command knew each timeline of the archive, by id.
@@ -115,20 +118,26 @@ class Record:
 
 @dataclass(frozen=True, slots=True)
 class LogTail:
-    """The end of an old member's log. Each entry counts as a write, except those in `other_indexes`."""
+    """The end of an old member's log.
+
+    Attributes:
+        writes: the request id of each write from `first_index` on, by index. Each earlier entry may be one.
+    """
 
     history: History
     member_id: int
-    last_index: int
-    other_indexes: frozenset[int] = frozenset()
+    first_index: int = 0
+    writes: Mapping[int, int] = field(default_factory=dict)
 
     def count_left_out(self, record: Record) -> int:
-        """Return how many writes lie beyond all logs that a recovery has read."""
+        """Return how many writes none of the logs has that a recovery has read."""
         if not record.replaces(self.history.cluster_id, self.member_id):
             return 0
-        ends = [index for history, index in record.log_ends.items() if history.matches(self.history)]
-        end = max(ends, default=0)
-        return max(self.last_index - end - sum(index > end for index in self.other_indexes), 0)
+        ends = {known: index for known, index in record.log_ends.items() if known.matches(self.history)}
+        # A snapshot does not name its cluster, so its index may be that of another.
+        end = max([index for known, index in ends.items() if known.cluster_id] or ends.values(), default=0)
+        later = {request_id for index, request_id in self.writes.items() if index > end}
+        return max(self.first_index - 1 - end, 0) + len(later - record.request_ids)
 
 
 @dataclass(frozen=True, slots=True)

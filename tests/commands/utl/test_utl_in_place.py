@@ -183,6 +183,7 @@ def test_a_recovery_at_another_address_is_a_copy_although_the_cluster_is_silent(
     result = in_place(utl, "production", *NEW_MEMBER)
     assert (result["replaces"], result["copies"], result["fenced_members"]) == ([], ["production"], [])
     assert not (data / "member/wal/recovery").exists()
+    assert "A copy does not fence them" in result["next_steps"][0]
     output = utl.run_ok("recover", "production", *IN_PLACE, "--skip-peer-check")
     assert "replaces the cluster of data." in output
     assert "only a copy of production" in output
@@ -220,7 +221,8 @@ def test_going_back_lists_several_copies_of_a_cluster_and_changes_nothing_for_a_
     (data_of_copy / "member").rename(longer)
     assert "several copies" in refusal(utl, f"--go-back={original}")
     steps = in_place(utl, "file")["steps_back"]
-    assert f"--go-back={original}" not in " ".join(steps)
+    assert "--go-back=member.before-" in steps[1]
+    assert steps[2].endswith(f"For the other members, write --go-back={original}.")
     assert refusal(utl, f"--go-back={original}").count(f": cluster {original} at revision") == 2
 
 
@@ -235,7 +237,7 @@ def test_a_crash_while_setting_aside_leaves_the_data_or_the_mark(tmp_path, origi
         check_is_usable(volumes.layout)
         assert volumes.files() == {}
         assert files_of(*tmp_path.rglob("member.before-*/*")) == volumes.old_files
-        assert read_set_aside(volumes.layout).last_index > 0
+        assert read_set_aside(volumes.layout).writes
 
 
 def test_damaged_data_can_be_set_aside_but_not_that_of_a_running_member(utl, data):

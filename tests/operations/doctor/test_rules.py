@@ -171,7 +171,7 @@ def test_an_outvoted_member_loses_only_its_database_and_the_page_is_named_once()
 def test_the_writes_of_the_other_side_are_copied_before_its_data_is_moved(expected, third):
     others = [member(number, metrics={"connected_peers": frozenset({1, 2})}) for number in (1, 2)]
     (remedy,) = (one.remedy for one in report(*others, third()).findings if one.code == expected)
-    assert remedy.index("Copy the other side's writes") < remedy.index("move their data directories away")
+    assert remedy.index("Copy the other side's writes") < remedy.index("--set-aside")
 
 
 @pytest.mark.parametrize("cause", [Cause.CLOSED_PORT, Cause.NO_RESPONSE])

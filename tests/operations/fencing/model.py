@@ -440,8 +440,8 @@ class World:
 
     def _count_left_out(self, host, other):
         data = self.data[host]
-        others = frozenset(index for index, entry in enumerate(data.log, 1) if not entry.is_key)
-        tail = LogTail(History(data.cluster), data.member_id, len(data.log), others)
+        writes = {index: entry.time for index, entry in enumerate(data.log, 1) if entry.is_key}
+        tail = LogTail(History(data.cluster), data.member_id, 1, writes)
         return count_left_out(self._side(host), other, lambda: tail)
 
     def _fence(self, host, winner):

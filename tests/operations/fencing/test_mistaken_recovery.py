@@ -6,10 +6,14 @@ from contextlib import ExitStack
 
 import pytest
 
+from etcdpy.commands.utl.main import main as etcdpyutl
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog
 from etcdpy.operations.backup.store import open_store
+from etcdpy.operations.fencing.files import read_activity
+from etcdpy.operations.fencing.sides import History
 from tests.operations.fencing.hosts import GAVE_WAY, REPLACED, SPLIT_BRAIN, WAITING, Site
+from tests.support.programs import etcdpy_command
 from tests.support.scrape import fetch
 from tests.support.server import READY_LINE
 from tests.support.waiting import eventually
@@ -68,7 +72,8 @@ def test_an_old_cluster_that_has_written_needs_no_leader_to_win(site):
     assert site.count(others[1], "week") == 1
 
 
-def test_the_archive_shows_that_unreachable_members_have_written(tmp_path):
+@pytest.mark.parametrize("is_source", [True, False], ids=["source", "unlisted"])
+def test_the_archive_shows_that_unreachable_members_have_written(tmp_path, is_source):
     site, url = with_archive(tmp_path)
     with site:
         recovered, *others = site.members
@@ -76,7 +81,7 @@ def test_the_archive_shows_that_unreachable_members_have_written(tmp_path):
         site.write(recovered, "first")
         wait_for_archive(url, 2)
         site.kill_all()
-        site.recover(recovered, site.data(recovered), url)
+        site.recover(recovered, site.data(recovered), *[url] * is_source)
         site.serve(*others)
         site.write(others[0], "week")
         wait_for_archive(url, 3)
@@ -86,6 +91,53 @@ def test_the_archive_shows_that_unreachable_members_have_written(tmp_path):
         site.recover(recovered, url)
         site.serve(recovered)
         assert site.count(recovered, "week") == 1
+
+
+def test_an_unlisted_archive_does_not_stop_a_recovery_from_an_older_snapshot(tmp_path):
+    site, url = with_archive(tmp_path)
+    with site:
+        recovered = site.members[0]
+        site.serve(*site.members)
+        with site.connect(recovered) as client:
+            client.save_snapshot(tmp_path / "snapshot")
+        site.write(recovered, "later")
+        wait_for_archive(url, 2)
+        site.kill_all()
+        site.recover(recovered, tmp_path / "snapshot")
+        site.serve(recovered)
+        assert site.count(recovered, "later") == 0
+
+
+def test_members_that_lost_their_disks_do_not_win_by_creating_the_root_user(site):
+    recovered, *wiped = site.members
+    site.kill_all()
+    site.lose_data(*wiped)
+    site.recover(recovered)
+    for member in wiped:
+        command = ("env", "ETCD_ROOT_PASSWORD=secret", *etcdpy_command())
+        site.run(member, site.initial(*site.members), command=command)
+    site.ready(*wiped)
+    site.serve(recovered)
+    assert [site.ends_with(member, REPLACED) for member in wiped] == [1, 1]
+
+
+def test_a_restored_member_takes_no_position_from_a_member_of_the_old_history(site):
+    *restored, old = site.members
+    site.kill(old)
+    site.rejoin(old, restored[0])  # its id is no longer the one that the flags give
+    site.write(old, "many", 30)
+    with site.connect(old) as client:
+        client.save_snapshot(site.directory / "snapshot")
+    site.lose_data(*restored)
+    for member in restored:
+        flags = [f"--name={member.name}", f"--initial-advertise-peer-urls={member.peer_url}"]
+        flags += [f"--data-dir={site.data(member)}", site.initial(*site.members)]
+        assert etcdpyutl(["snapshot", "restore", str(site.directory / "snapshot"), *flags]) == 0
+    site.serve(*restored)
+    site.write(restored[0], "new")
+    site.stop_member(restored[0])
+    activity = read_activity(site.data(restored[0]) / "member/wal", History(0))
+    assert activity.write.index < 30
 
 
 def test_of_three_recoveries_one_goes_on(site):
@@ -229,7 +281,7 @@ def test_members_that_were_set_aside_do_not_bootstrap(site):
         site.wait_for(member, "no member answers at the URLs of --join")
 
 
-def test_going_back_counts_as_a_write_against_a_forgotten_member(site):
+def test_going_back_counts_as_a_write_against_a_forgotten_member(site, capsys):
     recovered, *others = site.members
     with site.connect(recovered) as client:
         cluster_id = client.get("first/0").header.cluster_id
@@ -242,6 +294,7 @@ def test_going_back_counts_as_a_write_against_a_forgotten_member(site):
         assert site.ends_with(member, REPLACED) == 1
     for member in others:
         site.utl(member, "--in-place", f"--go-back={cluster_id:x}")
+    assert f"a member is running at {recovered.peer_url}" in capsys.readouterr().out
     site.serve(*others)
     site.wait_for(recovered, SPLIT_BRAIN)
     assert "etcdpy_split_brain{" in fetch(recovered.endpoint, "/metrics").text

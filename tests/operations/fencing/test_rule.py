@@ -93,9 +93,11 @@ def test_a_recovered_member_forgets_a_write_that_turns_out_to_be_old():
 
 
 def test_the_writes_beyond_the_logs_of_the_record_are_counted():
-    tail = LogTail(OLD.history, 12, 60, frozenset({39, 41}))
-    assert count_left_out(OLD, WRITTEN, lambda: tail) == 19
-    assert replace(tail, history=History(1, 6)).count_left_out(RECORD) == 58
+    tail = LogTail(OLD.history, 12, 44, {44: 7, 45: 8, 47: 9})
+    assert count_left_out(OLD, WRITTEN, lambda: tail) == 3 + 2, "7 is an uncommitted write that was read"
+    assert replace(tail, history=History(1, 6)).count_left_out(RECORD) == 43 + 2
+    with_snapshot = replace(RECORD, log_ends={**RECORD.log_ends, History(0): 1000})
+    assert tail.count_left_out(with_snapshot) == 3 + 2
     further = replace(SIBLING, record=replace(RECORD, revision=53))
     assert count_left_out(further, WRITTEN, lambda: tail) == 3
 

@@ -15,7 +15,6 @@ from itertools import permutations
 from typing import TYPE_CHECKING
 
 from etcdpy.commands.utl.recover.facts import Kind
-from etcdpy.operations.fencing.sides import History
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -119,9 +118,9 @@ def are_related(own: Facts, other: Facts) -> bool:
 
 def is_superseded(old: Facts, recovered: Facts, record: Record) -> bool:
     """Return whether a recovery has taken all that a source has, so that its result is the better source."""
-    history = History(old.cluster_id, old.history_id)
-    ends = [index for known, index in record.log_ends.items() if known.cluster_id and known.matches(history)]
-    is_read = bool(old.cluster_id and ends) and old.last_index <= max(ends) and not old.is_end_unknown
+    is_read = old.cluster_id in record.cluster_ids and not (
+        old.is_end_unknown or old.tail.count_left_out(record)
+    )
     return is_read and not recovered.damage and old.revision is not None and old.revision <= record.revision
 
 

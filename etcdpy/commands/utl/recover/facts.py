@@ -5,11 +5,13 @@ from __future__ import annotations
 import hashlib
 from dataclasses import dataclass, field
 from enum import StrEnum
+from itertools import takewhile
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.operations.backup.archiver.entries import has_no_effect, is_login
 from etcdpy.operations.backup.format import Anchor
 from etcdpy.operations.fencing.last_write import write_id
+from etcdpy.operations.fencing.sides import DESCRIBED_ENTRIES_MAX, History, LogTail
 from etcdpy.raft import codec as raft_codec
 from etcdpy.server.apply.requests import kind_of
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
@@ -134,6 +136,18 @@ class Facts:
     @property
     def has_data(self) -> bool:
         return self.revision != 1 or self.writes_after(0) > 0
+
+    @property
+    def history(self) -> History:
+        return History(self.cluster_id, self.history_id)
+
+    @property
+    def tail(self) -> LogTail:
+        """The entries at the end of the log whose contents are known."""
+        indexes = range(self.last_index, self.last_index - DESCRIBED_ENTRIES_MAX, -1)
+        known = list(takewhile(lambda index: index in self.entries and self.entries[index].content, indexes))
+        writes = {index: self.entries[index].write_id for index in known if self.entries[index].write_id}
+        return LogTail(self.history, self.member_id, self.last_index + 1 - len(known), writes)
 
     @property
     def windows(self) -> list[range]:

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import time
 from contextlib import ExitStack, contextmanager
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from etcdpy.commands.utl.data_directory import future_owner
 from etcdpy.commands.utl.ownership import hand_over
 from etcdpy.commands.utl.recover.exchange import Exchange, locked_exchange
-from etcdpy.commands.utl.recover.old_members import check_stopped
+from etcdpy.commands.utl.recover.old_members import check_stopped, find_listening
 from etcdpy.commands.utl.recover.replaced import read_copies, read_current
-from etcdpy.commands.utl.recover.way_back import Holdings, find_copy, history_of, is_in_place
+from etcdpy.commands.utl.recover.way_back import Holdings, find_copy, is_in_place
 from etcdpy.operations.fencing import files
 from etcdpy.operations.fencing.sides import History, LogTail
 from etcdpy.server.runtime import NS_PER_S
@@ -25,11 +25,7 @@ if TYPE_CHECKING:
 
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.utl.recover.facts import Facts
-    from etcdpy.commands.utl.recover.replaced import OldData
     from etcdpy.server.startup.bootstrap import Layout
-
-# The mark of `--set-aside` describes this many entries. Any earlier ones count as writes.
-_DESCRIBED_ENTRIES: Final = 10_000
 
 
 class Moved(NamedTuple):
@@ -38,10 +34,12 @@ class Moved(NamedTuple):
     Attributes:
         facts: of the data that was set aside or put back. None if the member had no data.
         kept: where the member's previous data is now. Empty if nothing was moved.
+        listening: the peer URLs at which the cluster that has fenced the member may still run.
     """
 
     facts: Facts | None
     kept: Sequence[Path]
+    listening: str = ""
 
 
 class StoppedMember:
@@ -72,7 +70,8 @@ class StoppedMember:
         kept_name = self.exchange.new_kept_name()
         if current is not None or not files.is_set_aside(self.layout):
             # The mark comes first, so that no crash leaves an empty member without it.
-            self._hand_over(files.write_set_aside(self.layout, _tail_of(current), kept_name))
+            tail = LogTail(History(0), 0) if current is None else current.facts.tail
+            self._hand_over(files.write_set_aside(self.layout, tail, kept_name))
         self.exchange.set_aside(kept_name, self._command)
         return Moved(None if current is None else current.facts, self._places_of(kept_name))
 
@@ -80,10 +79,14 @@ class StoppedMember:
         """Put back the copy that has a name or a cluster id, and remove its fence."""
         holdings = self.read_holdings()
         current = holdings.current
+        checks = not self._options.is_set("skip-peer-check")
         if current is not None and is_in_place(holdings, target):
+            is_fenced = (self.layout.wal_dir / FENCED_NAME).exists()
             self._revive(self.layout.wal_dir, current.facts)
-            return Moved(current.facts, [])
-        if current is not None and not self._options.is_set("skip-peer-check"):
+            return Moved(
+                current.facts, [], find_listening(current.members.urls) if is_fenced and checks else ""
+            )
+        if current is not None and checks:
             check_stopped(current.members.urls)  # they would lose their quorum, or become a second cluster
         name = find_copy(self.name, holdings, target)
         facts = holdings.copies[name].facts
@@ -140,12 +143,3 @@ def naming_resume_command(members: Sequence[StoppedMember], options: Options) ->
         raise
     for member in members:
         member.note_resume_command("")
-
-
-def _tail_of(current: OldData | None) -> LogTail:
-    if current is None:
-        return LogTail(History(0), 0, 0)
-    facts = current.facts
-    recent = sorted(facts.entries)[-_DESCRIBED_ENTRIES:]
-    others = (index for index in recent if facts.entries[index].content and not facts.entries[index].write_id)
-    return LogTail(history_of(facts), facts.member_id, facts.last_index, frozenset(others))

@@ -150,7 +150,7 @@ class Recovery:
         urls = [url for member in records if member.name == cluster.local.name for url in member.client_urls]
         # With `--from-wal-dir`, the member's usual flag would lead to its old log.
         wal_dir = str(self._layout.wal_dir) if options.texts("from-wal-dir") else options.text("wal-dir")
-        fenced = None if self._replaced is None else removed
+        fenced = removed if scope is not None and scope.replaced else None
         client_url = urls[0] if urls else "CLIENT-URL"
         return NewMember(options.text("data-dir"), wal_dir, cluster, client_url, revision, has_auth, fenced)
 

@@ -48,7 +48,7 @@ class NewMember:
 
     Attributes:
         wal_dir: empty unless its start needs that flag.
-        fenced: the ids that it lists as removed; None without `--in-place`.
+        fenced: the ids that it lists as removed; None for a copy.
     """
 
     data_dir: str
@@ -213,7 +213,13 @@ class Report:
     def end_gone_back(self, layout: Layout, moved: Moved) -> None:
         assert moved.facts is not None, "going back always restores data"
         self._fields = _moved_fields(layout, moved)
+        if moved.listening:
+            self.warnings.append(
+                f"a member is running at {moved.listening}. If it belongs to the other cluster, stop it "
+                "before you start this one, or you have a split brain"
+            )
         self._print(
+            *self._warning_lines(),
             f"{layout.data_dir} has {describe(moved.facts)} in place, without a fence.",
             *_kept_lines(moved.kept),
             "Run this for each other member too, before you start any.",
@@ -268,7 +274,7 @@ def _next_steps(member: NewMember) -> list[str]:
     start = f"Start this member with its usual flags and {shlex.join(flags)}."
     if member.fenced is None:
         first_steps = [
-            "Keep all old members stopped, unless this is a drill. Only --in-place fences them.",
+            "Keep all old members stopped, unless this is a drill. A copy does not fence them.",
             f"{start} In a drill, give it URLs of its own and no --backup-url, and skip the next step.",
         ]
     else:
@@ -296,6 +302,8 @@ def _steps_back(member: NewMember, ways_back: Sequence[WayBack]) -> list[str]:
         f"run: {command} --go-back={likeliest.target}",
         _AFTER_GOING_BACK,
     ]
+    if likeliest.facts.cluster_id and likeliest.target != (cluster := f"{likeliest.facts.cluster_id:x}"):
+        steps.insert(2, f"That copy exists only here. For the other members, write --go-back={cluster}.")
     if others:
         flags = (f"--go-back={way.target} for {describe(way.facts)}" for way in others)
         steps.append(f"This member has other data too. To restore that instead, write {', or '.join(flags)}.")

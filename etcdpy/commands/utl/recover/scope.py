@@ -22,7 +22,8 @@ if TYPE_CHECKING:
     from etcdpy.commands.utl.recover.replaced import Replaced
     from etcdpy.commands.utl.recover.source import Source
 
-# The record names this many of the last writes in each log. Only their time protects earlier ones.
+# The record names the uncommitted writes of each log, and this many of its last ones.
+# Only their time protects earlier ones.
 REQUEST_IDS_MAX: Final = 100
 
 
@@ -87,11 +88,8 @@ class Scope:
         )
 
     def _log_ends(self, earlier: Sequence[Record]) -> dict[History, int]:
-        ends = [end for record in earlier for end in record.log_ends.items()]
-        ends += [
-            (History(old.facts.cluster_id, old.facts.history_id), old.facts.last_index)
-            for old in self.replaced
-        ]
+        ends = [end for record in earlier for end in record.log_ends.items() if end[0].cluster_id]
+        ends += [(old.facts.history, old.facts.committed) for old in self.replaced]
         for archive in self._archives:
             if archive.facts.name in self.replaced_names:
                 ends += archive.later_log_ends()
@@ -139,5 +137,6 @@ def _names(data: Iterable[OldData]) -> list[str]:
 
 
 def _last_writes(facts: Facts) -> list[int]:
-    ids = [facts.entries[index].write_id for index in sorted(facts.entries)]
-    return list(filter(None, ids))[-REQUEST_IDS_MAX:]
+    writes = facts.tail.writes
+    last = sorted(writes)[-REQUEST_IDS_MAX:]
+    return [request_id for index, request_id in writes.items() if index > facts.committed or index in last]

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.operations.fencing.sides import History
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -93,7 +92,7 @@ def is_in_place(member: Holdings, cluster: str) -> bool:
         return False
     own = member.current.facts
     return all(
-        old.facts.last_index <= own.last_index and history_of(old.facts).matches(history_of(own))
+        old.facts.last_index <= own.last_index and old.facts.history.matches(own.history)
         for old in _of_cluster(member.copies, cluster).values()
     )
 
@@ -135,10 +134,6 @@ def describe(facts: Facts) -> str:
     if facts.revision is None:
         return f"{cluster} at an unknown revision"
     return f"{cluster} at revision {'up to ' if facts.pending_writes else ''}{facts.revision_max}"
-
-
-def history_of(facts: Facts) -> History:
-    return History(facts.cluster_id, facts.history_id)
 
 
 def _with_list(problem: str, members: Mapping[str, Holdings]) -> str:

@@ -5,11 +5,17 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import count
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from etcdpy.operations.backup import names
 from etcdpy.operations.backup.catalog import TimelineCatalog
-from etcdpy.operations.backup.errors import DamagedError, MissingError, NewerFormatError, StoreError
+from etcdpy.operations.backup.errors import (
+    DamagedError,
+    MissingError,
+    NewerFormatError,
+    NotRestorableError,
+    StoreError,
+)
 from etcdpy.operations.backup.format import Timeline, recorded_retention_s
 
 if TYPE_CHECKING:
@@ -141,16 +147,31 @@ def find_data_after(archive: Archive, revision: int, timeline_ids: Iterable[str]
     return ""
 
 
-def find_ends(archive: Archive, cluster_ids: Collection[int]) -> dict[str, tuple[int, int]]:
-    """Return the cluster id and the last revision of each timeline of these clusters, by its id."""
-    ends = {}
+class TimelineEnd(NamedTuple):
+    """The last revision of a timeline, the time of its last entry, and the revision at an earlier time."""
+
+    timeline_id: str
+    cluster_id: int
+    revision: int
+    time_ns: int
+    earlier_revision: int
+
+
+def find_ends(archive: Archive, cluster_ids: Collection[int], earlier_ns: int) -> list[TimelineEnd]:
+    """Return the end of each timeline of these clusters."""
+    ends = []
     for timeline_id in archive.timeline_ids():
         timeline = _read_timeline(archive, timeline_id, lists=False)
-        if isinstance(timeline, Timeline) and timeline.cluster_id in cluster_ids and not timeline.is_claim:
-            ends[timeline_id] = (
-                timeline.cluster_id,
-                TimelineCatalog(archive, timeline_id).highest_revision(),
-            )
+        if not isinstance(timeline, Timeline) or timeline.cluster_id not in cluster_ids:
+            continue
+        catalog = TimelineCatalog(archive, timeline_id)
+        if (last := catalog.newest()) is None:
+            continue
+        revision = timeline.start_revision if timeline.created_ns > earlier_ns else last.revision
+        if timeline.created_ns <= earlier_ns < last.time_ns:
+            with suppress(NotRestorableError):
+                revision = catalog.choose(time_ns=earlier_ns).revision
+        ends.append(TimelineEnd(timeline_id, timeline.cluster_id, last.revision, last.time_ns, revision))
     return ends
 
 
