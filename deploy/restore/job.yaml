@@ -45,19 +45,19 @@ spec:
           readOnlyRootFilesystem: true
           capabilities:
             drop: [ALL]
-        # The member's old data, if there is any, is moved aside only after the restore has succeeded.
         command:
         - sh
         - -euc
         - |
-          if [ -f /etc/etcd/key.txt ]; then set -- "$@" --identity=/etc/etcd/key.txt; fi
           cd /var/lib/etcd
-          peer=https://etcd-0.etcd.etcd.svc:2380
-          etcdpyutl backup restore "$ETCD_BACKUP_URL" "$@" --data-dir=restored --name=etcd-0 \
-            --initial-cluster="etcd-0=$peer" --initial-advertise-peer-urls="$peer"
-          if [ -e data ]; then mv data "data.before-`date +%Y%m%d-%H%M%S`"; fi
-          mv restored data
-          sync .
+          name=etcd-0
+          home=.
+          set -- "$@" "$ETCD_BACKUP_URL" "--choose=$ETCD_BACKUP_URL"
+          if [ -f /etc/etcd/key.txt ]; then set -- "$@" --identity=/etc/etcd/key.txt; fi
+          export TMPDIR=$PWD/${home:=$name}
+          etcdpyutl recover "$@" --data-dir="$home/data" --in-place --name="$name" \
+            --initial-advertise-peer-urls="https://$name.etcd.etcd.svc:2380" --resume-command="its Job, again"
+          case " $* " in *" --dry-run "*) echo "The job fails on purpose, because nothing was recovered."; exit 1; esac
         - restore
         # The newest state. For an earlier one: [--timeline=ID, "--time=2026-12-24T10:00:00Z"]
         args: [--timeline=latest]

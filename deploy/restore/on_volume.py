@@ -1,14 +1,13 @@
-"""The program of the Jobs that recover.py creates. Each runs one step on one member's volume.
+"""The program of the Jobs that recover.py creates. Each calls `etcdpyutl recover` on one member's volume.
 
 The only argument is the step as JSON. The last line of the output is its result as JSON.
 """
 
 from __future__ import annotations
 
-import fcntl
-import hashlib
 import json
 import os
+import shutil
 import subprocess
 import sys
 import time
@@ -18,111 +17,54 @@ from typing import Any
 IDENTITY = Path("/etc/etcd-identity/key.txt")
 
 
-def inspect(data: Path) -> dict[str, Any]:
-    """Return the facts of a dry run."""
-    if "--in-place" not in subprocess.check_output(["etcdpyutl", "recover", "--help"], text=True):
-        sys.exit("This image is too old. Pass --image with etcdpy 0.7.0 or later.")
-    if any(data.parent.glob(f"{data.name}.moving-*")):
-        sys.exit("The Job of an earlier recovery was interrupted. Run that Job again.")
-    finish_exchange(data)
-    result = {"log_id": read_log_id(data), "condition": "empty", "has_data": False}
-    if not result["log_id"] and not (data / "member/snap/db").exists():
-        # An abandoned recovery may have set the newest data aside.
-        log = max(data.parent.glob(f"{data.name}.before-*/member/wal/*.wal"), default=None)
-        if log is None:
-            return result
-        data = log.parents[2]
-        result["copy"] = data.name
-    result["is_fenced"] = (data / "member/wal/fenced").exists()
-    command = ["etcdpyutl", "recover", str(data), "--dry-run", "--write-out=json"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    if not done.stdout:
-        reason = done.stderr.strip() or f"exit code {done.returncode}"
-        return {**result, "condition": "unreadable", "damage": reason}
-    return {**result, **json.loads(done.stdout)["sources"][0]}
+def call(*words: str, errors: int | None = None) -> dict[str, Any]:
+    """Return the command's exit code. A dry run adds its JSON, and any other run prints its report."""
+    command = ["etcdpyutl", "recover", f"--data-dir={os.environ['ETCD_DATA_DIR']}", *words]
+    if "--dry-run" not in words:
+        return {"exit_code": subprocess.run(command, stderr=errors, check=False).returncode}
+    done = subprocess.run([*command, "--write-out=json"], stdout=subprocess.PIPE, check=False)
+    return {"exit_code": done.returncode, **json.loads(done.stdout or "{}")}
 
 
-def build(data: Path, plan: dict[str, Any], upload: str) -> dict[str, Any]:
-    """Recover the member in place, unless an earlier Job of this plan has done so."""
-    snapshot = data.parent / upload
-    remove_uploads(data, but=upload)
-    while upload and not snapshot.exists():
-        time.sleep(0.2)
-    finish_exchange(data)
-    if read_log_id(data) == plan["log_id"]:
-        if sources := list_sources(data, plan, snapshot):
-            command = ["etcdpyutl", "recover", *sources, f"--data-dir={data}", "--in-place", *plan["flags"]]
-            command.append(f"--name={os.environ['ETCD_NAME']}")
-            command.append(f"--initial-advertise-peer-urls={os.environ['ETCD_INITIAL_ADVERTISE_PEER_URLS']}")
-            if subprocess.run(command, check=False).returncode < 0:
-                print("The command was killed. Does it need more memory?")
-        else:
-            print("There is nothing to recover from, because the pods have no backup. Pass --snapshot.")
-    remove_uploads(data)
-    finish_exchange(data)
-    return {"is_built": read_log_id(data) not in ("", plan["log_id"])}
-
-
-def list_sources(data: Path, plan: dict[str, Any], snapshot: Path) -> list[str]:
-    """Return the sources with their flags. The backup is one even if it is not chosen, for its revision."""
-    directory = data.with_name(plan["copy"] or data.name)
-    sources = {"volume": [str(directory)], "snapshot": [str(snapshot)], "backup": []}[plan["source"]]
+def add_backup(words: list[str]) -> list[str]:
+    """Replace the word BACKUP with the pod's archive, or leave it out if the pod has none."""
     url = os.environ.get("ETCD_BACKUP_URL") or "none"
-    if url != "none" and plan["reads_backup"]:
-        sources.append(url)
-        if IDENTITY.exists():
-            sources.append(f"--identity={IDENTITY}")
-    if sources and plan["is_chosen"]:
-        sources.append(f"--choose={sources[0]}")
-    return sources
+    if url == "none":
+        if "--choose=BACKUP" in words or not any(word != "BACKUP" and word[0] != "-" for word in words):
+            sys.exit("There is nothing to recover from, because the pods have no backup. Pass --snapshot")
+        return [word for word in words if word != "BACKUP"]
+    words = [{"BACKUP": url, "--choose=BACKUP": f"--choose={url}"}.get(word, word) for word in words]
+    return words + [f"--identity={IDENTITY}"] * IDENTITY.exists()
 
 
-def finish_exchange(data: Path) -> None:
-    """Finish an interrupted `--in-place`, so that the member has either its old files or its new ones."""
-    if any((data / f"recovery-in-progress.{phase}").exists() for phase in ("keeping", "placing")):
-        subprocess.run(["etcdpyutl", "recover", f"--data-dir={data}", "--in-place"], check=True)
-
-
-def read_log_id(data: Path) -> str:
-    """Return a digest of the log's header, if there is a log. Each recovery writes a new cluster id there."""
-    first = min(data.glob("member/wal/*.wal"), default=None)
-    if first is None:
-        return ""
-    with first.open("rb") as file:
-        return hashlib.sha256(file.read(4096)).hexdigest()
-
-
-def set_aside(data: Path) -> dict[str, Any]:
-    """Rename the whole directory, so that no marker in it affects the member that joins."""
-    remove_uploads(data)
-    if (data / "member/lock").exists():
-        try:
-            fcntl.flock(os.open(data / "member/lock", os.O_RDONLY), fcntl.LOCK_SH | fcntl.LOCK_NB)
-        except BlockingIOError:
-            sys.exit("The member is running, so its data stays in place.")
-    if any(data.glob("*")):
-        kept = data.rename(f"{data}.before-{time.strftime('%Y%m%d-%H%M%S')}")
-        print(f"The old data is in {kept}.")
-    volume = os.open(data.parent, os.O_RDONLY)
-    os.fsync(volume)
-    os.close(volume)
-    return {}
-
-
-def remove_uploads(data: Path, but: str = "") -> None:
-    for path in data.parent.glob("recovery-upload-*"):
-        if path.stem != but:
-            path.unlink()
-
-
-def run_step(data: Path, text: str) -> None:
-    arguments = json.loads(text)
+def run_step(step: dict[str, Any]) -> dict[str, Any]:
+    data = Path(os.environ["ETCD_DATA_DIR"])
     os.environ["TMPDIR"] = str(data.parent)
-    steps: dict[str, Any] = {"inspect": inspect, "build": build, "set-aside": set_aside}
-    print("\n" + json.dumps(steps[arguments.pop("step")](data, **arguments)))
+    if any(data.parent.glob(f"{data.name}.moving-*")):
+        sys.exit("The Job of an earlier recovery was interrupted. Run that Job again")
+    # The script uploads the files of one run into a directory of their own.
+    uploads = data.with_name(step["uploads"])
+    for path in set(data.parent.glob("recovery-upload-*")) - {uploads}:
+        shutil.rmtree(path) if path.is_dir() else path.unlink()
+    uploads.mkdir(exist_ok=True)
+    os.chdir(uploads)
+    while not all(map(os.path.exists, step["files"])):
+        time.sleep(0.2)
+    words = step["words"]
+    if step["step"] == "inspect":
+        call("--in-place", errors=subprocess.DEVNULL)  # this fails unless it finishes an interrupted run
+    if step["step"] == "check":
+        description = call("--dry-run")
+        if description["exit_code"]:
+            sys.exit("This image is too old. Pass --image with etcdpy 0.8.0 or later")
+        Path("nothing").write_text(json.dumps(description))
+    result = call(*(add_backup(words) if "BACKUP" in words else words))
+    if result["exit_code"] or step["step"] != "try":
+        shutil.rmtree(uploads)
+    return result
 
 
 if __name__ == "__main__":
     # The kubelet may log two streams out of order, and the result must be the last line.
     os.dup2(1, 2)
-    run_step(Path(os.environ["ETCD_DATA_DIR"]), sys.argv[1])
+    print("\n" + json.dumps(run_step(json.loads(sys.argv[1]))))

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Recover etcdpy's StatefulSet from its volumes, its backup or a snapshot.
 
-The script stops the pods, inspects each volume, builds a new cluster on one of them, sets the data of the
-others aside, and starts the pods. It deletes no data. After an interruption, repeat the command.
+The script stops the pods, calls `etcdpyutl recover` on each volume, and starts the pods. That command decides
+about the data, and moves it. Nothing is deleted. After an interruption, repeat the command.
 """
 
 from __future__ import annotations
@@ -11,28 +11,33 @@ import argparse
 import copy
 import hashlib
 import json
+import os
 import re
 import secrets
 import shlex
 import subprocess
 import sys
+import tempfile
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, BinaryIO
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-# A Kubernetes object, a plan, or the facts of a volume.
+# A Kubernetes object, or the output of `etcdpyutl recover`.
 Json = dict[str, Any]
 
 LABEL = "etcdpy/recovery"
-REVISION_MARGIN = 1_000_000_000
 POLL_SECONDS = 1.0
 MOMENTS = ("time", "revision", "index")
 PASSED_ON = (*MOMENTS, "timeline", "allow-missing-log", "skip-hash-check")
-# The flags that decide which data the cluster gets. An unfinished recovery continues only with the same.
-DECISIVE = ("volume", "choose", "no-backup", "bump-revision", *PASSED_ON)
+# The flags that decide which data the cluster gets. A finished recovery is not repeated with the same.
+DECISIVE = ("volume", "choose", "no-backup", "bump-revision", *PASSED_ON, "go-back")
+HOW_TO_CHOOSE = (
+    "To choose, give this script --volume=POD, --choose=volume, --choose=backup, --timeline or --no-backup. "
+    "In place of --identity, it takes key.txt from the Secret {}-backup-identity"
+)
 
 
 class Stop(Exception):
@@ -52,6 +57,7 @@ def parse_arguments(words: Sequence[str]) -> argparse.Namespace:
     source("--time", type=moment, help="take the backup at this time, such as 2026-01-31T14:05:00Z")
     source("--revision", type=positive, help="take the backup at this revision")
     source("--index", type=positive, help="take the backup at this Raft entry")
+    source("--go-back", nargs="?", const="previous", metavar="ID", help="return to the replaced cluster")
     add("--timeline", metavar="ID", help="the backup's timeline")
     add("--no-backup", action="store_true", help="do not read the backup")
     add("--bump-revision", type=positive, metavar="N", help="add N to the highest revision, not a billion")
@@ -96,93 +102,17 @@ def source_of(options: argparse.Namespace) -> str:
     return "backup" if options.choose == "backup" or format_flags(options, MOMENTS) else "volume"
 
 
-def may_have_data(facts: Json) -> bool:
-    return bool(facts["has_data"]) or facts["condition"] not in ("empty", "intact")
-
-
-def find_newest(volumes: dict[str, Json]) -> str:
-    """Return the pod with the highest term and index. Raises Stop unless that rules out a newer volume."""
-
-    def refuse(reason: str) -> Stop:
-        return Stop(f"{reason}. Compare the lines above, and pass --volume=POD or --choose=backup")
-
-    for pod, facts in volumes.items():
-        if facts["condition"] != "intact":
-            raise refuse(f"the volume of {pod} is {facts['condition']}")
-        if facts.get("copy"):
-            raise refuse(f"an earlier recovery has set the data of {pod} aside")
-        if facts["has_disagreement"]:
-            raise refuse(f"{pod} has recorded that its data differs from another member's")
-    ends = {pod: (facts["term"], facts["index"]) for pod, facts in volumes.items()}
-    newest = max(ends, key=lambda pod: ends[pod])
-    for pod, facts in volumes.items():
-        for field in ("cluster_id", "history_id", "members"):
-            if facts[field] != volumes[newest][field]:
-                raise refuse(f"{pod} and {newest} differ in their {field}")
-        last_entries = {facts["entry"], volumes[newest]["entry"]} - {None}
-        has_other_end = ends[pod] == ends[newest] and len(last_entries) > 1
-        if has_other_end or facts["committed"] > volumes[newest]["index"]:
-            raise refuse(f"{pod} has entries that {newest} lacks")
-    return newest
-
-
-def make_plan(options: argparse.Namespace, volumes: dict[str, Json], initial_pods: Sequence[str]) -> Json:
-    """Decide which pod gets the new cluster, and from which source. Raises Stop."""
-    source = source_of(options)
-    used = {pod: facts for pod, facts in volumes.items() if may_have_data(facts)}
-    revisions = {pod: facts.get("revision_max") or 0 for pod, facts in volumes.items()}
-    if options.volume:
-        target = options.volume
-        if source == "volume" and target not in used:
-            raise Stop(f"the volume of {target} has no data")
-    elif source == "volume" and used:
-        target = find_newest(used)
-    else:
-        target = max((pod for pod in initial_pods if pod in volumes), key=lambda pod: revisions[pod])
-        if source == "volume":
-            if options.choose or options.no_backup:
-                raise Stop("no volume has data")
-            source = "backup"
-
-    # Each earlier recovery has added a billion revisions. So the margin covers an unreadable revision only if
-    # another volume shows that of the same cluster.
-    known = {facts["cluster_id"] for pod, facts in used.items() if revisions[pod]} - {None}
-    for pod, facts in used.items():
-        is_covered = revisions[pod] or facts.get("cluster_id") in known
-        if not is_covered and not options.bump_revision:
-            raise Stop(
-                f"the revision of {pod} is unknown. Pass a --bump-revision above every revision that clients "
-                f"have seen, such as {10 * REVISION_MARGIN}"
-            )
-        has_successor = max(revisions.values()) > revisions[pod] + REVISION_MARGIN // 2
-        if facts.get("is_fenced") and not (has_successor or source == "backup" or options.bump_revision):
-            raise Stop(
-                f"{pod} is fenced, so its cluster was recovered before, and no volume has the writes since "
-                "then. Pass --choose=backup, or a --bump-revision above every revision that clients have seen"
-            )
-    # The Job sees only its own volume, so the bump also covers the lead of the others.
-    lead = max(revisions.values()) - (volumes[target].get("revision") or 0)
-    bump = (options.bump_revision or REVISION_MARGIN) + lead
-    return {
-        "target": target,
-        "log_id": volumes[target]["log_id"],
-        "source": source,
-        "copy": volumes[target].get("copy"),
-        # Choosing the backup does not settle a doubt about its timeline.
-        "is_chosen": bool(options.timeline if source == "backup" else options.choose or options.snapshot),
-        "reads_backup": not options.no_backup,
-        "flags": [*format_flags(options, PASSED_ON), f"--bump-revision={bump}"],
-    }
-
-
-def describe(facts: Json) -> str:
-    fields = ("copy", "cluster_id", "history_id", "term", "index", "revision_max")
-    parts = [facts["condition"], *(f"{field} {facts[field]}" for field in fields if facts.get(field))]
-    if facts.get("members"):
-        parts.append(f"members {' '.join(facts['members'])}")
-    if facts["condition"] == "intact" and not facts["has_data"]:
-        parts.append("no data")
-    return ", ".join(parts) + (f" ({facts['damage']})" if facts.get("damage") else "")
+def list_sources(options: argparse.Namespace, volumes: Sequence[str]) -> list[str]:
+    """Return the sources for `recover`. The backup is one even if it is not chosen, for its revision."""
+    backup = [] if options.no_backup else ["BACKUP"]
+    if options.snapshot:
+        return ["snapshot", "--choose=snapshot", *backup]
+    if source_of(options) == "volume" and volumes:
+        return [*volumes, *backup, *([f"--choose={volumes[0]}"] if options.choose else [])]
+    if options.no_backup or (source_of(options) == "volume" and (options.choose or options.volume)):
+        raise Stop("no such volume has data")
+    # Choosing the backup does not settle a doubt about its timeline.
+    return [*backup, *(["--choose=BACKUP"] if options.timeline else [])]
 
 
 def member_container(pod: Json) -> Json:
@@ -190,7 +120,7 @@ def member_container(pod: Json) -> Json:
 
 
 def make_job(stateful_set: Json, pod_name: str, step: Json, image: str = "") -> Json:
-    """Return a Job with the settings and the volume of one member."""
+    """Return a Job with the settings of one member. It gets the member's volume, unless it only reads."""
     name = stateful_set["metadata"]["name"]
     template = copy.deepcopy(stateful_set["spec"]["template"])
     # With the members' label, the pod would be an endpoint of their Services.
@@ -211,12 +141,12 @@ def make_job(stateful_set: Json, pod_name: str, step: Json, image: str = "") -> 
     container["env"] = [{"name": "ETCD_NAME", "value": pod_name}, *others]
     container["volumeMounts"].append({"name": "etcdpy-identity", "mountPath": "/etc/etcd-identity"})
     identity = {"secretName": f"{name}-backup-identity", "optional": True, "defaultMode": 0o440}
-    pod["volumes"] += [
-        {"name": "data", "persistentVolumeClaim": {"claimName": f"data-{pod_name}"}},
-        {"name": "etcdpy-identity", "secret": identity},
-    ]
+    data: Json = {"persistentVolumeClaim": {"claimName": f"data-{pod_name}"}}
+    if step["step"] in ("check", "plan"):
+        data = {"emptyDir": {}}
+    pod["volumes"] += [{"name": "data", **data}, {"name": "etcdpy-identity", "secret": identity}]
     # The backup's claim may be lost too, and would keep the pod from starting.
-    if not step.get("plan", {}).get("reads_backup"):
+    if "BACKUP" not in step["words"]:
         pod["volumes"] = [volume for volume in pod["volumes"] if volume["name"] != "backup"]
         container["volumeMounts"] = [
             mount for mount in container["volumeMounts"] if mount["name"] != "backup"
@@ -242,11 +172,10 @@ def container_state(pod: Json) -> Json:
     return next((status["state"] for status in statuses if status["name"] == "etcd"), {})
 
 
-def read_digest(path: Path) -> str:
+def read_digest(file: BinaryIO) -> str:
     digest = hashlib.sha256()
-    with path.open("rb") as file:
-        while block := file.read(1 << 20):
-            digest.update(block)
+    while block := file.read(1 << 20):
+        digest.update(block)
     return digest.hexdigest()
 
 
@@ -258,7 +187,11 @@ class Namespace:
         self._timeout = options.timeout
 
     def run(self, *words: str, **streams: Any) -> str:
-        done = subprocess.run([*self.command, *words], capture_output=True, text=True, check=False, **streams)
+        # Nobody would see a prompt. A kuberc can add one to `delete`, or change the output of any command.
+        streams = streams or {"stdin": subprocess.DEVNULL}
+        variables = {**os.environ, "KUBERC": "off"}
+        command = [*self.command, *words]
+        done = subprocess.run(command, env=variables, capture_output=True, text=True, check=False, **streams)
         if done.returncode:
             raise Stop(f"kubectl {words[0]} has failed: {done.stderr.strip()}")
         return str(done.stdout)
@@ -286,118 +219,91 @@ class Namespace:
 class Recovery:
     """The steps for one StatefulSet.
 
-    Before any data changes, the plan is stored in the ConfigMap NAME-recovery. Its phases are `build`,
-    `set-aside`, `start` and `done`. Each can be repeated, and only the first two change data.
+    The ConfigMap NAME-recovery has the phase: `set-aside` while data is moved, then `start` and `done`. A
+    repetition begins anew, unless only the start is left.
     """
 
-    def __init__(self, options: argparse.Namespace, namespace: Namespace) -> None:
+    def __init__(self, options: argparse.Namespace, namespace: Namespace, resume: str) -> None:
         self._options = options
         self._namespace = namespace
         self._name = options.name
-        self._digest = read_digest(options.snapshot) if options.snapshot else ""
+        self._resume = f"--resume-command={resume}"
         self._request = format_flags(options, DECISIVE)
-        if self._digest:
-            self._request.append(f"--snapshot=<the file with the SHA-256 {self._digest}>")
+        self._uploads = f"recovery-upload-{secrets.token_hex(4)}"
+        self._uploaded_to = ""
+        self._files: dict[str, Path] = {}
+        if options.snapshot:
+            self._files["snapshot"] = options.snapshot
+            with options.snapshot.open("rb") as file:
+                self._request.append(f"--snapshot=<the file with the SHA-256 {read_digest(file)}>")
         self._set = self._read_stateful_set()
         variables = member_container(self._set["spec"]["template"]["spec"]).get("env", [])
-        values = {variable["name"]: variable.get("value", "") for variable in variables}
-        if "ETCD_JOIN" not in values:
+        self._settings = {variable["name"]: variable.get("value", "") for variable in variables}
+        if "ETCD_JOIN" not in self._settings:
             raise Stop(f"the StatefulSet {self._name} is not from etcdpy's chart or manifests")
         # These pods join by themselves. With Helm, there are no others.
-        self._initial_pods = [peer.partition("=")[0] for peer in values["ETCD_INITIAL_CLUSTER"].split(",")]
+        peers = self._settings["ETCD_INITIAL_CLUSTER"].split(",")
+        self._initial_pods = [peer.partition("=")[0] for peer in peers]
         self._record = namespace.get("configmap", f"{self._name}-recovery")
-        self._unchanged = "This run has changed no data. The pods stay stopped"
         self._kubectl = shlex.join(namespace.command)
-        self._reset = (
-            f"To begin a new recovery, first run `{self._kubectl} delete configmap {self._name}-recovery`"
-        )
+        self._reset = f"To begin anew, first run `{self._kubectl} delete configmap {self._name}-recovery`"
 
-    def run(self) -> None:
-        plan = self._begin() if self._phase() == "done" else self._resume()
-        if self._phase() == "build":
-            self._build(plan)
-            self._save("set-aside", plan)
-        if self._phase() == "set-aside":
-            for pod in self._claims():
-                if pod != plan["target"]:
-                    print(f"Setting the data of {pod} aside.", flush=True)
-                    self._run_job(pod, {"step": "set-aside"})
+    def run(self, scratch_dir: Path) -> None:
+        last = self._record["data"] if self._record else {"phase": "done", "plan": "{}"}
+        plan = json.loads(last["plan"])
+        if last["phase"] != "start" or plan["request"] != self._request:
+            self._refuse_mistakes(last, is_repeated=plan.get("request") == self._request)
+            self._check_sources()
+            self._stop_pods()
+            try:
+                volumes = self._inspect(scratch_dir)
+                plan = self._go_back(volumes) if self._options.go_back else self._recover(volumes)
+            except Stop as error:
+                is_moved = self._record and self._record["data"]["phase"] != "done"
+                way_out = "pass --go-back" if is_moved else "scale the StatefulSet up"
+                raise Stop(f"{error}.\nThe pods stay stopped. To keep the old cluster, {way_out}") from error
             self._save("start", plan)
         self._start_pods(plan)
         self._save("done", plan)
-        if self._set["spec"]["replicas"]:
-            print(f"An earlier run had started the pods, so this one has changed no data. {self._reset}.")
-        else:
-            print(f"The cluster is recovered, and these pods are ready: {', '.join(self._initial_pods)}.")
 
-    def _begin(self) -> Json:
+    def _refuse_mistakes(self, last: Json, *, is_repeated: bool) -> None:
         options = self._options
-        is_explicit = options.volume or options.choose or source_of(options) != "volume"
-        if (
-            is_explicit
-            and self._record
-            and json.loads(self._record["data"]["plan"])["request"] == self._request
-        ):
-            ended = self._record["data"]["time"]
-            raise Stop(
-                f"this recovery has already finished at {ended}, so nothing was changed. {self._reset}"
-            )
-        if not is_explicit and any(map(is_ready, self._pods().values())):
+        is_explicit = options.volume or options.choose or options.go_back or source_of(options) != "volume"
+        is_serving = any(map(is_ready, self._pods().values()))
+        if is_explicit and is_repeated and (last["phase"] == "done" or is_serving):
+            state = "has already finished" if last["phase"] == "done" else "was interrupted, and pods serve"
+            raise Stop(f"this recovery {state} at {last['time']}, so nothing was changed. {self._reset}")
+        if not is_explicit and is_serving:
             raise Stop(
                 "a pod is ready, so nothing was changed. If the quorum was lost within the last minute, try "
                 "again. To replace the data of a running cluster, pass --choose=backup, --time or --snapshot"
             )
         if options.volume and options.volume not in self._claims():
             raise Stop(f"--volume must be a pod that has a volume: {', '.join(self._claims())}")
-        self._stop_pods()
-        try:
-            plan = make_plan(options, self._inspect(), self._initial_pods)
-            if plan["target"] not in self._initial_pods and not self._namespace.get(
-                "configmap", f"{self._name}-existing"
-            ):
-                raise Stop(
-                    f"{plan['target']} is no initial member, so the others could start an empty cluster. "
-                    f"First create the ConfigMap {self._name}-existing (deploy/README.md)"
-                )
-        except Stop as error:
-            raise Stop(f"{error}.\n{self._unchanged}") from error
-        plan.update(
-            request=self._request, version=self._version(self._set), claim=self._claims()[plan["target"]]
-        )
-        self._save("build", plan, previous=json.dumps(self._record and self._record["data"]))
-        return plan
-
-    def _resume(self) -> Json:
-        plan: Json = json.loads(self._record["data"]["plan"])
-        target = plan["target"]
-        self._check_target(plan)
-        reset = self._reset
-        if self._phase() != "build":
-            reset += f". To keep the recovered data, then pass --volume={target} --choose=volume"
-        if plan["request"] != self._request:
-            flags = " ".join(plan["request"]) or "no further flags"
-            raise Stop(f"another recovery is unfinished. Repeat it with {flags}. {reset}")
-        print(f"Continuing the recovery of {self._record['data']['time']}.", flush=True)
-        if self._phase() == "start" and self._set["spec"]["replicas"]:
-            return plan
-        if self._phase() != "start" and self._version(self._set) != plan["version"]:
-            problem = "the StatefulSet was changed, so the volumes may have new writes"
-            if self._phase() == "set-aside":
-                self._stop_pods()
-                problem += ". The pods stay stopped, because they could form two clusters"
-            raise Stop(f"{problem}. {reset}")
-        self._stop_pods()
-        # A local disk can be wiped while its claim stays.
-        if self._phase() != "build" and self._run_job(target, {"step": "inspect"})["log_id"] in (
-            "",
-            plan["log_id"],
-        ):
-            raise Stop(f"the volume of {target} has lost the recovered data. {self._reset}")
-        return plan
-
-    def _stop_pods(self) -> None:
         if self._set["spec"].get("persistentVolumeClaimRetentionPolicy", {}).get("whenScaled") == "Delete":
             raise Stop("scaling down would delete the claims: set the StatefulSet's whenScaled to Retain")
+
+    def _check_sources(self) -> None:
+        """Try the image, the backup and its key while the pods still run. `nothing` is an empty volume."""
+        options = self._options
+        words = list_sources(options, ["nothing"])
+        if options.snapshot:
+            words = [word.replace("snapshot", "nothing") for word in words]
+        volumes = self._set["spec"]["template"]["spec"]["volumes"]
+        names = [
+            volume["persistentVolumeClaim"]["claimName"] for volume in volumes if volume["name"] == "backup"
+        ]
+        claims = filter(None, (self._namespace.get("pvc", name) for name in names))
+        # A running pod may be the only one that can mount the backup's claim.
+        if options.go_back or any("ReadWriteMany" not in claim["spec"]["accessModes"] for claim in claims):
+            words = ["nothing"]
+        words += format_flags(options, PASSED_ON) if "BACKUP" in words else []
+        result = self._run_job(self._initial_pods[0], "check", [*words, "--dry-run"])
+        # A doubt about the timeline is no error yet, because the volumes may settle it.
+        if result.get("exit_code") and "commands" not in result:
+            raise Stop(f"nothing was stopped or changed. {HOW_TO_CHOOSE.format(self._name)}")
+
+    def _stop_pods(self) -> None:
         print("Stopping the pods.", flush=True)
         patch = '--patch={"spec":{"replicas":0}}'
         self._set = json.loads(self._namespace.run("patch", "statefulset", self._name, patch, "-ojson"))
@@ -414,8 +320,9 @@ class Recovery:
             "is still being deleted. Delete the pods that use this claim, and repeat the command",
         )
 
-    def _inspect(self) -> dict[str, Json]:
-        pods = list(self._claims())
+    def _inspect(self, scratch_dir: Path) -> dict[str, Json]:
+        """Return the facts of each volume. Its description becomes a file with the name of its pod."""
+        pods = self._claims()
         if not set(pods) & set(self._initial_pods):
             pods.insert(0, self._initial_pods[0])
             claim = f"data-{pods[0]}"
@@ -425,34 +332,84 @@ class Recovery:
                 self._namespace.write("create", {"apiVersion": "v1", "kind": "PersistentVolumeClaim", **body})
         volumes = {}
         for pod in pods:
-            volumes[pod] = self._run_job(pod, {"step": "inspect"})
-            print(f"{pod}: {describe(volumes[pod])}", flush=True)
-        clusters = {facts.get("cluster_id") for facts in volumes.values() if may_have_data(facts)}
-        if len(clusters) == 1 and not any(facts.get("copy") for facts in volumes.values()):
-            self._unchanged += ". To start the old cluster instead, scale the StatefulSet up"
+            flags = format_flags(self._options, ["allow-missing-log"])
+            volumes[pod] = self._call(pod, "inspect", ["--dry-run", *flags])
+            print(f"{pod}: {volumes[pod].get('summary', 'empty')}", flush=True)
+            self._files[pod] = scratch_dir / pod
+            self._files[pod].write_text(json.dumps(volumes[pod]))
         return volumes
 
-    def _build(self, plan: Json) -> None:
-        print(f"Building the new cluster on the volume of {plan['target']}.", flush=True)
-        upload = f"recovery-upload-{secrets.token_hex(4)}" if self._digest else ""
-        result = self._run_job(plan["target"], {"step": "build", "plan": plan, "upload": upload})
-        if not result["is_built"]:
-            if previous := json.loads(self._record["data"]["previous"]):
-                self._namespace.write("replace", {**self._record, "data": previous})
-            else:
-                self._namespace.run("delete", "configmap", f"{self._name}-recovery")
-            raise Stop(
-                "the Job has built nothing, for the reason above. To choose a source, give this script "
-                "--choose=volume, --choose=backup, --timeline or --no-backup. In place of --identity, it "
-                f"takes key.txt from the Secret {self._name}-backup-identity.\n{self._unchanged}"
+    def _recover(self, volumes: dict[str, Json]) -> Json:
+        """Set all other volumes aside before one gets the new cluster, so that two can never run."""
+        options = self._options
+        used = [pod for pod in volumes if volumes[pod]["has_data"] and options.volume in (None, pod)]
+        # `recover` names another pod if this guess is wrong.
+        pods = (used if source_of(options) == "volume" else []) or set(self._initial_pods) & set(volumes)
+        target = options.volume or max(sorted(pods), key=lambda pod: volumes[pod].get("revision_max") or 0)
+        if source_of(options) == "volume" and len(used) > 1:
+            sources = self._volumes_for(target, used) + ["BACKUP"] * (
+                not options.choose and not options.no_backup
             )
+            choice = self._call(target, "try", [*self._words_for(target, sources), "--dry-run"])
+            target = choice["chosen"] if "run_on" in choice else target
+        words = self._words_for(target, list_sources(options, self._volumes_for(target, used)))
+        self._call(target, "try", [*words, "--dry-run"])
+        if target not in self._initial_pods and not self._namespace.get(
+            "configmap", f"{self._name}-existing"
+        ):
+            raise Stop(
+                f"{target} is no initial member, so the others could start an empty cluster. "
+                f"First create the ConfigMap {self._name}-existing (deploy/README.md)"
+            )
+        plan = {"request": self._request, "target": target}
+        self._set_aside([pod for pod in volumes if pod != target], plan)
+        print(f"Building the new cluster on the volume of {target}.", flush=True)
+        self._call(target, "build", words)
+        return plan
+
+    def _go_back(self, volumes: dict[str, Json]) -> Json:
+        others = [f"--other-member={pod}" for pod in volumes]
+        steps = self._call(
+            self._initial_pods[0], "plan", [f"--go-back={self._options.go_back}", "--dry-run", *others]
+        )
+        plan = {"request": self._request, "target": max(steps["go_back"]), "has_quorum": steps["has_quorum"]}
+        self._set_aside(steps["set_aside"], plan)
+        for pod, copy_name in steps["go_back"].items():
+            print(f"Putting the old data of {pod} back.", flush=True)
+            self._call(pod, "go-back", ["--in-place", f"--go-back={copy_name}", self._resume])
+        return plan
+
+    def _volumes_for(self, target: str, used: Sequence[str]) -> list[str]:
+        """Return the target's own directory, and the descriptions of the other pods that have data."""
+        return [self._settings["ETCD_DATA_DIR"]] * (target in used) + [pod for pod in used if pod != target]
+
+    def _words_for(self, target: str, sources: Sequence[str]) -> list[str]:
+        peer_url = self._settings["ETCD_INITIAL_ADVERTISE_PEER_URLS"].replace("$(ETCD_NAME)", target)
+        others = [f"--other-member={name}" for name in self._files if name != "snapshot"]
+        flags = format_flags(self._options, [*PASSED_ON, "bump-revision"])
+        return [
+            *sources,
+            *others,
+            "--in-place",
+            f"--initial-cluster={target}={peer_url}",
+            *flags,
+            self._resume,
+        ]
+
+    def _set_aside(self, pods: Sequence[str], plan: Json) -> None:
+        self._save("set-aside", plan)
+        for pod in pods:
+            print(f"Setting the data of {pod} aside.", flush=True)
+            self._call(pod, "set-aside", ["--set-aside", "--allow-missing-log", self._resume])
 
     def _start_pods(self, plan: Json) -> None:
-        self._check_target(plan)
         print("Starting the pods.", flush=True)
         replicas = max(len(self._initial_pods), int(plan["target"].rpartition("-")[2]) + 1)
         if self._set["spec"]["replicas"] < replicas:
             self._namespace.run("scale", "statefulset", self._name, f"--replicas={replicas}")
+        if not plan.get("has_quorum", True):
+            print("Too few pods have the old data for a quorum, so none gets ready. Recover again to serve.")
+            return
 
         def list_unready() -> list[str]:
             ready = [name for name, pod in self._pods().items() if is_ready(pod)]
@@ -463,12 +420,26 @@ class Recovery:
             "is not ready. Read its events and log. To join, it needs the recovered root password. "
             f"Repeat the command to wait longer. {self._reset}",
         )
+        print(f"These pods are ready: {', '.join(self._initial_pods)}.")
 
-    def _run_job(self, pod: str, step: Json) -> Any:
+    def _call(self, pod: str, step: str, words: Sequence[str]) -> Any:
+        """Run a step while the pods are stopped. Raises Stop if `recover` fails."""
+        self._check_stopped()
+        result = self._run_job(pod, step, words)
+        self._check_stopped()
+        for source, losses in result.get("gives_up", {}).items():
+            line = f"  {source} would give up {'; '.join(losses) or 'no write that another source shows'}."
+            print(line.replace(self._settings["ETCD_DATA_DIR"], pod))
+        if result.get("exit_code"):
+            raise Stop(f"the Job has built nothing, for the reason above. {HOW_TO_CHOOSE.format(self._name)}")
+        return result
+
+    def _run_job(self, pod: str, step: str, words: Sequence[str]) -> Any:
         """Print the output of a step, and return its result. A failed Job stays until the next run."""
         namespace = self._namespace
-        self._check_stopped()
-        job = namespace.write("create", make_job(self._set, pod, step, self._options.image))["metadata"][
+        files = list(self._files) if step in ("try", "plan", "build") else []
+        arguments = {"step": step, "words": words, "uploads": self._uploads, "files": files}
+        job = namespace.write("create", make_job(self._set, pod, arguments, self._options.image))["metadata"][
             "name"
         ]
         try:
@@ -476,26 +447,29 @@ class Recovery:
         except Stop:
             namespace.run("delete", "job", job, "--ignore-not-found")  # or it might start unattended
             raise
-        if step.get("upload"):
-            # A broken connection can look like the end of the file.
-            receive = (
-                'cd "${ETCD_DATA_DIR%/*}" && cat >"$0.part" && '
-                'echo "$1  $0.part" | sha256sum -c && mv "$0.part" "$0"'
-            )
-            with self._options.snapshot.open("rb") as file:
-                command = ["sh", "-c", receive, step["upload"], self._digest]
-                namespace.run("exec", "-i", runner, "--container=etcd", "--", *command, stdin=file)
+        for name in files if pod != self._uploaded_to else ():
+            self._upload(runner, name)
+        self._uploaded_to = pod if files else self._uploaded_to
         end = self._wait_for_end(runner)
         log = namespace.run("logs", runner, "--container=etcd").strip()
         if end["exitCode"]:
             raise Stop(f"the Job {job} has failed ({end.get('reason')}):\n{log.rstrip('.')}")
         output, _, result = log.rpartition("\n")
-        # `etcdpyutl recover` ends with the steps that this script takes.
-        for line in output.partition("Next steps:")[0].strip().splitlines():
+        for line in output.strip().splitlines():
             print(f"  {line}".rstrip(), flush=True)
         namespace.run("delete", "job", job)
-        self._check_stopped()
         return json.loads(result)
+
+    def _upload(self, runner: str, name: str) -> None:
+        # A broken connection can look like the end of the file.
+        receive = (
+            'mkdir -p "${ETCD_DATA_DIR%/*}/$0" && cd "${ETCD_DATA_DIR%/*}/$0" && cat >part && '
+            'echo "$2  part" | sha256sum -c && mv part "$1"'
+        )
+        with self._files[name].open("rb") as file:
+            command = ["sh", "-c", receive, self._uploads, name, read_digest(file)]
+        with self._files[name].open("rb") as file:
+            self._namespace.run("exec", "-i", runner, "--container=etcd", "--", *command, stdin=file)
 
     def _wait_for_start(self, job: str, member: str) -> str:
         """Return the name of a Job's pod, when it runs or has ended. Until then, print what holds it up."""
@@ -541,12 +515,6 @@ class Recovery:
         if self._version(self._read_stateful_set()) != self._version(self._set):
             raise Stop("something has changed the StatefulSet. Pause Argo CD or Flux, and repeat the command")
 
-    def _check_target(self, plan: Json) -> None:
-        if self._claims().get(plan["target"]) != plan["claim"]:
-            raise Stop(
-                f"the claim of {plan['target']}, which holds the new cluster, was deleted. {self._reset}"
-            )
-
     def _read_stateful_set(self) -> Any:
         return json.loads(self._namespace.run("get", "statefulset", self._name, "-ojson"))
 
@@ -565,33 +533,34 @@ class Recovery:
             name: claim for name, claim in claims.items() if re.fullmatch(rf"data-{self._name}-\d+", name)
         }
 
-    def _claims(self) -> dict[str, str]:
-        """Return the uids of the claims that can have data, by pod. The others wait for a new volume."""
-        return {
-            name.removeprefix("data-"): claim["metadata"]["uid"]
+    def _claims(self) -> list[str]:
+        """Return the pods whose claims can have data. The other claims wait for a new volume."""
+        return [
+            name.removeprefix("data-")
             for name, claim in self._all_claims().items()
             if claim["spec"].keys() & {"volumeName", "selector", "dataSource", "dataSourceRef"}
-        }
+        ]
 
-    def _phase(self) -> str:
-        return str(self._record["data"]["phase"]) if self._record else "done"
-
-    def _save(self, phase: str, plan: Json, **more: str) -> None:
+    def _save(self, phase: str, plan: Json) -> None:
         """Store the progress. The API server refuses if another run has stored its own meanwhile."""
         new = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": f"{self._name}-recovery"}}
         data = {"phase": phase, "plan": json.dumps(plan), "time": time.strftime("%Y-%m-%d %H:%M %Z")}
         verb = "replace" if self._record else "create"
-        self._record = self._namespace.write(verb, {**(self._record or new), "data": data | more})
+        self._record = self._namespace.write(verb, {**(self._record or new), "data": data})
 
 
 def main() -> None:
     options = parse_arguments(sys.argv[1:])
+    resume = shlex.join(["python3", *sys.argv])
     try:
-        Recovery(options, Namespace(options)).run()
+        with tempfile.TemporaryDirectory() as scratch_dir:
+            Recovery(options, Namespace(options), resume).run(Path(scratch_dir))
     except (Stop, OSError) as error:
         sys.exit(f"Error: {error}.")
     except KeyboardInterrupt:
-        sys.exit("Interrupted. Repeat the command to continue, and do not scale the StatefulSet yourself.")
+        sys.exit(
+            f"Interrupted, and nothing is lost. Do not scale the StatefulSet yourself, but run: {resume}"
+        )
 
 
 if __name__ == "__main__":

@@ -3,7 +3,7 @@
 # to 0, and delete the claims that it does not list before you scale up.
 #
 # List each claim that exists under `volumeMounts` and `volumes`. The one with the lowest number gets the new
-# member. Each keeps its old data as data.before-TIME.
+# member. Each keeps its old data as data/member.before-TIME.
 #
 # Generated from deploy/helm/etcdpy by `python -m tests.deploy.generate`.
 apiVersion: batch/v1
@@ -36,34 +36,22 @@ spec:
           readOnlyRootFilesystem: true
           capabilities:
             drop: [ALL]
-        # Old data is called data.moving-TIME until the new member is in place, so an interrupted job can be repeated.
         command:
         - sh
         - -euc
         - |
           cd /claims
-          for claim in etcd-*/; do name=${claim%/}; break; done
+          for claim in etcd-*/; do name=${name:-${claim%/}}; set -- "$@" "--other-member=${claim}data"; done
           for data in etcd-*/data etcd-*/data.moving-*; do
             if [ -e "$data/member/wal" ] || [ -e "$data/member/snap/db" ]; then set -- "$@" "$data"; fi
           done
           case ${ETCD_BACKUP_URL:-none} in none) ;; *) set -- "$@" "$ETCD_BACKUP_URL"; esac
           if [ -f /etc/etcd/key.txt ]; then set -- "$@" --identity=/etc/etcd/key.txt; fi
-          rm -rf "$name/recovered"
-          TMPDIR=$PWD/$name etcdpyutl recover "$@" --data-dir="$name/recovered" --name="$name" \
-            --initial-advertise-peer-urls="https://$name.etcd.etcd.svc:2380"
-          [ -d "$name/recovered" ] || { echo "The job fails on purpose, because nothing was recovered."; exit 1; }
-          now=`date +%Y%m%d-%H%M%S`
-          for data in etcd-*/data; do
-            if [ -e "$data" ]; then mv "$data" "$data.moving-$now"; fi
-          done
-          sync etcd-*/
-          mv "$name/recovered" "$name/data"
-          sync "$name"
-          for data in etcd-*/data.moving-*; do
-            if [ -e "$data" ]; then mv "$data" "${data%.moving-*}.before-${data##*.moving-}"; fi
-          done
-          sync etcd-*/
-          echo "This job has moved the data of its claims. Empty any other claims, and scale the StatefulSet up."
+          export TMPDIR=$PWD/${home:=$name}
+          etcdpyutl recover "$@" --data-dir="$home/data" --in-place --name="$name" \
+            --initial-advertise-peer-urls="https://$name.etcd.etcd.svc:2380" --resume-command="its Job, again"
+          case " $* " in *" --dry-run "*) echo "The job fails on purpose, because nothing was recovered."; exit 1; esac
+          echo "This job has set the data of its other claims aside. Empty any other claims, and scale the StatefulSet up."
         - recover
         # Further arguments of `etcdpyutl recover`, such as --dry-run, --choose=etcd-1/data or the snapshot etcd-0/backup.db
         args: [--timeline=latest]

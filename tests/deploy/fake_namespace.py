@@ -1,6 +1,6 @@
 """A stand-in for kubectl, so that a test can interrupt the recovery script at each of its requests.
 
-Jobs run at once, with their real program. A member's data is one file with the facts of its dry run.
+Claims are directories. Jobs run in this process, with their real program and the real `etcdpyutl`.
 """
 
 from __future__ import annotations
@@ -10,28 +10,20 @@ import io
 import json
 import os
 import subprocess
+import sys
+import tempfile
 from pathlib import Path
 from typing import Any
 from unittest import mock
 
 from deploy.restore import on_volume, recover
+from tests.commands.utl.conftest import Utl
+from tests.commands.utl.salvaging import copy
 from tests.deploy.manifests import environment, expand, stateful_set
 
-FACTS = {
-    "condition": "intact",
-    "cluster_id": "old",
-    "history_id": "a",
-    "members": ["1", "2", "3"],
-    "term": 2,
-    "index": 50,
-    "entry": "e",
-    "committed": 40,
-    "revision": 30,
-    "revision_max": 30,
-    "has_data": True,
-    "has_disagreement": False,
-}
 SPEC = json.dumps(stateful_set())
+DATA_DIR = "/var/lib/etcd/data"
+run_program = subprocess.run
 
 
 class Interrupted(Exception):
@@ -41,32 +33,46 @@ class Interrupted(Exception):
 class FakeNamespace(recover.Namespace):
     """A namespace with the plain manifest, whose pods have no quorum.
 
+    Args:
+        volumes: the data directory to copy to each pod's claim, or None for an empty claim.
+
     Attributes:
-        requests_left: until the script is interrupted.
-        interrupted_phase: the script is interrupted when it has stored this phase.
+        interrupts: the script is interrupted after a request for which this returns True.
         job_status: if set, Jobs do not run, and their pods have this status.
-        builds: the commands that have built a member.
+        is_image_old: whether `etcdpyutl` is that of 0.7.0, which cannot describe a member.
     """
 
-    def __init__(self, root: Path, *volumes: dict[str, Any]) -> None:
+    def __init__(
+        self,
+        root: Path,
+        *volumes: Path | None,
+        backup_url: str = "none",
+        peer_url: str = "http://127.0.0.1:1",
+    ) -> None:
         self.command = ["kubectl"]
         self._timeout = -1
         self.root = root
-        self.requests_left = -1
-        self.interrupted_phase = ""
+        self.interrupts: Any = lambda words: False
         self.job_status: Any = None
-        self.builds: list[list[str]] = []
+        self.is_image_old = False
         self.set = {"metadata": {"name": "etcd", "uid": "a", "generation": 1}, "spec": json.loads(SPEC)}
         self.objects: dict[str, Any] = {"configmap": {}, "pvc": {}, "pods": {}, "events": {}, "job": {}}
-        for number, facts in enumerate(volumes):
+        self._backup_url = backup_url
+        for variable in recover.member_container(self.set["spec"]["template"]["spec"])["env"]:
+            if variable["name"] == "ETCD_INITIAL_ADVERTISE_PEER_URLS":
+                variable["value"] = peer_url  # a second recovery looks whether it listens
+        for number, data in enumerate(volumes):
             self._add_claim(f"data-etcd-{number}")
-            self._write_member(root / f"data-etcd-{number}/data", FACTS | facts)
+            if data:
+                copy(data, self.data_of(number))
 
     def recover(self, *flags: str) -> None:
-        recover.Recovery(recover.parse_arguments(["-n", "etcd", "etcd", *flags]), self).run()
+        options = recover.parse_arguments(["-n", "etcd", "etcd", *flags])
+        with tempfile.TemporaryDirectory() as scratch_dir:
+            recover.Recovery(options, self, "python3 recover.py").run(Path(scratch_dir))
 
-    def clusters(self, pattern: str = "*/data/member/wal/0.wal") -> list[str]:
-        return sorted(json.loads(path.read_text())["cluster_id"] for path in self.root.glob(pattern))
+    def data_of(self, number: int) -> Path:
+        return self.root / f"data-etcd-{number}/data"
 
     def scale(self, replicas: int) -> Any:
         self.set["metadata"]["generation"] += replicas != self.set["spec"]["replicas"]
@@ -77,9 +83,8 @@ class FakeNamespace(recover.Namespace):
         return self.set
 
     def run(self, *words: str, **streams: Any) -> str:
-        result = self._read(words[1:]) if words[0] == "get" else self._change(words, streams.get("input", ""))
-        self.requests_left -= 1
-        if self.requests_left == 0:
+        result = self._read(words[1:]) if words[0] == "get" else self._change(words, streams)
+        if self.interrupts([*words, streams.get("input", "")]):
             raise Interrupted
         return result if isinstance(result, str) else json.dumps(result)
 
@@ -87,74 +92,82 @@ class FakeNamespace(recover.Namespace):
         kind, name = words[:2]
         if kind == "statefulset":
             return self.set
+        if kind == "pod" and not self.job_status:
+            self._run_job(self.objects["job"][name])
         is_of_job = kind.startswith("pod") and name != "--selector=app=etcd"
         found = self.objects["job" if is_of_job else kind]
         return {"items": list(found.values())} if name.startswith("-") else found.get(name)
 
-    def _change(self, words: tuple[str, ...], text: str) -> Any:
+    def _change(self, words: tuple[str, ...], streams: dict[str, Any]) -> Any:
         match words:
             case ["patch", *_]:
                 return self.scale(0)
             case ["scale", *_, replicas]:
-                assert self.clusters() == ["new"], "the pods would form another cluster"
-                for data in self.root.glob("*"):  # the empty members join
-                    if not (data / "data").exists():
-                        self._write_member(data / "data", FACTS | {"cluster_id": "new"})
                 return self.scale(int(replicas.partition("=")[2]))
             case ["delete", kind, *_]:
                 return self.objects[kind.removesuffix("s")].clear()
             case ["logs", name, _]:
                 return self.objects["job"][name]["log"]
-        body = json.loads(text)
+            case ["exec", "-i", name, _, "--", *command]:
+                variables = os.environ | self.objects["job"][name]["variables"]
+                return run_program(command, env=variables, check=True, capture_output=True, **streams).args
+        body = json.loads(streams["input"])
         if body["kind"] == "Job":
-            return self._run_job(body["spec"]["template"]["spec"])
+            return self._add_job(body["spec"]["template"]["spec"])
         if body["kind"] == "PersistentVolumeClaim":
             return self._add_claim(body["metadata"]["name"])
         self.objects["configmap"][body["metadata"]["name"]] = body
-        if body["data"]["phase"] == self.interrupted_phase:
-            raise Interrupted
         return body
 
     def _add_claim(self, name: str) -> None:
         self.objects["pvc"][name] = {"metadata": {"name": name, "uid": name}, "spec": {"volumeName": name}}
         (self.root / name).mkdir(parents=True)
 
-    def _run_job(self, spec: Any) -> Any:
-        assert not self.objects["pods"]
-        assert not self.objects["job"]
-        (claim,) = filter(None, (volume.get("persistentVolumeClaim") for volume in spec["volumes"]))
+    def _add_job(self, spec: Any) -> Any:
         (container,) = spec["containers"]
-        variables = environment(container, "") | {"ETCD_BACKUP_URL": "file:///backup"}
-        log = io.StringIO()
-        with (
-            contextlib.redirect_stdout(log),
-            mock.patch.dict(os.environ, variables),
-            mock.patch.object(subprocess, "run", self._etcdpyutl),
-        ):
-            if not self.job_status:
-                on_volume.run_step(
-                    self.root / claim["claimName"] / "data", expand(container["command"][-1], {})
-                )
-        status = self.job_status or ended(0, "Completed")
-        self.objects["job"]["job"] = {"metadata": {"name": "job"}, "status": status, "log": log.getvalue()}
+        (volume,) = [volume for volume in spec["volumes"] if volume["name"] == "data"]
+        if "emptyDir" in volume:
+            self.root.mkdir(exist_ok=True)
+            mounted = Path(tempfile.mkdtemp(dir=self.root))
+        else:
+            assert not self.objects["pods"]
+            mounted = self.root / volume["persistentVolumeClaim"]["claimName"]
+        variables = {"ETCD_BACKUP_URL": self._backup_url, "ETCD_DATA_DIR": str(mounted / "data")}
+        self.objects["job"]["job"] = {
+            "metadata": {"name": "job"},
+            "status": self.job_status or {"phase": "Running"},
+            "variables": environment(container, "") | variables,
+            "step": json.loads(expand(container["command"][-1], {})),
+            "log": "",
+        }
         return self.objects["job"]["job"]
 
-    def _etcdpyutl(self, command: list[str], **_: object) -> subprocess.CompletedProcess[str]:
-        output = "--in-place"
-        if "--dry-run" in command:
-            output = '{"sources": [' + Path(command[2], "member/wal/0.wal").read_text() + "]}"
-        elif "--in-place" in command and "--timeline=invalid" not in command:
-            self.builds.append(command)
-            (data,) = [Path(word.partition("=")[2]) for word in command if word.startswith("--data-dir=")]
-            with contextlib.suppress(FileNotFoundError):
-                (data / "member").rename(data / f"member.before-{len(self.builds)}")
-            self._write_member(data, FACTS | {"cluster_id": "new"})
-        return subprocess.CompletedProcess(command, 0, output)
+    def _run_job(self, job: dict[str, Any]) -> None:
+        log = io.StringIO()
+        with (
+            contextlib.chdir("."),
+            contextlib.redirect_stdout(log),
+            mock.patch.dict(os.environ, job["variables"]),
+            mock.patch.object(subprocess, "run", self._run_etcdpyutl),
+            mock.patch("time.sleep", side_effect=AssertionError("the Job waits for a file that never comes")),
+        ):
+            try:
+                log.write("\n" + json.dumps(on_volume.run_step(job["step"])))
+                job["status"] = ended(0, "Completed")
+            except SystemExit as stop:
+                log.write(str(stop))
+                job["status"] = ended(1, "Error")
+        job["log"] = log.getvalue()
 
-    @staticmethod
-    def _write_member(data: Path, facts: dict[str, Any]) -> None:
-        (data / "member" / "wal").mkdir(parents=True)
-        (data / "member/wal/0.wal").write_text(json.dumps(facts))
+    def _run_etcdpyutl(self, command: list[str], **streams: Any) -> subprocess.CompletedProcess[str]:
+        if self.is_image_old:
+            return subprocess.CompletedProcess(command, 128, "")
+        mounted = os.environ["ETCD_DATA_DIR"]
+        done = Utl(Path.cwd()).run(*(word.replace(DATA_DIR, mounted) for word in command[1:]))
+        output = done.output if "checksum" in done.output else done.output.replace(mounted, DATA_DIR)
+        sys.stdout.write("" if streams.get("stderr") else done.errors)
+        sys.stdout.write("" if streams.get("stdout") else output)
+        return subprocess.CompletedProcess(command, done.code, output)
 
 
 def ended(code: int, reason: str) -> dict[str, Any]:

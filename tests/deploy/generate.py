@@ -34,7 +34,7 @@ RECOVER_HEADER = """\
 # to 0, and delete the claims that it does not list before you scale up.
 #
 # List each claim that exists under `volumeMounts` and `volumes`. The one with the lowest number gets the new
-# member. Each keeps its old data as data.before-TIME.
+# member. Each keeps its old data as data/member.before-TIME.
 """
 RESTORE_HEADER = """\
 # Restores the member etcd-0 of ../kubernetes/etcd.yaml from its continuous backup. The other pods join it.

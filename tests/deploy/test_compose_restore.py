@@ -1,8 +1,11 @@
 """`deploy/compose/restore.sh` with directories for volumes. tests/docker runs it on a real engine."""
 
+import itertools
+import json
 import os
 import re
 import shutil
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -11,27 +14,26 @@ import pytest
 
 from etcdpy.client import Client
 from etcdpy.commands.utl.backup_file import open_backup
-from etcdpy.commands.utl.data_directory import resolve_layout
 from etcdpy.operations.backup.encryption import generate_identity
-from etcdpy.server.startup.unfinished_recovery import unfinished_recovery
 from etcdpy.storage.backend import Bucket
-from tests.commands.utl.salvaging import append, copy, put
+from tests.commands.utl.lost_cluster import assert_one_cluster_at_most, cluster_of, lost  # noqa: F401 - a fixture
+from tests.commands.utl.outages import stored_keys
+from tests.commands.utl.salvaging import DATABASE, append, copy, put
 from tests.deploy.manifests import DEPLOY
 from tests.operations.doctor.conftest import ctl, own_stage  # noqa: F401 - fixtures
 from tests.operations.doctor.stage import PATIENT
 from tests.support.console import PASSWORD, enable_auth
 
+# ruff: noqa: F811
 pytestmark = pytest.mark.cluster
 MEMBERS = ("m1", "m2", "m3")
 SNAPSHOT = "--snapshot=backup.db"
-# Stands in for Compose. `run` runs the command in the directory of the member, unless it has FAILING_STEP.
+# Stands in for Compose. `run` runs the command in the directory of the member.
 DOCKER = """#!/bin/sh
 case $2 in
-    config) printf '  ETCD_NAME: %s\\n  source: volume\\n  target: /var/lib/etcd\\n' m1 m2 m3 ;;
-    ps) [ -z "${STARTS_DURING_TRIAL:-}" ] || [ ! -e m1/member.restored ] || echo container-id ;;
-    down) rm -r m1 m2 m3 ;;
+    config) cat config.json ;;
+    ps) printf %s "${RUNNING:-}" ;;
     run)
-        case $* in *"${FAILING_STEP:-no step}"*) exit 1 ;; esac
         until [ -d "$1" ]; do
             [ "$1" != --env ] || export "$2"
             shift
@@ -40,20 +42,43 @@ case $2 in
         ;;
 esac
 """
+# Sends a signal to the whole script before the rename or removal with the number $AT.
+INTERRUPTER = """
+import itertools, os, sys
+steps = itertools.count(1)
+def interrupt(event, paths):
+    is_move = event in ("os.rename", "os.remove") and "/project/" in str(paths[0])
+    if is_move and next(steps) == int(os.environ["AT"]):
+        os.killpg(0, int(os.environ["SIGNAL"]))
+sys.addaudithook(interrupt)
+"""
 
 
 @pytest.fixture
 def project(tmp_path):
     project = tmp_path / "project"
+    services = {"certificates": {}}
     for member in MEMBERS:
-        (project / member / "member").mkdir(parents=True)
-        (project / member / "member/old").touch()
+        (project / member).mkdir(parents=True)
+        volume = {"source": f"{member}-data", "target": "/var/lib/etcd"}
+        services[member] = {"environment": {"ETCD_NAME": member}, "volumes": [volume]}
+    (project / "config.json").write_text(json.dumps({"services": services}))
     (project / "docker").write_text(DOCKER)
     (project / "docker").chmod(0o755)
     script = (DEPLOY / "compose/restore.sh").read_text()
     script = script.replace("/opt/etcdpy/bin/", "").replace("/mnt/", f"{project}/")
     (project / "restore.sh").write_text(script)
     return project
+
+
+def fill_volumes(project, *volumes):
+    for member, data in zip(MEMBERS, volumes, strict=True):
+        shutil.rmtree(project / member)
+        copy(data, project / member) if data else (project / member).mkdir()
+
+
+def clusters(project):
+    return [cluster_of(project / member) for member in MEMBERS]
 
 
 def write_archive(stage, project, *flags, has_login=False):
@@ -89,46 +114,106 @@ def restore(project, *flags, source="--timeline=latest", **variables):
     }
     command = ["sh", "restore.sh", source, *flags]
     environment = os.environ | variables
-    return subprocess.run(command, cwd=project, env=environment, capture_output=True, text=True, check=False)
+    return subprocess.run(
+        command, cwd=project, env=environment, capture_output=True, text=True, start_new_session=True
+    )
 
 
 def listing(project):
-    return [sorted(os.listdir(project / member)) for member in MEMBERS]
+    return [sorted(path.name for path in project.glob(f"{member}/[ams]*")) for member in MEMBERS]
 
 
-def test_restore_keeps_the_old_data_and_all_other_files(own_stage, project):  # noqa: F811
-    write_archive(own_stage, project)
-    before = listing(project)
-    assert "nothing was deleted" in restore(project, "--revision=999").stderr
-    assert "has no authentication" in restore(project, ETCD_ROOT_PASSWORD_FILE="secret").stderr
-    assert listing(project) == before
-
-    for earlier in ([], ["member.before.1"], ["member.before.1", "member.before.2"]):
-        done = restore(project, "--without-login", ETCD_ROOT_PASSWORD_FILE="secret")
-        assert done.returncode == 0, done.stderr
-        assert listing(project) == [
-            ["archive", "member", "member.before", *earlier],
-            *[["member.before"]] * 2,
-        ]
-        assert (project / "m1/member/snap/db").exists()
-        assert (project / "m1" / (earlier or ["member.before"])[0] / "old").exists()
-        assert (project / "m2/member.before/old").exists()
-
-
-def test_snapshot_without_authentication_does_not_open_the_secure_cluster(own_stage, project):  # noqa: F811
-    write_archive(own_stage, project)
-    before = listing(project)
-    assert "missing.db, and nothing was deleted" in restore(project, source="--snapshot=missing.db").stderr
-    refused = restore(project, source=SNAPSHOT, ETCD_ROOT_PASSWORD_FILE="secret")
-    assert "has no authentication" in refused.stderr
-    assert listing(project) == before
-
-    done = restore(project, source=SNAPSHOT)
+@pytest.mark.parametrize("source", ["volumes", "revision", "snapshot"])
+def test_each_restore_can_be_undone(project, lost, source):
+    flag, keys = {
+        "volumes": ("--recover", lost.keys),
+        "revision": (f"--revision={lost.early_revision}", lost.early_keys),
+        "snapshot": (f"--snapshot={lost.snapshot}", lost.early_keys),
+    }[source]
+    fill_volumes(project, *lost.volumes)
+    done = restore(project, source=flag, ETCD_BACKUP_URL=lost.archive)
     assert done.returncode == 0, done.stderr
-    assert listing(project) == [["archive", "member", "member.before"], *[["member.before"]] * 2]
+    assert "sh restore.sh --go-back" in done.stdout
+    assert stored_keys(project / "m1" / DATABASE) == keys
+    assert clusters(project)[1:] == [None, None]
+    assert_one_cluster_at_most(project / member for member in MEMBERS)
+
+    done = restore(project, source="--go-back")
+    assert done.returncode == 0, done.stderr
+    assert clusters(project) == [lost.cluster] * 3
 
 
-def test_secure_cluster_accepts_data_with_authentication(own_stage, project):  # noqa: F811
+def test_data_that_the_script_of_0_7_0_has_set_aside_can_be_gone_back_to(project, lost):
+    fill_volumes(project, *lost.volumes)
+    assert restore(project, ETCD_BACKUP_URL=lost.archive).returncode == 0
+    for member in MEMBERS:
+        (kept,) = project.glob(f"{member}/member.before-*")
+        kept.rename(kept.with_name("member.before"))
+        (project / member / "set-aside").unlink(missing_ok=True)
+    done = restore(project, source="--go-back")
+    assert done.returncode == 0, done.stderr
+    assert clusters(project) == [lost.cluster] * 3
+
+
+def test_refusals_change_nothing(project, lost):
+    fill_volumes(project, *lost.volumes)
+    before = listing(project)
+    for flag, variables, reason in (
+        ("--revision=999", {}, "nothing was deleted"),
+        ("--snapshot=missing.db", {}, "missing.db, and nothing was deleted"),
+        ("--recover", {"RUNNING": "m1"}, "the cluster is running"),
+        ("--recover", {"ETCD_ROOT_PASSWORD_FILE": "secret"}, "authentication"),
+        (f"--snapshot={lost.snapshot}", {"ETCD_ROOT_PASSWORD": "secret"}, "add --without-login"),
+        ("--go-back=abc", {}, "no member has data of cluster abc"),
+    ):
+        done = restore(project, source=flag, ETCD_BACKUP_URL=lost.archive, **variables)
+        assert done.returncode == 1
+        assert reason in done.stderr
+        assert listing(project) == before
+    done = restore(project, "--without-login", ETCD_BACKUP_URL=lost.archive, ETCD_ROOT_PASSWORD="secret")
+    assert done.returncode == 0, done.stderr
+
+
+def interrupt(project, lost, flag, step, signal_number):
+    (project / "hook").mkdir(exist_ok=True)
+    (project / "hook/sitecustomize.py").write_text(INTERRUPTER)
+    variables = {"PYTHONPATH": str(project / "hook"), "AT": str(step), "SIGNAL": str(signal_number.value)}
+    return restore(project, source=flag, ETCD_BACKUP_URL=lost.archive, **variables)
+
+
+def test_after_ctrl_c_the_script_and_the_members_name_the_same_command(project, lost):
+    for step in itertools.count(6, 4):
+        fill_volumes(project, *lost.volumes)
+        done = interrupt(project, lost, "--recover", step, signal.SIGINT)
+        assert "Stop all members, and run: sh restore.sh --recover" in done.stderr
+        if (project / "m2/set-aside").exists():
+            break
+    assert (project / "m2/resume-command").read_text() == "sh restore.sh --recover"
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("flag", ["--recover", "--timeline=latest", "--go-back"])
+def test_script_that_is_killed_at_any_step_can_be_repeated(project, lost, flag):
+    for step in itertools.count(1):
+        fill_volumes(project, *lost.volumes)
+        if flag == "--go-back":
+            assert restore(project, ETCD_BACKUP_URL=lost.archive).returncode == 0
+        if interrupt(project, lost, flag, step, signal.SIGKILL).returncode == 0:
+            break
+        assert_one_cluster_at_most(project / member for member in MEMBERS)
+        done = restore(project, source=flag, ETCD_BACKUP_URL=lost.archive)
+        assert done.returncode == 0, done.stderr
+        if flag != "--go-back":
+            keys = lost.keys if flag == "--recover" else lost.archived_keys
+            assert stored_keys(project / "m1" / DATABASE) == keys
+            assert restore(project, source="--go-back").returncode == 0
+        assert clusters(project) == [lost.cluster] * 3
+    assert step > 10
+
+
+@pytest.mark.slow
+def test_secure_cluster_accepts_data_with_authentication(own_stage, project):
     write_archive(own_stage, project, has_login=True)
     for source in ("--timeline=latest", SNAPSHOT):
         done = restore(project, source=source, ETCD_ROOT_PASSWORD_FILE="secret")
@@ -136,7 +221,7 @@ def test_secure_cluster_accepts_data_with_authentication(own_stage, project):  #
 
 
 @pytest.mark.slow
-def test_recovery_takes_the_newest_volume_also_after_an_interruption(own_stage, project):  # noqa: F811
+def test_recovery_takes_the_newest_volume(own_stage, project):
     server = write_archive(own_stage, project)
     for member in ("m2", "m3"):
         shutil.rmtree(project / member)
@@ -150,14 +235,8 @@ def test_recovery_takes_the_newest_volume_also_after_an_interruption(own_stage, 
     ):
         refused = restore(project, *flags, source="--recover", ETCD_ROOT_PASSWORD_FILE="secret")
         assert f"The choice is {project}/{chosen}" in refused.stdout, refused.stderr
-        assert "has no authentication" in refused.stderr
+        assert "authentication" in refused.stderr
         assert listing(project) == before
-
-    (project / "m1/member.restored").mkdir()
-    (project / "m2/member").rename(project / "m2/member.before")
-    done = restore(project, source="--recover")
-    assert f"The choice is {project}/m2/member.before" in done.stdout, done.stderr
-    assert listing(project) == [["archive", "member", "member.before"], *[["member.before"]] * 2]
 
 
 def member_ids(data_dir, bucket):
@@ -167,7 +246,7 @@ def member_ids(data_dir, bucket):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("flags", [["--timeline=latest"], [SNAPSHOT], ["--recover", "--without=m2"]])
-def test_second_restore_exceeds_and_fences_the_data_of_any_volume(flags, own_stage, project):  # noqa: F811
+def test_second_restore_exceeds_and_fences_the_data_of_any_volume(flags, own_stage, project):
     write_archive(own_stage, project)
     assert restore(project, source=SNAPSHOT).returncode == 0
     (project / "m1/member").rename(project / "m2/member")
@@ -180,33 +259,7 @@ def test_second_restore_exceeds_and_fences_the_data_of_any_volume(flags, own_sta
 
 
 @pytest.mark.slow
-def test_interrupted_restore_keeps_the_empty_members_from_bootstrapping(own_stage, project):  # noqa: F811
-    write_archive(own_stage, project)
-    layout = resolve_layout(str(project / "m1"), "")
-    assert "stopped halfway" in restore(project, FAILING_STEP="mv member.restored member").stderr
-    assert unfinished_recovery(layout)
-    assert "an earlier run stopped halfway" in restore(project, "--revision=999").stderr
-    assert "an earlier run stopped halfway" in restore(project, source="--snapshot=missing.db").stderr
-    assert restore(project).returncode == 0
-    assert not unfinished_recovery(layout)
-
-    # This is the state if only the removal of the marker did not happen.
-    (project / "m1/recovery-in-progress.building").touch()
-    assert "an earlier run stopped halfway" in restore(project, "--revision=999").stderr
-    assert restore(project).returncode == 0
-    assert not unfinished_recovery(layout)
-
-
-@pytest.mark.slow
-def test_member_that_starts_during_the_trial_keeps_its_data(own_stage, project):  # noqa: F811
-    write_archive(own_stage, project)
-    before = listing(project)
-    assert "the cluster is running" in restore(project, STARTS_DURING_TRIAL="yes").stderr
-    assert listing(project) == before
-
-
-@pytest.mark.slow
-def test_volume_that_is_ahead_of_the_archive_is_named(own_stage, project):  # noqa: F811
+def test_volume_that_is_ahead_of_the_archive_is_named(own_stage, project):
     server = write_archive(own_stage, project)
     for member in ("m2", "m3"):
         shutil.rmtree(project / member)
@@ -218,7 +271,7 @@ def test_volume_that_is_ahead_of_the_archive_is_named(own_stage, project):  # no
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_encrypted", [False, True])
-def test_snapshot_exceeds_the_revisions_of_the_archive(is_encrypted, own_stage, project):  # noqa: F811
+def test_snapshot_exceeds_the_revisions_of_the_archive(is_encrypted, own_stage, project):
     def restore_without_volumes(*flags):
         for data in list(project.glob("m?/member*")):
             shutil.rmtree(data)
@@ -245,7 +298,7 @@ def test_snapshot_exceeds_the_revisions_of_the_archive(is_encrypted, own_stage, 
 
 
 @pytest.mark.slow
-def test_keys_can_be_given_together_with_a_snapshot(own_stage, project):  # noqa: F811
+def test_keys_can_be_given_together_with_a_snapshot(own_stage, project):
     identity, recipient = generate_identity()
     (project / "key").write_text(identity, newline="\r\n")
     (project / "other-key").write_text(generate_identity()[0])
@@ -267,7 +320,7 @@ def test_keys_can_be_given_together_with_a_snapshot(own_stage, project):  # noqa
 
 
 @pytest.mark.slow
-def test_volume_can_be_chosen_without_the_key_of_the_archive(own_stage, project):  # noqa: F811
+def test_volume_can_be_chosen_without_the_key_of_the_archive(own_stage, project):
     write_archive_beyond_snapshot(own_stage, project, f"--backup-recipient={generate_identity()[1]}")
     assert restore(project, "--without=archive", source=SNAPSHOT).returncode == 0
     assert "--choose a volume" in restore(project, source="--recover").stderr

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+import etcdpy
 from etcdpy.client import Client
 from tests.deploy.manifests import DEPLOY
 from tests.manual.chaining import find_fault
@@ -61,6 +62,12 @@ class Node:
         if not self.manifest.exists():
             return None
         return self.manifest.read_text().split()[1], (self.data / "member/db").read_text()
+
+
+def test_each_release_has_a_tag_of_its_own():
+    """A node pulls an image only if it lacks the tag."""
+    text = PAGE + (DEPLOY / "kubeadm/etcd.yaml").read_text()
+    assert set(re.findall(r"(?:/etcd:|imageTag: )(\d\S*)", text)) == {f"3.7.5-{etcdpy.__version__}"}
 
 
 def test_blocks_stop_at_a_failure():

@@ -79,6 +79,7 @@ def test_dashboard_has_valid_queries(tmp_path: Path) -> None:
 def test_members_export_all_used_metrics(tmp_path: Path) -> None:
     used = set(METRIC.findall("\n".join([*alert_queries(), *dashboard_queries()])))
     assert len(used) > 20
+    used.remove("etcdpy_split_brain")  # it has no series without one; tests/operations/fencing makes one
     flags = [f"--backup-url=file://{tmp_path}/archive", "--audit-log-path=/dev/null"]
     with ForkingCluster(tmp_path, flags=flags, command=etcdpy_command()) as cluster:
         leader = cluster.leader()

@@ -1,99 +1,163 @@
-"""The decisions of deploy/restore/recover.py, and its interruptions. tests/node runs it on a real node."""
+"""deploy/restore/recover.py and its Jobs, with a fake kubectl. tests/node runs them on a real node."""
 
 import contextlib
 import itertools
 import re
 import shutil
+import sys
 
 import pytest
 
-from deploy.restore.recover import REVISION_MARGIN, Stop
+from deploy.restore.recover import Namespace, Stop, parse_arguments
+from tests.commands.utl.lost_cluster import assert_one_cluster_at_most, cluster_of, lost  # noqa: F401 - a fixture
+from tests.commands.utl.outages import digest_of_files, stored_keys
+from tests.commands.utl.salvaging import DATABASE, append, copy, put
 from tests.deploy.fake_namespace import FakeNamespace, Interrupted, ended
 
+# ruff: noqa: F811
+pytestmark = pytest.mark.cluster
 
-def interrupt_in(phase, space, *flags):
-    space.interrupted_phase = phase
-    with pytest.raises(Interrupted):
+
+def directories(space):
+    return [space.data_of(number) for number in range(len(space.objects["pvc"]))]
+
+
+def recovered_keys(space):
+    """Return the keys of the only pod that has data."""
+    (data,) = filter(cluster_of, directories(space))
+    return stored_keys(data / DATABASE)
+
+
+def interrupt(space, is_last_request, *flags):
+    """Return whether the script was interrupted."""
+    space.interrupts = is_last_request
+    try:
         space.recover(*flags)
-    space.interrupted_phase = ""
+    except Interrupted:
+        return True
+    finally:
+        space.interrupts = lambda words: False
+    return False
 
 
-@pytest.mark.parametrize(("count", "flags"), [(3, []), (2, ["--revision=9"]), (0, [])])
-def test_repetition_after_any_request_builds_one_cluster_and_keeps_the_old_data(tmp_path, count, flags):
-    for requests in itertools.count(1):
-        space = FakeNamespace(tmp_path / str(requests), *[{}] * count)
-        space.requests_left = requests
-        with contextlib.suppress(Interrupted):
-            space.recover(*flags)
+def nth_request(number, kinds):
+    counter = itertools.count(1)
+    return lambda words: words[0] in kinds and next(counter) == number
+
+
+# A Job has run when its log is read.
+SOME_REQUESTS = ("logs", "replace", "scale")
+ALL_REQUESTS = (*SOME_REQUESTS, "create", "delete", "exec", "patch")
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize(
+    ("source", "kinds"),
+    [
+        ("volume", SOME_REQUESTS),
+        *(
+            pytest.param(source, ALL_REQUESTS, marks=pytest.mark.slow)
+            for source in ("volume", "revision", "snapshot")
+        ),
+    ],
+)
+def test_repetition_after_any_request_builds_one_cluster_and_keeps_the_old_data(
+    tmp_path, lost, source, kinds
+):
+    flags, keys = {
+        "volume": ([], lost.keys),
+        "revision": ([f"--revision={lost.early_revision}"], lost.early_keys),
+        "snapshot": ([f"--snapshot={lost.snapshot}"], lost.early_keys),
+    }[source]
+    for number in itertools.count(1):
+        space = FakeNamespace(tmp_path / str(number), *lost.volumes[:2], backup_url=lost.archive)
+        if not interrupt(space, nth_request(number, kinds), *flags):
             break
+        assert_one_cluster_at_most(directories(space))
         with contextlib.suppress(Stop):  # the last request has finished the recovery
             space.recover(*flags)
         with pytest.raises(Stop, match="nothing was changed"):
             space.recover(*flags)
-        assert len(space.builds) == 1
         assert len(space.objects["pods"]) == 3
-        assert space.clusters() == ["new"] * max(count, 1)
-        assert space.clusters("**/*.before-*/**/*.wal") == ["old"] * count
-    assert requests > 30
+        assert recovered_keys(space) == keys
+        if number % 4 == 0 or kinds == ALL_REQUESTS:
+            space.recover("--go-back")
+            assert list(map(cluster_of, directories(space))) == [lost.cluster] * 2
+        shutil.rmtree(space.root)
+    assert number > 8
 
 
-def test_highest_term_and_then_index_is_taken_with_a_revision_above_all(tmp_path):
-    unused = {"term": 9, "cluster_id": "other", "has_data": False}
-    space = FakeNamespace(
-        tmp_path, {"index": 99, "revision_max": 80}, {"term": 3}, {"term": 3, "index": 51}, unused
-    )
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("kinds", [("replace",), pytest.param(ALL_REQUESTS, marks=pytest.mark.slow)])
+def test_going_back_can_be_repeated_after_any_request(tmp_path, lost, kinds):
+    for number in itertools.count(1):
+        space = FakeNamespace(tmp_path / str(number), *lost.volumes, backup_url=lost.archive)
+        space.recover(f"--revision={lost.early_revision}")
+        was_interrupted = interrupt(space, nth_request(number, kinds), "--go-back")
+        assert_one_cluster_at_most(directories(space))
+        with contextlib.suppress(Stop):
+            space.recover("--go-back")
+        assert list(map(cluster_of, directories(space))) == [lost.cluster] * 3
+        assert len(space.objects["pods"]) == 3
+        if not was_interrupted:
+            break
+    assert number > 2
+
+
+@pytest.mark.parametrize("survivor", [0, 2])
+def test_the_only_volume_or_the_backup_is_taken_whichever_has_more(tmp_path, lost, capsys, survivor):
+    volumes = [data if number == survivor else None for number, data in enumerate(lost.volumes)]
+    space = FakeNamespace(tmp_path, *volumes, backup_url=lost.archive)
     space.recover()
-    (command,) = space.builds
-    assert command[2:4] == [f"{tmp_path}/data-etcd-2/data", "file:///backup"]
-    assert "--initial-advertise-peer-urls=https://etcd-2.etcd.etcd.svc:2380" in command
-    assert f"--bump-revision={REVISION_MARGIN + 50}" in command
+    assert recovered_keys(space) == (lost.keys if survivor else lost.archived_keys)
+    assert_one_cluster_at_most(directories(space))
+    space.recover("--go-back")
+    assert "Too few pods have the old data for a quorum" in capsys.readouterr().out
+    assert cluster_of(space.data_of(survivor)) == lost.cluster
+    assert_one_cluster_at_most(directories(space))
 
 
-@pytest.mark.parametrize(
-    ("facts", "reason"),
-    [
-        ({"condition": "damaged", "has_data": False}, "etcd-1 is damaged"),
-        ({"cluster_id": "other"}, "cluster_id"),
-        ({"history_id": None}, "history_id"),
-        ({"members": ["2"], "term": 3}, "members"),
-        ({"has_disagreement": True}, "its data differs"),
-        ({"entry": "other"}, "entries that etcd-0 lacks"),
-        ({"term": 1, "index": 60, "committed": 60}, "entries that etcd-0 lacks"),
-    ],
-)
-def test_doubt_needs_a_choice(tmp_path, facts, reason):
-    space = FakeNamespace(tmp_path, {}, facts)
-    with pytest.raises(Stop, match=reason):
+def test_without_claims_the_backup_is_taken_and_there_is_no_way_back(tmp_path, lost, capsys):
+    space = FakeNamespace(tmp_path, backup_url=lost.archive, peer_url=lost.peer_url)
+    space.recover()
+    assert recovered_keys(space) == lost.archived_keys
+    with pytest.raises(Stop, match="scale the StatefulSet up"):
+        space.recover("--go-back")
+    assert "no member has data of an earlier cluster" in capsys.readouterr().out
+    assert recovered_keys(space) == lost.archived_keys
+
+
+def test_volumes_that_disagree_need_a_choice(tmp_path, lost, capsys):
+    rival = copy(lost.volumes[0], tmp_path / "rival")
+    append(rival, [put(b"other", b"write")] * 5)
+    space = FakeNamespace(tmp_path / "claims", rival, lost.volumes[1])
+    with pytest.raises(Stop, match="--volume=POD"):
         space.recover()
-    assert not list(tmp_path.rglob("*.before-*"))
+    assert "etcd-0 would give up" in capsys.readouterr().out
+    assert not list(space.root.rglob("*.before-*"))
     space.recover("--volume=etcd-1")
-    assert "--name=etcd-1" in space.builds[0]
+    assert recovered_keys(space) == lost.keys
 
 
-@pytest.mark.parametrize("chosen", ["etcd-0", "etcd-1"])
-def test_unknown_revision_of_another_cluster_needs_a_bump(tmp_path, chosen):
-    space = FakeNamespace(tmp_path, {}, {"condition": "damaged", "cluster_id": "other", "revision_max": None})
-    with pytest.raises(Stop, match="revision of etcd-1 is unknown"):
-        space.recover(f"--volume={chosen}")
-    space.recover(f"--volume={chosen}", "--bump-revision=7")
-    assert "--bump-revision=7" in space.builds[0]
-
-
-def test_fenced_volume_without_its_successor_needs_a_bump(tmp_path):
-    space = FakeNamespace(tmp_path, {})
-    (tmp_path / "data-etcd-0/data/member/wal/fenced").touch()
-    with pytest.raises(Stop, match="etcd-0 is fenced"):
-        space.recover()
-    space.recover("--bump-revision=7")
-
-
-def test_pod_beyond_the_initial_members_needs_the_config_map(tmp_path):
-    space = FakeNamespace(tmp_path, {}, {}, {}, {"term": 3})
+def test_pod_beyond_the_initial_members_needs_the_config_map(tmp_path, lost):
+    space = FakeNamespace(tmp_path, lost.volumes[0], None, None, lost.volumes[1])
     with pytest.raises(Stop, match="etcd-existing"):
         space.recover()
     space.objects["configmap"]["etcd-existing"] = {"data": {}}
     space.recover()
     assert len(space.objects["pods"]) == 4
+
+
+@pytest.mark.parametrize("mistake", ["image", "no backup", "empty backup", "revision"])
+def test_mistakes_are_found_while_the_pods_still_run(tmp_path, lost, mistake):
+    urls = {"no backup": "none", "empty backup": tmp_path.as_uri()}
+    space = FakeNamespace(tmp_path / "claims", *lost.volumes, backup_url=urls.get(mistake, lost.archive))
+    space.scale(3)
+    space.is_image_old = mistake == "image"
+    reason = {"image": "too old", "no backup": "have no backup"}.get(mistake, "nothing was stopped")
+    with pytest.raises(Stop, match=reason):
+        space.recover("--revision=999" if mistake == "revision" else "--choose=backup")
+    assert len(space.objects["pods"]) == 3
 
 
 @pytest.mark.parametrize(
@@ -104,78 +168,56 @@ def test_pod_beyond_the_initial_members_needs_the_config_map(tmp_path):
         (ended(137, "OOMKilled"), "OOMKilled"),
     ],
 )
-def test_job_that_fails_stops_the_script_with_its_reason(tmp_path, capsys, status, reason):
-    space = FakeNamespace(tmp_path, {}, {})
-    interrupt_in("set-aside", space)
+def test_job_that_fails_stops_the_script_with_its_reason(tmp_path, lost, capsys, status, reason):
+    space = FakeNamespace(tmp_path, lost.volumes[1])
     space.job_status = status
     event = {"metadata": {"name": "a"}, "involvedObject": {"name": "job"}, "message": "no node is available"}
     space.objects["events"]["a"] = event
     with pytest.raises(Stop) as stop:
         space.recover()
     assert re.search(reason, capsys.readouterr().out + str(stop.value), re.DOTALL)
-    assert not space.objects["pods"]
     space.job_status = None
     space.recover()
 
 
-def test_flags_may_change_only_while_no_data_has(tmp_path):
-    space = FakeNamespace(tmp_path, {}, {})
-    with pytest.raises(Stop, match=r"changed no data.*scale the StatefulSet up"):
-        space.recover("--timeline=invalid")
-    interrupt_in("set-aside", space, "--revision=9")
-    with pytest.raises(Stop, match="Repeat it with --revision=9"):
+def test_nothing_is_moved_after_someone_has_started_the_pods(tmp_path, lost):
+    space = FakeNamespace(tmp_path, *lost.volumes)
+    before = digest_of_files(*directories(space))
+    is_third_log = nth_request(3, ("logs",))
+    space.interrupts = lambda words: is_third_log(words) and not space.scale(3)
+    with pytest.raises(Stop, match="something has changed the StatefulSet"):
         space.recover()
+    assert digest_of_files(*directories(space)) == before
 
 
-@pytest.mark.parametrize("phase", ["build", "set-aside"])
-def test_plan_is_void_after_the_pods_have_run(tmp_path, phase):
-    space = FakeNamespace(tmp_path, {}, {})
-    interrupt_in(phase, space)
-    space.scale(3)
-    with pytest.raises(Stop, match="may have new writes"):
-        space.recover()
-    assert bool(space.objects["pods"]) == (phase == "build")
+def test_members_that_were_set_aside_name_the_script(tmp_path, lost):
+    space = FakeNamespace(tmp_path, *lost.volumes[:2])
+    assert interrupt(space, lambda words: "etcd-1-build-" in words[-1])
+    assert (space.data_of(0) / "resume-command").read_text() == "python3 recover.py"
 
 
-def test_data_that_was_set_aside_returns_if_the_recovered_disk_is_wiped(tmp_path):
-    space = FakeNamespace(tmp_path, {}, {})
-    interrupt_in("start", space)
-    shutil.rmtree(tmp_path / "data-etcd-0/data")
-    with pytest.raises(Stop, match="has lost the recovered data"):
-        space.recover()
-    space.objects["configmap"].clear()
-    with pytest.raises(Stop, match=r"(?s)set the data of etcd-1 aside.*stay stopped$"):
-        space.recover()
-    space.recover("--volume=etcd-1")
-    assert "data-etcd-1/data.before-" in space.builds[-1][2]
-
-
-def test_failed_recovery_keeps_the_record_of_the_last_one(tmp_path):
-    space = FakeNamespace(tmp_path, {})
-    flags = ["--time=2026-01-31T14:05:00.5+01:00", "--timeline=a"]
-    space.recover(*flags)
-    assert "--choose=file:///backup" in space.builds[0]
-    with pytest.raises(Stop, match="built nothing"):
+def test_failed_recovery_keeps_the_record_of_the_last_one(tmp_path, lost):
+    space = FakeNamespace(tmp_path, lost.volumes[1], backup_url=lost.archive)
+    space.recover("--choose=backup")
+    with pytest.raises(Stop, match="nothing was stopped"):
         space.recover("--choose=backup", "--timeline=invalid")
     with pytest.raises(Stop, match="already finished"):
-        space.recover(*flags)
-
-
-@pytest.mark.parametrize("phase", ["set-aside", "start"])
-def test_no_pod_starts_without_the_recovered_volume(tmp_path, phase):
-    space = FakeNamespace(tmp_path, {}, {})
-    interrupt_in(phase, space)
-    del space.objects["pvc"]["data-etcd-0"]
-    with pytest.raises(Stop, match="was deleted"):
-        space.recover()
+        space.recover("--choose=backup")
 
 
 def test_claims_are_not_deleted_by_scaling_down(tmp_path):
-    space = FakeNamespace(tmp_path, {})
+    space = FakeNamespace(tmp_path, None)
     space.set["spec"]["persistentVolumeClaimRetentionPolicy"] = {"whenScaled": "Delete"}
     with pytest.raises(Stop, match="would delete the claims"):
         space.recover()
     assert space.set["spec"]["replicas"] == 3
+
+
+def test_kubectl_gets_neither_a_kuberc_nor_the_terminal():
+    report = "import os; print(os.environ['KUBERC'], os.path.samestat(os.fstat(0), os.stat(os.devnull)))"
+    namespace = Namespace(parse_arguments(["-n", "etcd", "etcd"]))
+    namespace.command = [sys.executable, "-c", report]
+    assert namespace.run("delete", "jobs") == "off True\n"
 
 
 @pytest.mark.parametrize(
@@ -187,6 +229,7 @@ def test_claims_are_not_deleted_by_scaling_down(tmp_path):
         "--revision=0",
         "--index=1 --no-backup",
         "--index=1 --choose=volume",
+        "--go-back --revision=1",
     ],
 )
 def test_bad_flags_are_refused(tmp_path, flags):

@@ -116,19 +116,20 @@ END
     tar -C /files -c pause | docker import --change='ENTRYPOINT ["/pause"]' - $REGISTRY/pause:1 && docker push -q $REGISTRY/pause:1
 }
 
+release() { sed -n 's/^appVersion: //p' /src/deploy/helm/etcdpy/Chart.yaml; }
 images() {
     docker import --change='ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin LANG=C.UTF-8' /files/base.tar python:3.11-slim
     printf 'FROM python:3.11-slim\nCOPY . /wheels\nENV PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels\n' | docker build -qt python:3.11 -f - /files/wheels
-    local tag=$(sed -n 's/^appVersion: //p' deploy/helm/etcdpy/Chart.yaml)
-    docker build --network=host --build-arg=ETCDPY_PURE=1 -t "$IMAGE:$tag" -t "$IMAGE/etcd:3.7.5" .
-    docker push -q "$IMAGE:$tag" && docker push -q "$IMAGE/etcd:3.7.5"
+    local tag=$(release)
+    docker build --network=host --build-arg=ETCDPY_PURE=1 -t "$IMAGE:$tag" -t "$IMAGE/etcd:3.7.5-$tag" .
+    docker push -q "$IMAGE:$tag" && docker push -q "$IMAGE/etcd:3.7.5-$tag"
 }
 
 cluster() {
     local k=/etc/kubernetes && mkdir -p $k/rig
     # The three programs of the control plane run in etcdpy's image, from a mounted folder.
     for program in kube-{apiserver,controller-manager,scheduler}; do
-        echo "{spec: {volumes: [{name: kube, hostPath: {path: /files/kube}}], containers: [{name: $program, image: '$IMAGE/etcd:3.7.5',
+        echo "{spec: {volumes: [{name: kube, hostPath: {path: /files/kube}}], containers: [{name: $program, image: '$IMAGE/etcd:3.7.5-$(release)',
             env: [{name: PATH, value: /kube/bin}], resources: null, volumeMounts: [{name: kube, mountPath: /kube}]}]}}" >$k/rig/$program.yaml
     done
     cat >$k/kubeadm.yaml <<END
@@ -144,7 +145,7 @@ encryptionAlgorithm: ECDSA-P256
 networking: {serviceSubnet: 10.96.0.0/24}
 controllerManager: {extraArgs: [{name: leader-elect, value: "false"}, {name: flex-volume-plugin-dir, value: /var/lib/flex}]}
 scheduler: {extraArgs: [{name: leader-elect, value: "false"}]}
-etcd: {local: {imageRepository: "$IMAGE", imageTag: 3.7.5, extraArgs: [{name: compact-on-quota, value: "true"}]}}
+etcd: {local: {imageRepository: "$IMAGE", imageTag: 3.7.5-$(release), extraArgs: [{name: compact-on-quota, value: "true"}]}}
 END
     cat >$k/kubelet.yaml <<END
 apiVersion: kubelet.config.k8s.io/v1beta1

@@ -36,6 +36,19 @@ def test_member_goes_back_to_etcd_and_is_converted(node):
     node.paste("kubectl -n etcd get configmap first second")
 
 
+def test_member_is_upgraded_to_another_tag(node):
+    tools = with_registry(*blocks(PAGE, "Get the tools"))
+    upgrade, check = blocks(PAGE, "Upgrade etcdpy")
+    node.paste(tools + "docker tag $IMAGE $IMAGE.1 && docker push -q $IMAGE.1")
+    newer = tools.replace("\nURL=", ".1\nURL=")
+    node.repeat(f"{MARK} upgraded")
+    for variables in (newer, tools):
+        node.paste(variables + check, 1)
+        node.paste(variables + upgrade)
+        node.repeat(variables + check)
+    node.repeat("kubectl -n etcd get configmap upgraded")
+
+
 def test_control_plane_returns_from_its_backup(node):
     tools = with_registry(*blocks(PAGE, "Get the tools"))
     patch, check_backup = blocks(PAGE, "Turn on the backup")

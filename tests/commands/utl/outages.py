@@ -134,6 +134,13 @@ def recover(utl: Utl, *words: str | Path) -> Recovered:
     return Recovered(fields, stored_keys(new / DATABASE))
 
 
+def describe(utl: Utl, data: Path, name: str) -> str:
+    """Write the description of a data directory to a file, and return the file's name."""
+    flags = ["--dry-run", "--allow-missing-log", "-w", "json"]
+    (utl.directory / name).write_text(utl.run_ok("recover", f"--data-dir={data}", *flags))
+    return name
+
+
 def stored_keys(database: Path) -> set[bytes]:
     """Return the keys of a database or a snapshot whose value is that of `Outage.write`."""
     with open_backup(database) as contents:

@@ -4,6 +4,7 @@ One run of a cluster leaves many copies of directories and of the archive. Each 
 may damage them.
 """
 
+import json
 import random
 import shutil
 from collections import Counter
@@ -11,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.commands.utl.outages import Outage, digest_of_files, keys_in_files, recover, stored_keys
+from tests.commands.utl.outages import Outage, describe, digest_of_files, keys_in_files, recover, stored_keys
 from tests.commands.utl.salvaging import DATABASE, copy, overwrite, segment
 from tests.support.groups import sized
 
@@ -50,12 +51,30 @@ def test_result_has_every_acknowledged_write_of_any_source(utl, candidate, recor
         result = recover(utl, *rng.sample(list(sources), len(sources)), *member, "--allow-missing-log")
         assert digest_of_files(*map(path_of, sources)) == before
         codes[result.fields["code"]] += 1
+        codes[compare_descriptions(utl, sources, result, is_one_history=is_one_history)] += 1
         if result.fields["chosen"] is None:
             assert not is_one_history, result.fields
         else:
             assert result.keys >= acknowledged & set().union(*sources.values()), str(result.fields)
             assert result.fields["new_revision"] >= 10**9
     record_property("decisions", dict(codes))
+
+
+def compare_descriptions(utl, sources, result, *, is_one_history):
+    """Check that descriptions lead to data with the same keys as their directories, or to a question."""
+    names = {}
+    for number, source in enumerate(sources):
+        is_directory = isinstance(source, Path) and source.is_dir()
+        names[describe(utl, source, f"{number}.json") if is_directory else str(source)] = source
+    done = utl.run("recover", *names, "--dry-run", "--allow-missing-log", "-w", "json")
+    assert done.output, done.errors
+    chosen = json.loads(done.output)["chosen"]
+    if chosen is None:
+        assert not is_one_history, done.output
+        return "descriptions ask"
+    assert result.fields["chosen"] is not None, done.output
+    assert sources[names[chosen]] == sources[{str(name): name for name in sources}[result.fields["chosen"]]]
+    return "descriptions agree"
 
 
 def fail_at_random(outage, rng, *, forces):

@@ -36,11 +36,6 @@ spec:
       containers:
       - name: {{ $job }}
         {{- include "etcdpy.containerSettings" . | nindent 8 }}
-        {{- if eq $job "recover" }}
-        # Old data is called data.moving-TIME until the new member is in place, so an interrupted job can be repeated.
-        {{- else }}
-        # The member's old data, if there is any, is moved aside only after the restore has succeeded.
-        {{- end }}
         command:
         - sh
         - -euc

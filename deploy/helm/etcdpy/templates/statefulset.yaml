@@ -49,10 +49,6 @@ spec:
   replicas: {{ $count }}
   # The pods must start together: a new cluster has no ready pod until it has a quorum.
   podManagementPolicy: Parallel
-  # A restarted pod has a new address, which its peers may not resolve for 30 s because of DNS caching. Stopping the
-  # next pod sooner would lose the quorum. Kubernetes before 1.34 ignores this setting with `Parallel`, and no version
-  # waits for a pod that is down; deploy/README.md has a rollout that is safe in both cases.
-  minReadySeconds: 30
   {{- /* Applying the plain manifest must not reset a partition that was set by hand. */}}
   {{- if $isRelease }}
   updateStrategy:
@@ -234,6 +230,12 @@ spec:
           httpGet:
             path: /readyz
             port: metrics
+          {{- if gt $count 1 }}
+          # A restarted pod has a new address, which its peers may not resolve for 30 s because of DNS caching. A rollout
+          # that stopped the next pod sooner would lose the quorum. `minReadySeconds` is no alternative: Kubernetes 1.37
+          # stops all old pods at once that have been ready for a shorter time.
+          initialDelaySeconds: 30
+          {{- end }}
           periodSeconds: 5
           timeoutSeconds: 15
         resources:

@@ -45,7 +45,9 @@ def recover(words: Sequence[str], options: Options) -> None:
     names = list(dict.fromkeys(words))
     arguments.check_flags(names, options)
     layout = resolve_layout(options.text("data-dir"), options.text("wal-dir"))
-    report = Report(is_json=options.text("write-out") == "json")
+    report = Report(
+        is_json=options.text("write-out") == "json", has_script=bool(options.text("resume-command"))
+    )
     if options.is_set("dry-run"):
         _preview(names, layout, options, report)
     elif options.is_set("set-aside") or options.is_set("in-place"):

@@ -108,7 +108,9 @@ class DescriptionSource(MemberSource):
         """Raise CommandError if the member's log has changed since it was described."""
         own = self.facts
         index = own.last_index
-        if (facts.last_index, facts.entries.get(index)) != (index, own.entries.get(index)):
+        # A raft snapshot has only the term of its entry.
+        contents = {side.entries[index].content for side in (own, facts) if index in side.entries} - {""}
+        if (facts.last_index, facts.last_term) != (index, own.last_term) or len(contents) > 1:
             raise CommandError(
                 f"{own.name} is stale: it ends at index {index} in term {own.last_term}, but {directory} at "
                 f"index {facts.last_index} in term {facts.last_term}. Stop all members, and describe each "

@@ -68,9 +68,14 @@ class Choice(NamedTuple):
 
 
 class Report:
-    """Prints text as soon as it is known, or one JSON object when an `end_` method is called."""
+    """Prints text as soon as it is known, or one JSON object when an `end_` method is called.
 
-    def __init__(self, *, is_json: bool) -> None:
+    Args:
+        has_script: whether a script takes the next steps, so that the text leaves them out.
+    """
+
+    def __init__(self, *, is_json: bool, has_script: bool = False) -> None:
+        self._has_script = has_script
         self.is_json = is_json
         self.warnings: list[str] = []
         self._left_out: dict[str, list[str]] = {}
@@ -206,7 +211,7 @@ class Report:
         if not member.has_auth:
             lines.append("Warning: authentication is off, so every client that can connect has full access.")
         for title, texts in (("Next steps:", steps), ("To go back to the old cluster:", way_back)):
-            if texts:
+            if texts and not self._has_script:
                 lines += ["", title, *(f"{number}. {text}" for number, text in enumerate(texts, 1))]
         output.writelines(f"{printable(line)}\n" for line in lines)
 
@@ -222,9 +227,8 @@ class Report:
             *self._warning_lines(),
             f"{layout.data_dir} has {describe(moved.facts)} in place, without a fence.",
             *_kept_lines(moved.kept),
-            "Run this for each other member too, before you start any.",
-            _AFTER_GOING_BACK,
         )
+        self._advise("Run this for each other member too, before you start any.", _AFTER_GOING_BACK)
         self._end()
 
     def end_set_aside(self, layout: Layout, moved: Moved) -> None:
@@ -235,9 +239,9 @@ class Report:
             self._print(
                 f"Set aside {describe(moved.facts)}. Writes that only it has are no longer served.",
                 *_kept_lines(moved.kept),
-                f"To undo this, run: {in_place_command(layout)} --go-back={moved.kept[0].name}",
             )
-        self._print("Start this member with --join and the client URLs of the running members.")
+            self._advise(f"To undo this, run: {in_place_command(layout)} --go-back={moved.kept[0].name}")
+        self._advise("Start this member with --join and the client URLs of the running members.")
         self._end()
 
     def _note(self, decision: Decision) -> None:
@@ -250,6 +254,10 @@ class Report:
 
     def _warning_lines(self) -> list[str]:
         return [f"Warning: {warning}." for warning in self.warnings]
+
+    def _advise(self, *lines: str) -> None:
+        if not self._has_script:
+            self._print(*lines)
 
     def _print(self, *lines: str) -> None:
         if not self.is_json:
