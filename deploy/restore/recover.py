@@ -20,7 +20,7 @@ import sys
 import tempfile
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -30,6 +30,7 @@ Json = dict[str, Any]
 
 LABEL = "etcdpy/recovery"
 POLL_SECONDS = 1.0
+VOLUME_FIELDS = {"volumeName", "selector", "dataSource", "dataSourceRef"}
 MOMENTS = ("time", "revision", "index")
 PASSED_ON = (*MOMENTS, "timeline", "allow-missing-log", "skip-hash-check")
 # The flags that decide which data the cluster gets. A finished recovery is not repeated with the same.
@@ -82,11 +83,7 @@ def positive(text: str) -> int:
 
 def moment(text: str) -> str:
     """Refuse an age such as 10m. It would count from the start of a Job, which can be much later."""
-    try:
-        zone = time.strptime(re.sub(r"\.\d+", "", text), "%Y-%m-%dT%H:%M:%S%z").tm_gmtoff
-    except ValueError:
-        zone = None
-    if zone is None:  # in Python 3.15, %z also matches a missing zone
+    if not re.fullmatch(r"\d{4}-\d\d-\d\dT[\d:.]+(Z|[+-][\d:]+)", text):
         raise argparse.ArgumentTypeError("write a time with its zone, such as 2026-01-31T14:05:00Z")
     return text
 
@@ -139,7 +136,8 @@ def make_job(stateful_set: Json, pod_name: str, step: Json, image: str = "") -> 
     container["image"] = image or container["image"]
     others = [variable for variable in container["env"] if variable["name"] != "ETCD_NAME"]
     container["env"] = [{"name": "ETCD_NAME", "value": pod_name}, *others]
-    container["volumeMounts"].append({"name": "etcdpy-identity", "mountPath": "/etc/etcd-identity"})
+    mounts = container["volumeMounts"]
+    mounts.append({"name": "etcdpy-identity", "mountPath": "/etc/etcd-identity"})
     identity = {"secretName": f"{name}-backup-identity", "optional": True, "defaultMode": 0o440}
     data: Json = {"persistentVolumeClaim": {"claimName": f"data-{pod_name}"}}
     if step["step"] in ("check", "plan"):
@@ -148,9 +146,7 @@ def make_job(stateful_set: Json, pod_name: str, step: Json, image: str = "") -> 
     # The backup's claim may be lost too, and would keep the pod from starting.
     if "BACKUP" not in step["words"]:
         pod["volumes"] = [volume for volume in pod["volumes"] if volume["name"] != "backup"]
-        container["volumeMounts"] = [
-            mount for mount in container["volumeMounts"] if mount["name"] != "backup"
-        ]
+        container["volumeMounts"] = [mount for mount in mounts if mount["name"] != "backup"]
     pod.pop("topologySpreadConstraints", None)
     pod["affinity"] = {"nodeAffinity": pod.get("affinity", {}).get("nodeAffinity")}
     pod.update(containers=[container], restartPolicy="Never", terminationGracePeriodSeconds=1)
@@ -164,18 +160,18 @@ def make_job(stateful_set: Json, pod_name: str, step: Json, image: str = "") -> 
 
 def is_ready(pod: Json) -> bool:
     conditions = {condition["type"]: condition["status"] for condition in pod["status"].get("conditions", [])}
-    return conditions.get("Ready") == "True" and "deletionTimestamp" not in pod["metadata"]
+    return conditions.get("Ready") == "True" and not is_deleted(pod)
 
 
-def container_state(pod: Json) -> Json:
-    statuses = pod["status"].get("containerStatuses", [])
-    return next((status["state"] for status in statuses if status["name"] == "etcd"), {})
+def is_deleted(body: Json) -> bool:
+    return "deletionTimestamp" in body["metadata"]
 
 
-def read_digest(file: BinaryIO) -> str:
+def read_digest(path: Path) -> str:
     digest = hashlib.sha256()
-    while block := file.read(1 << 20):
-        digest.update(block)
+    with path.open("rb") as file:
+        while block := file.read(1 << 20):
+            digest.update(block)
     return digest.hexdigest()
 
 
@@ -234,9 +230,8 @@ class Recovery:
         self._files: dict[str, Path] = {}
         if options.snapshot:
             self._files["snapshot"] = options.snapshot
-            with options.snapshot.open("rb") as file:
-                self._request.append(f"--snapshot=<the file with the SHA-256 {read_digest(file)}>")
-        self._set = self._read_stateful_set()
+            self._request.append(f"--snapshot=<the file with the SHA-256 {read_digest(options.snapshot)}>")
+        self._set = json.loads(namespace.run("get", "statefulset", self._name, "-ojson"))
         variables = member_container(self._set["spec"]["template"]["spec"]).get("env", [])
         self._settings = {variable["name"]: variable.get("value", "") for variable in variables}
         if "ETCD_JOIN" not in self._settings:
@@ -269,7 +264,7 @@ class Recovery:
     def _refuse_mistakes(self, last: Json, *, is_repeated: bool) -> None:
         options = self._options
         is_explicit = options.volume or options.choose or options.go_back or source_of(options) != "volume"
-        is_serving = any(map(is_ready, self._pods().values()))
+        is_serving = bool(self._ready_pods())
         if is_explicit and is_repeated and (last["phase"] == "done" or is_serving):
             state = "has already finished" if last["phase"] == "done" else "was interrupted, and pods serve"
             raise Stop(f"this recovery {state} at {last['time']}, so nothing was changed. {self._reset}")
@@ -278,8 +273,8 @@ class Recovery:
                 "a pod is ready, so nothing was changed. If the quorum was lost within the last minute, try "
                 "again. To replace the data of a running cluster, pass --choose=backup, --time or --snapshot"
             )
-        if options.volume and options.volume not in self._claims():
-            raise Stop(f"--volume must be a pod that has a volume: {', '.join(self._claims())}")
+        if options.volume and options.volume not in self._pods_with_volumes():
+            raise Stop(f"--volume must be a pod that has a volume: {', '.join(self._pods_with_volumes())}")
         if self._set["spec"].get("persistentVolumeClaimRetentionPolicy", {}).get("whenScaled") == "Delete":
             raise Stop("scaling down would delete the claims: set the StatefulSet's whenScaled to Retain")
 
@@ -289,13 +284,11 @@ class Recovery:
         words = list_sources(options, ["nothing"])
         if options.snapshot:
             words = [word.replace("snapshot", "nothing") for word in words]
-        volumes = self._set["spec"]["template"]["spec"]["volumes"]
-        names = [
-            volume["persistentVolumeClaim"]["claimName"] for volume in volumes if volume["name"] == "backup"
-        ]
-        claims = filter(None, (self._namespace.get("pvc", name) for name in names))
+        volumes = {volume["name"]: volume for volume in self._set["spec"]["template"]["spec"]["volumes"]}
+        mounted = volumes.get("backup", {}).get("persistentVolumeClaim")
+        claim = mounted and self._namespace.get("pvc", mounted["claimName"])
         # A running pod may be the only one that can mount the backup's claim.
-        if options.go_back or any("ReadWriteMany" not in claim["spec"]["accessModes"] for claim in claims):
+        if options.go_back or (claim and "ReadWriteMany" not in claim["spec"]["accessModes"]):
             words = ["nothing"]
         words += format_flags(options, PASSED_ON) if "BACKUP" in words else []
         result = self._run_job(self._initial_pods[0], "check", [*words, "--dry-run"])
@@ -314,20 +307,17 @@ class Recovery:
             "has not stopped. If its node is switched off, delete it with --force, and repeat the command",
         )
         self._namespace.wait(
-            lambda: [
-                name for name, claim in self._all_claims().items() if "deletionTimestamp" in claim["metadata"]
-            ],
-            "is still being deleted. Delete the pods that use this claim, and repeat the command",
+            lambda: [pod for pod, claim in self._claims().items() if is_deleted(claim)],
+            "has a claim that is still being deleted. Delete the pods that use it, and repeat the command",
         )
 
     def _inspect(self, scratch_dir: Path) -> dict[str, Json]:
         """Return the facts of each volume. Its description becomes a file with the name of its pod."""
-        pods = self._claims()
+        pods = self._pods_with_volumes()
         if not set(pods) & set(self._initial_pods):
             pods.insert(0, self._initial_pods[0])
-            claim = f"data-{pods[0]}"
-            if claim not in self._all_claims():
-                metadata = {"name": claim, "labels": self._set["spec"]["selector"]["matchLabels"]}
+            if pods[0] not in self._claims():
+                metadata = {"name": f"data-{pods[0]}", "labels": self._set["spec"]["selector"]["matchLabels"]}
                 body = {"metadata": metadata, "spec": self._set["spec"]["volumeClaimTemplates"][0]["spec"]}
                 self._namespace.write("create", {"apiVersion": "v1", "kind": "PersistentVolumeClaim", **body})
         volumes = {}
@@ -347,19 +337,16 @@ class Recovery:
         pods = (used if source_of(options) == "volume" else []) or set(self._initial_pods) & set(volumes)
         target = options.volume or max(sorted(pods), key=lambda pod: volumes[pod].get("revision_max") or 0)
         if source_of(options) == "volume" and len(used) > 1:
-            sources = self._volumes_for(target, used) + ["BACKUP"] * (
-                not options.choose and not options.no_backup
-            )
-            choice = self._call(target, "try", [*self._words_for(target, sources), "--dry-run"])
+            backup = [] if options.choose or options.no_backup else ["BACKUP"]
+            words = self._words_for(target, [*self._volumes_for(target, used), *backup])
+            choice = self._call(target, "try", [*words, "--dry-run"])
             target = choice["chosen"] if "run_on" in choice else target
         words = self._words_for(target, list_sources(options, self._volumes_for(target, used)))
         self._call(target, "try", [*words, "--dry-run"])
-        if target not in self._initial_pods and not self._namespace.get(
-            "configmap", f"{self._name}-existing"
-        ):
+        guard = f"{self._name}-existing"
+        if target not in self._initial_pods and not self._namespace.get("configmap", guard):
             raise Stop(
-                f"{target} is no initial member, so the others could start an empty cluster. "
-                f"First create the ConfigMap {self._name}-existing (deploy/README.md)"
+                f"{target} is no initial member, so first create the ConfigMap {guard} (deploy/README.md)"
             )
         plan = {"request": self._request, "target": target}
         self._set_aside([pod for pod in volumes if pod != target], plan)
@@ -369,9 +356,8 @@ class Recovery:
 
     def _go_back(self, volumes: dict[str, Json]) -> Json:
         others = [f"--other-member={pod}" for pod in volumes]
-        steps = self._call(
-            self._initial_pods[0], "plan", [f"--go-back={self._options.go_back}", "--dry-run", *others]
-        )
+        words = [f"--go-back={self._options.go_back}", "--dry-run", *others]
+        steps = self._call(self._initial_pods[0], "plan", words)
         plan = {"request": self._request, "target": max(steps["go_back"]), "has_quorum": steps["has_quorum"]}
         self._set_aside(steps["set_aside"], plan)
         for pod, copy_name in steps["go_back"].items():
@@ -386,15 +372,8 @@ class Recovery:
     def _words_for(self, target: str, sources: Sequence[str]) -> list[str]:
         peer_url = self._settings["ETCD_INITIAL_ADVERTISE_PEER_URLS"].replace("$(ETCD_NAME)", target)
         others = [f"--other-member={name}" for name in self._files if name != "snapshot"]
-        flags = format_flags(self._options, [*PASSED_ON, "bump-revision"])
-        return [
-            *sources,
-            *others,
-            "--in-place",
-            f"--initial-cluster={target}={peer_url}",
-            *flags,
-            self._resume,
-        ]
+        flags = [*format_flags(self._options, [*PASSED_ON, "bump-revision"]), self._resume]
+        return [*sources, *others, "--in-place", f"--initial-cluster={target}={peer_url}", *flags]
 
     def _set_aside(self, pods: Sequence[str], plan: Json) -> None:
         self._save("set-aside", plan)
@@ -410,13 +389,8 @@ class Recovery:
         if not plan.get("has_quorum", True):
             print("Too few pods have the old data for a quorum, so none gets ready. Recover again to serve.")
             return
-
-        def list_unready() -> list[str]:
-            ready = [name for name, pod in self._pods().items() if is_ready(pod)]
-            return [name for name in self._initial_pods if name not in ready]
-
         self._namespace.wait(
-            list_unready,
+            lambda: sorted(set(self._initial_pods) - set(self._ready_pods())),
             "is not ready. Read its events and log. To join, it needs the recovered root password. "
             f"Repeat the command to wait longer. {self._reset}",
         )
@@ -439,9 +413,8 @@ class Recovery:
         namespace = self._namespace
         files = list(self._files) if step in ("try", "plan", "build") else []
         arguments = {"step": step, "words": words, "uploads": self._uploads, "files": files}
-        job = namespace.write("create", make_job(self._set, pod, arguments, self._options.image))["metadata"][
-            "name"
-        ]
+        body = make_job(self._set, pod, arguments, self._options.image)
+        job = namespace.write("create", body)["metadata"]["name"]
         try:
             runner = self._wait_for_start(job, pod)
         except Stop:
@@ -466,8 +439,7 @@ class Recovery:
             'mkdir -p "${ETCD_DATA_DIR%/*}/$0" && cd "${ETCD_DATA_DIR%/*}/$0" && cat >part && '
             'echo "$2  part" | sha256sum -c && mv part "$1"'
         )
-        with self._files[name].open("rb") as file:
-            command = ["sh", "-c", receive, self._uploads, name, read_digest(file)]
+        command = ["sh", "-c", receive, self._uploads, name, read_digest(self._files[name])]
         with self._files[name].open("rb") as file:
             self._namespace.run("exec", "-i", runner, "--container=etcd", "--", *command, stdin=file)
 
@@ -499,47 +471,39 @@ class Recovery:
         """Return how a pod's container has ended. An injected sidecar may keep the pod itself running."""
         while True:
             pod = self._namespace.get("pod", name)
-            if not pod or "deletionTimestamp" in pod["metadata"]:
-                raise Stop(
-                    f"the pod {name} was deleted. Repeat the command, unless someone else is running it"
-                )
+            if not pod or is_deleted(pod):
+                raise Stop(f"the pod {name} was deleted. Repeat the command, unless someone else runs it")
             if pod["status"]["phase"] == "Failed" and "message" in pod["status"]:
                 raise Stop(f"the pod {name} has failed: {pod['status']['message']}")
-            if end := container_state(pod).get("terminated"):
-                return end
+            for status in pod["status"].get("containerStatuses", []):
+                if status["name"] == "etcd" and "terminated" in status["state"]:
+                    return status["state"]["terminated"]
             if pod["status"]["phase"] == "Failed":
                 raise Stop(f"an init container of the pod {name} has failed")
             time.sleep(POLL_SECONDS)
 
     def _check_stopped(self) -> None:
-        if self._version(self._read_stateful_set()) != self._version(self._set):
+        """The generation changes whenever the StatefulSet is scaled."""
+        current = self._namespace.get("statefulset", self._name) or {"metadata": {}}
+        if any(current["metadata"].get(key) != self._set["metadata"][key] for key in ("uid", "generation")):
             raise Stop("something has changed the StatefulSet. Pause Argo CD or Flux, and repeat the command")
-
-    def _read_stateful_set(self) -> Any:
-        return json.loads(self._namespace.run("get", "statefulset", self._name, "-ojson"))
-
-    @staticmethod
-    def _version(stateful_set: Json) -> str:
-        """Return a text that changes whenever the StatefulSet is scaled or replaced."""
-        return f"{stateful_set['metadata']['uid']}/{stateful_set['metadata']['generation']}"
 
     def _pods(self) -> dict[str, Json]:
         pods = self._namespace.find("pods", f"--selector=app={self._name}")
         return {name: pod for name, pod in pods.items() if re.fullmatch(rf"{self._name}-\d+", name)}
 
-    def _all_claims(self) -> dict[str, Json]:
-        claims = self._namespace.find("pvc")
-        return {
-            name: claim for name, claim in claims.items() if re.fullmatch(rf"data-{self._name}-\d+", name)
-        }
+    def _ready_pods(self) -> list[str]:
+        return [name for name, pod in self._pods().items() if is_ready(pod)]
 
-    def _claims(self) -> list[str]:
+    def _claims(self) -> dict[str, Json]:
+        """Return the claims by the names of their pods."""
+        claims = self._namespace.find("pvc")
+        names = [name for name in claims if re.fullmatch(rf"data-{self._name}-\d+", name)]
+        return {name.removeprefix("data-"): claims[name] for name in names}
+
+    def _pods_with_volumes(self) -> list[str]:
         """Return the pods whose claims can have data. The other claims wait for a new volume."""
-        return [
-            name.removeprefix("data-")
-            for name, claim in self._all_claims().items()
-            if claim["spec"].keys() & {"volumeName", "selector", "dataSource", "dataSourceRef"}
-        ]
+        return [pod for pod, claim in self._claims().items() if claim["spec"].keys() & VOLUME_FIELDS]
 
     def _save(self, phase: str, plan: Json) -> None:
         """Store the progress. The API server refuses if another run has stored its own meanwhile."""
@@ -558,9 +522,7 @@ def main() -> None:
     except (Stop, OSError) as error:
         sys.exit(f"Error: {error}.")
     except KeyboardInterrupt:
-        sys.exit(
-            f"Interrupted, and nothing is lost. Do not scale the StatefulSet yourself, but run: {resume}"
-        )
+        sys.exit(f"Interrupted, and nothing is lost. Do not scale the StatefulSet, but run: {resume}")
 
 
 if __name__ == "__main__":

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import re
 import subprocess
@@ -12,6 +13,7 @@ import pytest
 
 from etcdpy import __version__
 from etcdpy.operations.backup.encryption import generate_identity
+from tests.deploy.test_compose_restore import INTERRUPTER
 from tests.docker.clone import ETCDPYCTL, PORTS, Clone, blocks
 from tests.docker.engine import ROOT, SLIM, docker, is_pure, missing_requirement, running_engine
 from tests.operations.backup import drill
@@ -20,7 +22,7 @@ from tests.support.programs import reference_program
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
     from pathlib import Path
 
 README = (ROOT / "README.md").read_text()
@@ -33,6 +35,7 @@ START_SECURE, USE_SECURE = blocks("A secure cluster")
 REPAIR, REPAIR_BY_HAND = blocks("Replace a member")
 (TURN_ON_BACKUP,) = blocks("Back up")
 (RECOVER,) = blocks("Disaster recovery")
+GO_BACK = RECOVER.replace("--recover", "--go-back")
 DRILL = RECOVER.replace("--recover", "--timeline=latest")
 RESTORE = RECOVER.replace("--recover", "--snapshot=backup.db")
 URL = "http://127.0.0.1:2379"
@@ -341,16 +344,7 @@ def test_cluster_is_recovered_from_one_volume_and_from_a_backup(project: Clone) 
 
 @pytest.mark.slow
 def test_archive_is_restored_after_a_snapshot_and_to_ever_earlier_moments(project: Clone) -> None:
-    project.run("cp deploy/compose/backup.yml docker-compose.override.yml")
-    project.run(f"echo ETCD_BACKUP_URL=file:///backup >backup.env; {START}")
-    url = (project.directory / "backup").as_uri()
-
-    def put_and_archive(key: str) -> int:
-        project.put(key)
-        revision = project.ctl(f"get {key}")["header"]["revision"]
-        drill.wait_until_archived(url, revision)
-        return revision
-
+    put_and_archive = start_with_backup(project)
     first = put_and_archive("first")
     second = put_and_archive("second")
     project.run(f"{ETCDPYCTL} --endpoints={URL} snapshot save backup.db; {RESTORE}")
@@ -395,12 +389,81 @@ def test_drill_restores_the_archive_twice(kind: str, project: Clone) -> None:
         check_application()
         assert project.ctl("get first")["header"]["cluster_id"] != header["cluster_id"]
     for member in ("m1", "m2"):
-        assert project.run(f"docker compose exec {member} ls").split() == [
-            "archive",
-            "member",
-            "member.before",
-            "member.before.1",
+        names = project.run(f"docker compose exec {member} ls").split()
+        assert [name.partition("-2")[0] for name in names] == ["archive", "member", *["member.before"] * 2]
+
+
+def start_with_backup(project: Clone) -> Callable[[str], int]:
+    """Return a function that writes a key, waits until the archive has it, and returns its revision."""
+    project.run("cp deploy/compose/backup.yml docker-compose.override.yml")
+    project.run(f"echo ETCD_BACKUP_URL=file:///backup >backup.env; {START}")
+
+    def put_and_archive(key: str) -> int:
+        project.put(key)
+        revision = project.ctl(f"get {key}")["header"]["revision"]
+        drill.wait_until_archived((project.directory / "backup").as_uri(), revision)
+        return revision
+
+    return put_and_archive
+
+
+@pytest.mark.slow
+def test_each_recovery_can_be_undone_as_far_as_volumes_are_left(project: Clone) -> None:
+    put_and_archive = start_with_backup(project)
+    check_application = project.start_application()
+    put_and_archive("first")
+    put_and_archive("second")
+
+    project.run("docker compose stop; docker compose down --volumes m1 m2")
+    project.run(RECOVER)
+    project.check_members(2)
+    check_application()
+    assert "too few members" in project.run("docker compose stop; sh deploy/compose/restore.sh --go-back")
+    project.run(RECOVER.replace("--recover", "--recover --choose=/mnt/m3/member"))
+    project.check_members(2)
+    check_application()
+
+    put_and_archive("third")
+    project.run("docker compose down --volumes")
+    project.run(RECOVER)
+    project.check_members(3)
+    check_application()
+    assert "no member has data of an earlier cluster" in project.attempt(GO_BACK).stderr
+    project.run("docker compose up --wait")
+
+    early = put_and_archive("fourth")
+    put_and_archive("fifth")
+    project.run(RECOVER.replace("--recover", f"--revision={early}"))
+    project.check_members(4)
+    check_application()
+    project.run(GO_BACK)
+    project.check_members(5)
+
+
+@pytest.mark.slow
+def test_members_that_start_after_a_killed_restore_form_one_cluster_at_most(project: Clone) -> None:
+    start_with_backup(project)("kept")
+    (project.directory / "hook").mkdir()
+    (project.directory / "hook/sitecustomize.py").write_text(INTERRUPTER.replace("/project/", "/mnt/"))
+    for step in itertools.count(3, 3):
+        service = {
+            "environment": {"PYTHONPATH": "/hook", "AT": str(step), "SIGNAL": "9"},
+            "volumes": ["./hook:/hook"],
+        }
+        (project.directory / "hook.json").write_text(json.dumps({"services": {"m1": service}}))
+        files = "COMPOSE_FILE=docker-compose.yml:docker-compose.override.yml:hook.json"
+        killed = project.attempt(f"docker compose stop; {files} sh deploy/compose/restore.sh --recover")
+        if killed.returncode == 0:
+            break
+        project.run("docker compose up --detach; sleep 8")
+        status = "endpoint status -w json --dial-timeout=1s --command-timeout=1s"
+        answers = [
+            project.attempt(f"{ETCDPYCTL} --endpoints=127.0.0.1:{port} {status}") for port in PORTS.values()
         ]
+        assert len(set(re.findall(r'"cluster_id":(\d+)', "".join(done.stdout for done in answers)))) <= 1
+        project.run(RECOVER)
+        project.check_members()
+    assert step > 10
 
 
 @pytest.mark.slow
@@ -433,7 +496,7 @@ def test_restore_does_not_open_the_secure_cluster_unasked(project: Clone) -> Non
     drill.wait_until_archived(url, project.ctl("get open")["header"]["revision"])
 
     refusal = project.attempt(DRILL).stderr
-    assert "this data has no authentication" in refusal
+    assert "has no authentication" in refusal
     assert "nothing was deleted" in refusal
     project.run(DRILL.replace("=latest", "=latest --without-login"))
     project.check_members()

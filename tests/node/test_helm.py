@@ -135,25 +135,37 @@ def test_data_returns_after_two_lost_volumes_after_all_and_at_an_earlier_time(no
     archive = f"{KUBECTL} exec etcd-0 -- etcdctl --user=root:secret backup now"
     assert "a pod is ready" in node.paste(RECOVER, 1)
 
-    for lost in ([0, 1], [0, 1, 2]):
-        node.paste(f"{ETCDCTL} put lost {len(lost)}")
-        node.repeat(archive)
-        revision = read_header(node)["revision"]
-        node.lose_volumes(*lost)
+    go_back = f"{RECOVER.strip()} --go-back"
+    with node.writing():
+        node.lose_volumes(0, 1)
         node.repeat(NO_POD_IS_READY)
-        if len(lost) == 3:
-            node.repeat(f"{KUBECTL} logs -l app=etcd | grep 'etcdpyutl recover'")
         node.paste(RECOVER)
-        assert read_header(node)["revision"] > revision
-        assert node.paste(f"{ETCDCTL} get lost") == f"lost\n{len(lost)}\n"
+    revision = read_header(node)["revision"]
+    assert "Too few pods have the old data" in node.paste(go_back)
+    node.paste(f"{RECOVER.strip()} --choose=volume")
+    assert read_header(node)["revision"] > revision
+
+    node.paste(f"{ETCDCTL} put lost all")
+    node.repeat(archive)
+    node.lose_volumes(0, 1, 2)
+    node.repeat(NO_POD_IS_READY)
+    node.repeat(f"{KUBECTL} logs -l app=etcd | grep 'etcdpyutl recover'")
+    node.paste(RECOVER)
+    assert node.paste(f"{ETCDCTL} get lost") == "lost\nall\n"
+    assert "no member has data of an earlier cluster" in node.paste(go_back, 1)
+    node.paste(f"{KUBECTL} scale statefulset etcd --replicas=3 && {STATUS}")
 
     node.repeat(archive)
     moment = node.paste("sleep 2; date -u +%FT%TZ; sleep 2").strip()
     node.paste(f"{ETCDCTL} del greeting")
     node.repeat(archive)
+    cluster = read_header(node)["cluster_id"]
     node.paste(f"{RECOVER.strip()} --time={moment}")
     read_header(node)
     assert "hello" in node.paste(f"{ETCDCTL} get greeting")
+    node.paste(go_back)
+    assert read_header(node)["cluster_id"] == cluster
+    assert not node.paste(f"{ETCDCTL} get greeting")
     node.paste(*blocks(PAGE, "Renew certificates"))  # the scaling has left no conflict for Helm
 
 
@@ -174,7 +186,7 @@ def test_snapshot_of_etcd_is_moved_in_despite_interruptions(node):
     node.paste("head -c 5000 old.db >short.db")
     assert "has built nothing" in node.paste(move.replace("old.db", "short.db"), 1)
 
-    for line in ("Building", "Built", "Setting the data of etcd-2", "Starting"):
+    for line in ("Setting the data of etcd-2", "Building", "Built", "Starting"):
         node.paste(f"coproc {{ exec {move} }}; grep -m1 '{line}' <&$COPROC && kill -9 $COPROC_PID")
         if line != "Starting":
             assert "during a recovery" in node.paste(f"{FUNCTIONS}upgrade", 1)
@@ -186,5 +198,7 @@ def test_snapshot_of_etcd_is_moved_in_despite_interruptions(node):
     assert node.paste(f"{ETCDCTL} user list").split() == ["app", "root"]
     for number in range(3):
         copies = node.paste(f"{KUBECTL} exec etcd-{number} -- ls /var/lib/etcd /var/lib/etcd/data")
-        assert copies.count(".before-") == 1
+        assert ".before-" in copies
     node.paste(STATUS)
+    node.paste(f"{RECOVER.strip()} --go-back")
+    assert "hello" in node.paste(f"{ETCDCTL} get greeting")
