@@ -57,7 +57,7 @@ spec:
           export TMPDIR=$PWD/${home:=$name}
           etcdpyutl recover "$@" --data-dir="$home/data" --in-place --name="$name" \
             --initial-advertise-peer-urls="https://$name.etcd.etcd.svc:2380" --resume-command="its Job, again"
-          case " $* " in *" --dry-run "*) echo "The job fails on purpose, because nothing was recovered."; exit 1; esac
+          case " $* " in *" --dry-run"*) echo "The job fails on purpose, because nothing was recovered."; exit 1; esac
         - restore
         # The newest state. For an earlier one: [--timeline=ID, "--time=2026-12-24T10:00:00Z"]
         args: [--timeline=latest]

@@ -227,6 +227,7 @@ class Recovery:
         self._request = format_flags(options, DECISIVE)
         self._uploads = f"recovery-upload-{secrets.token_hex(4)}"
         self._uploaded_to = ""
+        self._old_cluster = ""
         self._files: dict[str, Path] = {}
         if options.snapshot:
             self._files["snapshot"] = options.snapshot
@@ -246,8 +247,12 @@ class Recovery:
     def run(self, scratch_dir: Path) -> None:
         last = self._record["data"] if self._record else {"phase": "done", "plan": "{}"}
         plan = json.loads(last["plan"])
-        if last["phase"] != "start" or plan["request"] != self._request:
-            self._refuse_mistakes(last, is_repeated=plan.get("request") == self._request)
+        is_repeated = plan.get("request") == self._request
+        if not (is_repeated and last["phase"] == "start" and self._set["spec"]["replicas"]):
+            has_run = plan.get("generation") != self._set["metadata"]["generation"]
+            self._refuse_mistakes(last, is_repeated=is_repeated and has_run)
+            # After an interruption, the old cluster is the one that the first run has found.
+            self._old_cluster = "" if has_run else plan["cluster"]
             self._check_sources()
             self._stop_pods()
             try:
@@ -264,11 +269,10 @@ class Recovery:
     def _refuse_mistakes(self, last: Json, *, is_repeated: bool) -> None:
         options = self._options
         is_explicit = options.volume or options.choose or options.go_back or source_of(options) != "volume"
-        is_serving = bool(self._ready_pods())
-        if is_explicit and is_repeated and (last["phase"] == "done" or is_serving):
-            state = "has already finished" if last["phase"] == "done" else "was interrupted, and pods serve"
-            raise Stop(f"this recovery {state} at {last['time']}, so nothing was changed. {self._reset}")
-        if not is_explicit and is_serving:
+        if is_explicit and is_repeated:
+            state = "has already finished" if last["phase"] == "done" else "has already let pods run"
+            raise Stop(f"this recovery of {last['time']} {state}, so nothing was changed. {self._reset}")
+        if not is_explicit and self._ready_pods():
             raise Stop(
                 "a pod is ready, so nothing was changed. If the quorum was lost within the last minute, try "
                 "again. To replace the data of a running cluster, pass --choose=backup, --time or --snapshot"
@@ -341,6 +345,8 @@ class Recovery:
             words = self._words_for(target, [*self._volumes_for(target, used), *backup])
             choice = self._call(target, "try", [*words, "--dry-run"])
             target = choice["chosen"] if "run_on" in choice else target
+        if options.choose == "volume" and not options.volume and volumes[target].get("damage"):
+            raise Stop(f"the newest volume is damaged. To take it alone, pass --volume={target}")
         words = self._words_for(target, list_sources(options, self._volumes_for(target, used)))
         self._call(target, "try", [*words, "--dry-run"])
         guard = f"{self._name}-existing"
@@ -348,7 +354,8 @@ class Recovery:
             raise Stop(
                 f"{target} is no initial member, so first create the ConfigMap {guard} (deploy/README.md)"
             )
-        plan = {"request": self._request, "target": target}
+        clusters = {volumes[pod]["cluster_id"] or "unknown" for pod in volumes if volumes[pod]["has_data"]}
+        plan = {"target": target, "cluster": self._old_cluster or "+".join(clusters)}
         self._set_aside([pod for pod in volumes if pod != target], plan)
         print(f"Building the new cluster on the volume of {target}.", flush=True)
         self._call(target, "build", words)
@@ -356,9 +363,9 @@ class Recovery:
 
     def _go_back(self, volumes: dict[str, Json]) -> Json:
         others = [f"--other-member={pod}" for pod in volumes]
-        words = [f"--go-back={self._options.go_back}", "--dry-run", *others]
-        steps = self._call(self._initial_pods[0], "plan", words)
-        plan = {"request": self._request, "target": max(steps["go_back"]), "has_quorum": steps["has_quorum"]}
+        cluster = self._options.go_back.replace("previous", self._old_cluster or "previous")
+        steps = self._call(self._initial_pods[0], "plan", [f"--go-back={cluster}", "--dry-run", *others])
+        plan = {"target": max(steps["go_back"]), **steps}
         self._set_aside(steps["set_aside"], plan)
         for pod, copy_name in steps["go_back"].items():
             print(f"Putting the old data of {pod} back.", flush=True)
@@ -508,6 +515,7 @@ class Recovery:
     def _save(self, phase: str, plan: Json) -> None:
         """Store the progress. The API server refuses if another run has stored its own meanwhile."""
         new = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": f"{self._name}-recovery"}}
+        plan = {"generation": self._set["metadata"]["generation"], **plan, "request": self._request}
         data = {"phase": phase, "plan": json.dumps(plan), "time": time.strftime("%Y-%m-%d %H:%M %Z")}
         verb = "replace" if self._record else "create"
         self._record = self._namespace.write(verb, {**(self._record or new), "data": data})

@@ -42,7 +42,10 @@ spec:
         - |
           cd /claims
           for claim in etcd-*/; do name=${name:-${claim%/}}; set -- "$@" "--other-member=${claim}data"; done
-          for data in etcd-*/data etcd-*/data.moving-*; do
+          for data in etcd-*/data.moving-*; do
+            if [ -e "$data" ]; then echo "The Job of an earlier release has stopped halfway. Run that Job again."; exit 1; fi
+          done
+          for data in etcd-*/data; do
             if [ -e "$data/member/wal" ] || [ -e "$data/member/snap/db" ]; then set -- "$@" "$data"; fi
           done
           case ${ETCD_BACKUP_URL:-none} in none) ;; *) set -- "$@" "$ETCD_BACKUP_URL"; esac
@@ -50,7 +53,7 @@ spec:
           export TMPDIR=$PWD/${home:=$name}
           etcdpyutl recover "$@" --data-dir="$home/data" --in-place --name="$name" \
             --initial-advertise-peer-urls="https://$name.etcd.etcd.svc:2380" --resume-command="its Job, again"
-          case " $* " in *" --dry-run "*) echo "The job fails on purpose, because nothing was recovered."; exit 1; esac
+          case " $* " in *" --dry-run"*) echo "The job fails on purpose, because nothing was recovered."; exit 1; esac
           echo "This job has set the data of its other claims aside. Empty any other claims, and scale the StatefulSet up."
         - recover
         # Further arguments of `etcdpyutl recover`, such as --dry-run, --choose=etcd-1/data or the snapshot etcd-0/backup.db

@@ -55,10 +55,20 @@ def test_plain_manifest_can_be_applied_over_that_of_0_5_0(file):
     for key, old in parse_objects(done.stdout).items():
         if key == ("StatefulSet", "etcd"):
             old["spec"]["template"] = ANY
+            del old["spec"]["minReadySeconds"]
+        elif key == ("Job", "etcd-restore"):
+            old["spec"]["template"]["spec"]["containers"][0]["command"] = ANY
         elif key == ("Certificate", "etcd-member"):
             assert set(old["spec"]["dnsNames"]) <= set(current[key]["spec"]["dnsNames"])
             old["spec"].update(dnsNames=ANY, ipAddresses=ANY)
         assert current[key] == old
+
+
+def test_readiness_waits_for_dns():
+    """With `minReadySeconds`, the controller of Kubernetes 1.37 stops all old pods that are not that old."""
+    spec = only(render(), "StatefulSet")["spec"]
+    assert "minReadySeconds" not in spec
+    assert spec["template"]["spec"]["containers"][0]["readinessProbe"]["initialDelaySeconds"] == 30
 
 
 def test_defaults_are_three_members_that_compact():
@@ -234,7 +244,7 @@ def test_values_that_0_6_0_lacks_are_optional():
 
 @pytest.mark.parametrize("reads_backup", [False, True])
 def test_job_of_the_script_has_one_members_claim_and_is_behind_no_service(reads_backup):
-    step = {"step": "build", "plan": {"reads_backup": reads_backup}}
+    step = {"step": "build", "words": ["BACKUP"] * reads_backup}
     pod = make_job(only(render(ALL_VALUES), "StatefulSet"), "etcd-1", step)["spec"]["template"]
     claims = filter(None, (volume.get("persistentVolumeClaim") for volume in pod["spec"]["volumes"]))
     assert [claim["claimName"] for claim in claims] == ["archive"] * reads_backup + ["data-etcd-1"]

@@ -25,6 +25,13 @@ pytestmark = [pytest.mark.slow, pytest.mark.cluster, pytest.mark.timeout(900), N
 PASSWORD = "a'b\"$c:d"
 TIMEOUTS = ("--dial-timeout=30s", "--command-timeout=30s")
 AUTH = {"existingSecret": "root"}
+KILLER = """
+import os, sys
+def kill(event, paths):
+    if event == "os.rename" and str(paths[1]).endswith("recovery-in-progress.placing"):
+        os._exit(9)
+sys.addaudithook(kill)
+"""
 
 
 class Release:
@@ -145,7 +152,7 @@ def test_no_write_is_lost_with_a_volume_an_upgrade_or_the_quorum(install, tmp_pa
 
     release.stop()
     release.run(job)
-    assert len(list(tmp_path.glob("*/data.before-*/member/wal"))) == count - len(lost)
+    assert len(list(tmp_path.glob("*/data/member.before-*/wal"))) == count - len(lost)
     files = set(tmp_path.rglob("*"))
     assert "has already succeeded" in pods[0].run_job(job).stdout
     assert set(tmp_path.rglob("*")) == files
@@ -216,14 +223,14 @@ def test_an_interrupted_recovery_starts_no_empty_cluster(install, tmp_path, kind
     drill.wait_until_archived((tmp_path / "backup").as_uri(), 2)
     release.stop()
     job = release.job(kind, "--timeout=1s")
-    shell, flags, script, name = job["command"]
-    interruption = 'mv() { case $2 in data | */data) exit 9; esac; command mv "$@"; }\n'
-    assert pod.run_job(job | {"command": [shell, flags, interruption + script, name]}).returncode == 9
+    # The Job is killed when it has moved the old data away.
+    (tmp_path / "sitecustomize.py").write_text(KILLER)
+    assert pod.run_job(job, PYTHONPATH=str(tmp_path)).returncode
 
     pod.start()
-    assert "Run its Job again" in pod.wait()
+    assert "its Job, again" in pod.wait()
 
     release.run(job)
-    assert [one.name.split("-")[0] for one in pod.data.glob("data.*")] == ["data.before"]
+    assert len(list(pod.data.glob("data/member.before-*/wal"))) == 1
     release.start([pod])
     release.check()

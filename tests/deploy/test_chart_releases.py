@@ -167,7 +167,7 @@ def test_optional_parts_and_jobs_are_accepted(space):
     )
     space.wait_for_pods(3)
     members = only(render(ALL_VALUES, release="a" * 53), "StatefulSet")
-    step = make_job(members, f"{members['metadata']['name']}-0", {"step": "set-aside"})
+    step = make_job(members, f"{members['metadata']['name']}-0", {"step": "set-aside", "words": []})
     space.kubectl("create", "-f", "-", stdin=json.dumps(step))
     for job in (RECOVER, RESTORE):
         rendered = render(job, ALL_VALUES, release="a" * 53, namespace=space.name)

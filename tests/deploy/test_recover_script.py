@@ -11,7 +11,7 @@ import pytest
 from deploy.restore.recover import Namespace, Stop, parse_arguments
 from tests.commands.utl.lost_cluster import assert_one_cluster_at_most, cluster_of, lost  # noqa: F401 - a fixture
 from tests.commands.utl.outages import digest_of_files, stored_keys
-from tests.commands.utl.salvaging import DATABASE, append, copy, put
+from tests.commands.utl.salvaging import DATABASE, append, copy, overwrite, put
 from tests.deploy.fake_namespace import FakeNamespace, Interrupted, ended
 
 # ruff: noqa: F811
@@ -203,6 +203,89 @@ def test_failed_recovery_keeps_the_record_of_the_last_one(tmp_path, lost):
         space.recover("--choose=backup", "--timeline=invalid")
     with pytest.raises(Stop, match="already finished"):
         space.recover("--choose=backup")
+
+
+def recover_and_write(tmp_path, *volumes, **settings):
+    """Return a namespace whose recovered member has a write, and that member's directory."""
+    space = FakeNamespace(tmp_path, *volumes, **settings)
+    space.recover()
+    (data,) = filter(cluster_of, directories(space))
+    append(data, [put(b"new", b"new")])
+    space.scale(0)
+    return space, data
+
+
+def test_way_back_from_a_failed_recovery_is_to_the_cluster_that_it_found(tmp_path, lost):
+    space, data = recover_and_write(tmp_path, lost.volumes[1], None)
+    in_use = cluster_of(data)
+    assert interrupt(space, lambda words: "-build-" in words[-1], f"--snapshot={lost.snapshot}")
+    space.recover("--go-back")
+    assert cluster_of(data) == in_use
+
+
+def test_way_back_asks_if_two_earlier_clusters_have_writes(tmp_path, lost, capsys):
+    space, _ = recover_and_write(tmp_path, *lost.volumes)
+    space.recover(f"--snapshot={lost.snapshot}")
+    with pytest.raises(Stop):
+        space.recover("--go-back")
+    assert "name one cluster" in capsys.readouterr().out
+
+
+def test_snapshot_is_not_restored_again_after_the_pods_have_run(tmp_path, lost):
+    space = FakeNamespace(tmp_path, lost.volumes[1])
+    assert interrupt(space, lambda words: '"phase": "start"' in words[-1], f"--snapshot={lost.snapshot}")
+    space.scale(3)
+    space.scale(0)
+    with pytest.raises(Stop, match="has already let pods run"):
+        space.recover(f"--snapshot={lost.snapshot}")
+
+
+def test_unknown_revision_of_a_recovered_volume_needs_a_bump(tmp_path, lost, capsys):
+    space, data = recover_and_write(tmp_path, lost.volumes[1])
+    overwrite(data / DATABASE, 0, bytes(8192))
+    with pytest.raises(Stop):
+        space.recover(f"--snapshot={lost.snapshot}")
+    assert "Pass a --bump-revision" in capsys.readouterr().out
+    space.recover(f"--snapshot={lost.snapshot}", "--bump-revision=5000000000")
+
+
+def test_revisions_of_a_recovered_cluster_are_not_reused_after_its_only_volume_is_lost(
+    tmp_path, lost, capsys
+):
+    space, data = recover_and_write(tmp_path, *lost.volumes)
+    shutil.rmtree(data)
+    space.recover()
+    first, second = map(int, re.findall(r"new cluster, at revision (\d+)", capsys.readouterr().out))
+    assert second > first + 10**9 // 2
+
+
+def test_no_pod_starts_without_the_recovered_data(tmp_path, lost):
+    space = FakeNamespace(tmp_path, lost.volumes[1], backup_url=lost.archive)
+    assert interrupt(space, lambda words: '"phase": "start"' in words[-1])
+    shutil.rmtree(space.data_of(0))
+    space.recover()
+    assert recovered_keys(space) == lost.archived_keys
+
+
+def test_damaged_volume_is_not_taken_unless_it_is_named(tmp_path, lost):
+    space = FakeNamespace(tmp_path, *lost.volumes[:2])
+    overwrite(space.data_of(1) / DATABASE, 0, bytes(8192))
+    with pytest.raises(Stop, match="pass --volume=etcd-1"):
+        space.recover("--choose=volume")
+
+
+def test_later_term_does_not_win_over_a_write_that_may_be_acknowledged(tmp_path, lost, capsys):
+    """This is figure 8 of the Raft paper."""
+    with_write = copy(lost.volumes[1], tmp_path / "with-write")
+    later = copy(lost.volumes[2], tmp_path / "later")
+    append(with_write, [put(b"maybe", b"maybe")])
+    append(later, [b""], later_terms=1)
+    space = FakeNamespace(tmp_path / "claims", later, with_write)
+    with pytest.raises(Stop, match="--volume=POD"):
+        space.recover()
+    assert "etcd-1 would give up no write" in capsys.readouterr().out
+    space.recover("--volume=etcd-1")
+    assert b"maybe" in recovered_keys(space)
 
 
 def test_claims_are_not_deleted_by_scaling_down(tmp_path):

@@ -251,8 +251,8 @@ def test_cluster_is_restored_from_its_archive(
     assert [path.name for path in pods[0].data.iterdir()] == ["data"]
     (tmp_path / "pki/key.txt").write_text(private)
     done = pods[0].run_job(container, **secret)
-    assert (done.returncode, done.stdout.split()[:1]) == (0, ["Restored"]), done.stderr
-    assert len(list(pods[0].data.glob("data.before-*/member"))) == 1
+    assert done.returncode == 0, done.stderr
+    assert len(list(pods[0].data.glob("data/member.before-*/wal"))) == 1
 
     join_restored_pod(pods, secret)
     assert len(client.member_list()) == 3
@@ -276,14 +276,15 @@ def test_job_recovers_the_newest_claim(
     pods[0].stop()
     missed = application.write()
     pods[1].lose_data()
-    assert "fails on purpose" in run_recovery_job(pods, "--dry-run").stdout
+    assert "fails on purpose" in run_recovery_job(pods, "--dry-run=true").stdout
     assert len(list(tmp_path.glob("etcd-*/*"))) == 2
-    (pods[2].data / "data").rename(pods[2].data / "data.moving-1")  # as an interrupted job leaves it
+    (pods[2].data / "data").rename(pods[2].data / "data.moving-1")  # as the Job of 0.7.0 may leave it
+    assert "stopped halfway" in run_recovery_job(pods).stdout
+    (pods[2].data / "data.moving-1").rename(pods[2].data / "data")
     done = run_recovery_job(pods)
     assert done.returncode == 0, done.stderr
-    assert [path.name for path in pods[2].data.iterdir()] == ["data.before-1"]
     assert run_recovery_job(pods).returncode == 0  # applied twice
-    assert len(list(tmp_path.glob("etcd-*/data.before-*/member"))) == 3
+    assert len(list(tmp_path.glob("etcd-*/data/member.before-*/wal"))) == 3
     for pod in pods[:3]:
         pod.start(ETCDCTL_COMMAND_TIMEOUT="1s")
     eventually(lambda: all(pod.probe("readinessProbe").status == 200 for pod in pods[:3]), 90)

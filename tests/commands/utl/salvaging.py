@@ -26,7 +26,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.etcdserver_pb2 import Request
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.raft import codec
-from etcdpy.raft.messages import Entry, EntryType
+from etcdpy.raft.messages import Entry, EntryType, HardState
 from etcdpy.server.apply.requests import encode_request
 from etcdpy.server.disk.log_writer import snapshot_record
 from etcdpy.state.auth import passwords
@@ -86,18 +86,23 @@ def accounts() -> list[bytes]:
     ]
 
 
-def append(data: Path, entries: Sequence[bytes]) -> None:
+def append(data: Path, entries: Sequence[bytes], *, later_terms: int = 0) -> None:
     """Append entries to a stopped member's log, without committing them."""
     layout = resolve_layout(str(data), "")
     member = read_member(layout)
     mark = wal.SnapshotRecord(0, 0, None) if member.snapshot is None else snapshot_record(member.snapshot)
     log, _ = wal.Log.open(layout.wal_dir, mark)
-    term, first = member.hard_state.term, log.last_index + 1
+    term = member.hard_state.term + later_terms
+    first = log.last_index + 1
     encoded = [
         (index, codec.encode_entry(Entry(term, index, EntryType.NORMAL, entry)))
         for index, entry in enumerate(entries, first)
     ]
-    log.append(encoded, codec.encode_hard_state(member.hard_state), sync=True)
+    log.append(
+        encoded,
+        codec.encode_hard_state(HardState(term, member.hard_state.vote, member.hard_state.commit)),
+        sync=True,
+    )
     log.close()
 
 

@@ -10,8 +10,10 @@ cd /claims
 {{ include "etcdpy.script.refuseRepetition" (printf "%s-*/finished-jobs" $name) }}
 {{- end }}
 for claim in {{ $name }}-*/; do name=${name:-${claim%/}}; set -- "$@" "--other-member=${claim}data"; done
-{{- /* The Job of 0.7.0 leaves data.moving-TIME if it is interrupted. */}}
-for data in {{ $name }}-*/data {{ $name }}-*/data.moving-*; do
+for data in {{ $name }}-*/data.moving-*; do
+  if [ -e "$data" ]; then echo "The Job of an earlier release has stopped halfway. Run that Job again."; exit 1; fi
+done
+for data in {{ $name }}-*/data; do
   if [ -e "$data/member/wal" ] || [ -e "$data/member/snap/db" ]; then set -- "$@" "$data"; fi
 done
 case ${ETCD_BACKUP_URL:-none} in none) ;; *) set -- "$@" "$ETCD_BACKUP_URL"; esac
@@ -46,7 +48,7 @@ if [ -f /etc/etcd/key.txt ]; then set -- "$@" --identity=/etc/etcd/key.txt; fi
 export TMPDIR=$PWD/${home:=$name}
 etcdpyutl recover "$@" --data-dir="$home/data" --in-place --name="$name" \
   --initial-advertise-peer-urls="https://$name.{{ include "etcdpy.domain" . }}:2380" --resume-command="its Job, again"
-case " $* " in *" --dry-run "*) echo "The job fails on purpose, because nothing was recovered."; exit 1; esac
+case " $* " in *" --dry-run"*) echo "The job fails on purpose, because nothing was recovered."; exit 1; esac
 {{- end }}
 
 {{- define "etcdpy.script.refuseRepetition" -}}

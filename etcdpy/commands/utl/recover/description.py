@@ -71,7 +71,7 @@ class DescriptionSource(MemberSource):
 
     Attributes:
         member_name: empty if it is unknown.
-        data, copies, in_use: see `describe_data`.
+        data, copies: see `describe_data`.
     """
 
     def __init__(self, name: str, options: Options) -> None:

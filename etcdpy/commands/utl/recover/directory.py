@@ -89,6 +89,7 @@ class DirectorySource(MemberSource):
     def __init__(self, name: str, layout: Layout, options: Options, stack: ExitStack) -> None:
         super().__init__(options)
         self.layout = layout
+        self.in_use = ".before" not in layout.data_dir.name
         self._stack = stack
         self._needs_salvage = True  # until it is verified
         self._database = layout.backend

@@ -439,11 +439,12 @@ class Recovery:
 
     def _check_unknown_revisions(self, chosen: Facts) -> None:
         """Refuse if a restore may have raised the unreadable revision of another cluster's directory."""
-        described = [source for source in self._unlisted if isinstance(source, DescriptionSource)]
-        for source in (*self._members_data, *described):
+        # A script lists all members, and nobody reads its warnings before they start.
+        unlisted = self._unlisted if self._options.texts("other-member") else []
+        for source in (*self._members_data, *unlisted):
             other = source.facts
             is_same = other.name == chosen.name or are_related(chosen, other)
-            is_passed_over = source in described or bool(self._options.text("choose"))
+            is_passed_over = source in unlisted or bool(self._options.text("choose"))
             is_unknown = source.is_restored and other.revision is None and not is_same
             if is_unknown and is_passed_over and "bump-revision" not in self._options.given:
                 raise CommandError(
@@ -455,7 +456,12 @@ class Recovery:
         # Only the replay shows a directory's exact revision, which a snapshot may exceed.
         chosen.facts = replace(chosen.facts, revision=reached, pending_writes=0)
         self._require_choice(self._decide())
-        revision = self._highest_revision() + self._options.number("bump-revision")
+        highest = self._highest_revision()
+        if "bump-revision" not in self._options.given:
+            # Data is set aside for a recovered cluster, which may have served, and be lost by now.
+            kept = [source for source in (*self._members_data, *self._unlisted) if not source.in_use]
+            highest = max([highest, *(source.facts.revision_max + REVISION_MARGIN for source in kept)])
+        revision = highest + self._options.number("bump-revision")
         if revision > REVISION_MAX // 2:
             raise CommandError(f"revision {revision} would leave too few revisions", EXIT_BAD_ARGUMENTS)
         return revision

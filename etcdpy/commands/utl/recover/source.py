@@ -91,6 +91,7 @@ class MemberSource(Source):
         is_fenced: whether its member has met a cluster that replaces its own.
         is_restored: whether a restore may have raised its revision.
         has_written: whether a client may have written since its cluster began.
+        in_use: False for a copy that was set aside.
     """
 
     place: Place | None
@@ -98,3 +99,4 @@ class MemberSource(Source):
     is_fenced: bool
     is_restored: bool
     has_written: bool
+    in_use: bool

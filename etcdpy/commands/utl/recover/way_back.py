@@ -72,14 +72,17 @@ def plan_going_back(members: Mapping[str, Holdings], target: str) -> Plan:
 def find_cluster(members: Mapping[str, Holdings], target: str) -> str:
     """Return the id for `PREVIOUS`, and any other target unchanged. Raises CommandError.
 
-    The result does not depend on which data is in use, so that the command can be repeated.
+    The replaced cluster may be in use again, so that the command can be repeated.
     """
     if target != PREVIOUS:
         return target
     data = [old for member in members.values() for old in member.all if _is_known(old.facts)]
-    attempts = {old.facts.cluster_id for old in data if _is_attempt(old, data)}
+    used = {old.facts.cluster_id for old in data if old.record is None or old.has_written}
     replaced = {old.facts.cluster_id for old in data if any(_replaces(other, old) for other in data)}
-    clusters = (replaced - attempts) or replaced or {old.facts.cluster_id for old in data} - _recovered(data)
+    # An unfinished recovery has set this data aside, and so has an unfinished way back.
+    waiting = [member.all[0] for member in members.values() if member.all and member.current is None]
+    replaced |= {old.facts.cluster_id for old in waiting if _is_known(old.facts)}
+    clusters = (replaced & used) or replaced or {old.facts.cluster_id for old in data} - _recovered(data)
     if len(clusters) == 1:
         return f"{clusters.pop():x}"
     problem = "name one cluster with --go-back=ID" if clusters else "no member has data of an earlier cluster"
