@@ -71,3 +71,14 @@ def test_a_description_of_another_cluster_is_refused(utl, members, sources):
     salvaging.apply(utl.directory / "other", [put(b"other", b"cluster")] * 99)
     describe(utl, utl.directory / "other", "other.json")
     assert "nothing was built" in refusal(utl, members, *sources, "--data-dir=b")
+
+
+@pytest.mark.parametrize("suffix", ["", ".json"])
+def test_a_write_that_may_be_acknowledged_is_recommended_over_a_later_term(utl, lost, suffix):
+    append(copy(lost.volumes[1], utl.directory / "with-write"), [put(b"maybe", b"maybe")])
+    append(copy(lost.volumes[2], utl.directory / "later"), [b""], later_terms=1)
+    for name in ("with-write", "later"):
+        describe(utl, utl.directory / name, f"{name}.json")
+    done = utl.run("recover", f"later{suffix}", f"with-write{suffix}", "--dry-run")
+    assert done.code == 1
+    assert f"Recommended: --choose=with-write{suffix}\n" in done.output
