@@ -228,6 +228,7 @@ class Recovery:
         self._uploads = f"recovery-upload-{secrets.token_hex(4)}"
         self._uploaded_to = ""
         self._old_cluster = ""
+        self._advice = "" if options.go_back else f". {HOW_TO_CHOOSE.format(self._name)}"
         self._files: dict[str, Path] = {}
         if options.snapshot:
             self._files["snapshot"] = options.snapshot
@@ -298,7 +299,7 @@ class Recovery:
         result = self._run_job(self._initial_pods[0], "check", [*words, "--dry-run"])
         # A doubt about the timeline is no error yet, because the volumes may settle it.
         if result.get("exit_code") and "commands" not in result:
-            raise Stop(f"nothing was stopped or changed. {HOW_TO_CHOOSE.format(self._name)}")
+            raise Stop(f"nothing was stopped or changed{self._advice}")
 
     def _stop_pods(self) -> None:
         print("Stopping the pods.", flush=True)
@@ -394,7 +395,7 @@ class Recovery:
         if self._set["spec"]["replicas"] < replicas:
             self._namespace.run("scale", "statefulset", self._name, f"--replicas={replicas}")
         if not plan.get("has_quorum", True):
-            print("Too few pods have the old data for a quorum, so none gets ready. Recover again to serve.")
+            print(f"The old data has no quorum. To serve it, pass --volume={plan['target']} --choose=volume.")
             return
         self._namespace.wait(
             lambda: sorted(set(self._initial_pods) - set(self._ready_pods())),
@@ -412,7 +413,7 @@ class Recovery:
             line = f"  {source} would give up {'; '.join(losses) or 'no write that another source shows'}."
             print(line.replace(self._settings["ETCD_DATA_DIR"], pod))
         if result.get("exit_code"):
-            raise Stop(f"the Job has built nothing, for the reason above. {HOW_TO_CHOOSE.format(self._name)}")
+            raise Stop(f"the Job has built nothing, for the reason above{self._advice}")
         return result
 
     def _run_job(self, pod: str, step: str, words: Sequence[str]) -> Any:

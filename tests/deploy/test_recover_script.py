@@ -112,9 +112,11 @@ def test_the_only_volume_or_the_backup_is_taken_whichever_has_more(tmp_path, los
     assert recovered_keys(space) == (lost.keys if survivor else lost.archived_keys)
     assert_one_cluster_at_most(directories(space))
     space.recover("--go-back")
-    assert "Too few pods have the old data for a quorum" in capsys.readouterr().out
+    (flags,) = re.findall(r"no quorum. To serve it, pass (.*)\.", capsys.readouterr().out)
     assert cluster_of(space.data_of(survivor)) == lost.cluster
     assert_one_cluster_at_most(directories(space))
+    space.recover(*flags.split())
+    assert recovered_keys(space) == (lost.keys if survivor else lost.early_keys)
 
 
 def test_without_claims_the_backup_is_taken_and_there_is_no_way_back(tmp_path, lost, capsys):

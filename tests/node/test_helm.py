@@ -141,8 +141,8 @@ def test_data_returns_after_two_lost_volumes_after_all_and_at_an_earlier_time(no
         node.repeat(NO_POD_IS_READY)
         node.paste(RECOVER)
     revision = read_header(node)["revision"]
-    assert "Too few pods have the old data" in node.paste(go_back)
-    node.paste(f"{RECOVER.strip()} --choose=volume")
+    (flags,) = re.findall(r"no quorum. To serve it, pass (.*)\.", node.paste(go_back))
+    node.paste(f"{RECOVER.strip()} {flags}")
     assert read_header(node)["revision"] > revision
 
     node.paste(f"{ETCDCTL} put lost all")
@@ -186,9 +186,10 @@ def test_snapshot_of_etcd_is_moved_in_despite_interruptions(node):
     node.paste("head -c 5000 old.db >short.db")
     assert "has built nothing" in node.paste(move.replace("old.db", "short.db"), 1)
 
-    for line in ("Setting the data of etcd-2", "Building", "Built", "Starting"):
+    moving = ("Setting the data of etcd-1", "Setting the data of etcd-2", "Building", "Built")
+    for line in ("Stopping", "etcd-1:", *moving, "Starting"):
         node.paste(f"coproc {{ exec {move} }}; grep -m1 '{line}' <&$COPROC && kill -9 $COPROC_PID")
-        if line != "Starting":
+        if line in moving:
             assert "during a recovery" in node.paste(f"{FUNCTIONS}upgrade", 1)
     node.paste(move)
     header = read_header(node)

@@ -102,7 +102,9 @@ class Report:
         """Say which data belongs to clusters that `--in-place` replaces, and which does not."""
         self._fields |= {"replaces": replaced, "copies": copied}
         if replaced:
-            self._print(f"This recovery replaces the cluster of {' and of '.join(replaced)}.")
+            more = f", and of {len(replaced) - 3} more copies and sources" if len(replaced) > 4 else ""
+            named = replaced[:3] if more else replaced
+            self._print(f"This recovery replaces the cluster of {' and of '.join(named)}{more}.")
         if copied:
             self._print(
                 f"It is only a copy of {' and of '.join(copied)}, whose cluster does not list this member's "
