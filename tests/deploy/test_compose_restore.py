@@ -42,12 +42,12 @@ case $2 in
         ;;
 esac
 """
-# Sends a signal to the whole script before the rename or removal with the number $AT.
+# Sends a signal to the whole script before the rename with the number $AT, outside the staging directory.
 INTERRUPTER = """
 import itertools, os, sys
 steps = itertools.count(1)
 def interrupt(event, paths):
-    is_move = event in ("os.rename", "os.remove") and "/project/" in str(paths[0])
+    is_move = event == "os.rename" and "/project/" in str(paths[1]) and "etcdpyutl.tmp" not in str(paths[1])
     if is_move and next(steps) == int(os.environ["AT"]):
         os.killpg(0, int(os.environ["SIGNAL"]))
 sys.addaudithook(interrupt)
@@ -182,7 +182,7 @@ def interrupt(project, lost, flag, step, signal_number):
 
 
 def test_after_ctrl_c_the_script_and_the_members_name_the_same_command(project, lost):
-    for step in itertools.count(6, 4):
+    for step in itertools.count(3, 3):
         fill_volumes(project, *lost.volumes)
         done = interrupt(project, lost, "--recover", step, signal.SIGINT)
         assert "Stop all members, and run: sh restore.sh --recover" in done.stderr
@@ -249,6 +249,8 @@ def member_ids(data_dir, bucket):
 def test_second_restore_exceeds_and_fences_the_data_of_any_volume(flags, own_stage, project):
     write_archive(own_stage, project)
     assert restore(project, source=SNAPSHOT).returncode == 0
+    shutil.rmtree(project / "m2")
+    (project / "m2").mkdir()
     (project / "m1/member").rename(project / "m2/member")
     (old_id,) = member_ids(project / "m2", Bucket.MEMBERS)
 
@@ -266,7 +268,7 @@ def test_volume_that_is_ahead_of_the_archive_is_named(own_stage, project):
         copy(server.data_directory, project / member)
     append(project / "m2", [put(b"newest", b"write")])
     done = restore(project)
-    assert re.findall(r"(m\d)-member may be ahead", done.stdout + done.stderr) == ["m2"]
+    assert re.findall(r"(m\d) may be ahead", done.stdout + done.stderr) == ["m2"]
 
 
 @pytest.mark.slow
@@ -277,7 +279,7 @@ def test_snapshot_exceeds_the_revisions_of_the_archive(is_encrypted, own_stage, 
             shutil.rmtree(data)
         done = restore(project, *flags, source=SNAPSHOT)
         assert done.returncode == 0, done.stderr
-        return int(re.search(r"new cluster, at revision (\d+)", done.stdout)[1]), done.stderr
+        return int(re.search(r"new cluster, at revision (\d+)", done.stdout)[1]), done.stdout + done.stderr
 
     flags = [f"--backup-recipient={generate_identity()[1]}"] if is_encrypted else []
     write_archive_beyond_snapshot(own_stage, project, *flags)

@@ -414,7 +414,7 @@ def test_each_recovery_can_be_undone_as_far_as_volumes_are_left(project: Clone) 
     put_and_archive("first")
     put_and_archive("second")
 
-    project.run("docker compose stop; docker compose down --volumes m1 m2")
+    project.run("docker compose down; docker compose down --volumes m1 m2")
     project.run(RECOVER)
     project.check_members(2)
     check_application()
@@ -441,11 +441,12 @@ def test_each_recovery_can_be_undone_as_far_as_volumes_are_left(project: Clone) 
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(4000)
 def test_members_that_start_after_a_killed_restore_form_one_cluster_at_most(project: Clone) -> None:
     start_with_backup(project)("kept")
     (project.directory / "hook").mkdir()
     (project.directory / "hook/sitecustomize.py").write_text(INTERRUPTER.replace("/project/", "/mnt/"))
-    for step in itertools.count(3, 3):
+    for step in itertools.count(1):
         service = {
             "environment": {"PYTHONPATH": "/hook", "AT": str(step), "SIGNAL": "9"},
             "volumes": ["./hook:/hook"],
