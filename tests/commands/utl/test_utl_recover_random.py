@@ -51,7 +51,9 @@ def test_result_has_every_acknowledged_write_of_any_source(utl, candidate, recor
         result = recover(utl, *rng.sample(list(sources), len(sources)), *member, "--allow-missing-log")
         assert digest_of_files(*map(path_of, sources)) == before
         codes[result.fields["code"]] += 1
-        codes[compare_descriptions(utl, sources, result, is_one_history=is_one_history)] += 1
+        # A log's file also has the entries that were overwritten.
+        has_kept = {source: keys & acknowledged for source, keys in sources.items()}
+        codes[compare_descriptions(utl, has_kept, is_one_history=is_one_history)] += 1
         if result.fields["chosen"] is None:
             assert not is_one_history, result.fields
         else:
@@ -60,20 +62,22 @@ def test_result_has_every_acknowledged_write_of_any_source(utl, candidate, recor
     record_property("decisions", dict(codes))
 
 
-def compare_descriptions(utl, sources, result, *, is_one_history):
+def compare_descriptions(utl, sources, *, is_one_history):
     """Check that descriptions lead to data with the same keys as their directories, or to a question."""
-    names = {}
-    for number, source in enumerate(sources):
+
+    def keys_of_choice(keys_by_name):
+        done = utl.run("recover", *keys_by_name, "--dry-run", "--allow-missing-log", "-w", "json")
+        assert done.output, done.errors
+        return keys_by_name.get(json.loads(done.output)["chosen"])
+
+    described = {}
+    for number, (source, keys) in enumerate(sources.items()):
         is_directory = isinstance(source, Path) and source.is_dir()
-        names[describe(utl, source, f"{number}.json") if is_directory else str(source)] = source
-    done = utl.run("recover", *names, "--dry-run", "--allow-missing-log", "-w", "json")
-    assert done.output, done.errors
-    chosen = json.loads(done.output)["chosen"]
-    if chosen is None:
-        assert not is_one_history, done.output
+        described[describe(utl, source, f"{number}.json") if is_directory else str(source)] = keys
+    if (chosen_keys := keys_of_choice(described)) is None:
+        assert not is_one_history
         return "descriptions ask"
-    assert result.fields["chosen"] is not None, done.output
-    assert sources[names[chosen]] == sources[{str(name): name for name in sources}[result.fields["chosen"]]]
+    assert chosen_keys == keys_of_choice({str(source): keys for source, keys in sources.items()})
     return "descriptions agree"
 
 

@@ -91,7 +91,8 @@ class DescriptionSource(MemberSource):
         self._old_members = data.members
         self.record = data.record
         self.has_written = data.has_written
-        archived_in = "" if self.place is None else self.place.timeline_id
+        # The timeline stands in for the requests of a log. Without a log, the directory would not show them.
+        archived_in = self.place.timeline_id if self.place is not None and self._terms else ""
         self.facts = replace(data.facts, is_described=True, archived_in=archived_in)
 
     @property
