@@ -68,7 +68,7 @@ class Guard:
         self._old_urls_at = 0.0
 
     async def start(self, others: Sequence[MemberRecord], read_ends: ReadEnds | None) -> None:
-        """Ask the other members. Call this when the peer port is open, and before Raft starts.
+        """Exchange reports with other members. Call this when the peer port is open, before Raft starts.
 
         A recovered member that has not written waits for the responses, and may be fenced afterwards.
 

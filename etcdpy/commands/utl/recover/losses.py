@@ -1,4 +1,4 @@
-"""Says which writes a choice among the sources gives up. All functions are pure."""
+"""Describes the writes that are lost if a given source is chosen. All functions are pure."""
 
 from __future__ import annotations
 
