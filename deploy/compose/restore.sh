@@ -15,39 +15,31 @@ fail() {
     exit 1
 }
 
-resume="sh $0"
-for argument; do
-    case $argument in *[!A-Za-z0-9=/._:+-]*) argument="'$argument'" ;; esac
-    resume="$resume $argument"
-done
-trap 'fail "interrupted, and nothing is lost. Stop all members, and run: $resume"' HUP INT TERM
-
 mode=archive
+[ "$*" != --go-back ] || set -- --go-back=previous
+case $#:$* in 1:--go-back=?*) mode=back ;; *[:\ ]--go-back*) fail "--go-back takes no other argument" ;; esac
+
 keys=
 snapshot=
 checks_login=yes
 without=
+resume="sh $0"
 for argument; do
     shift
+    case $argument in *[!A-Za-z0-9=/._:+-]*) resume="$resume '$argument'" ;; *) resume="$resume $argument" ;; esac
     case $argument in
         --identity=*) keys=$(printf '%s\n' "$keys" && cat "${argument#*=}") ;;
         --snapshot=?*) snapshot=${argument#*=} ;;
         --without-login) checks_login= ;;
         --recover) mode=recover ;;
         --without=?*) without="$without ${argument#*=} " ;;
-        --go-back) set -- "$@" --go-back=previous ;;
-        --go-back=?* | --choose=* | --allow-missing-log | --skip-hash-check) set -- "$@" "$argument" ;;
-        --timeline=* | --time=* | --revision=* | --index=* | --bump-revision=* | --retry-timeout=*)
-            set -- "$@" "$argument"
-            ;;
+        --go-back=?* | --choose=* | --allow-missing-log | --skip-hash-check | --timeline=*) set -- "$@" "$argument" ;;
+        --time=* | --revision=* | --index=* | --bump-revision=* | --retry-timeout=*) set -- "$@" "$argument" ;;
         *) fail "cannot use $argument. The first lines of this script show its arguments" ;;
     esac
 done
+trap 'fail "interrupted, and nothing is lost. Stop all members, and run: $resume"' HUP INT TERM
 [ -z "$snapshot" ] || [ $mode = recover ] || mode=snapshot
-case " $* " in *" --go-back="*)
-    [ "$mode$without$#" = archive1 ] || fail "--go-back takes no other argument"
-    mode=back
-esac
 [ -z "$without" ] || [ $mode != archive ] || fail "--without needs --recover or --snapshot"
 [ -z "$snapshot" ] || [ -r "$snapshot" ] || fail "cannot read $snapshot, and nothing was deleted"
 [ -z "$keys" ] || set -- "$@" --identity=/dev/fd/3
@@ -92,10 +84,6 @@ IFS='
 print_input | docker compose run --rm --no-TTY $mounts --env "MODE=$mode" --env "MEMBERS=$members" \
     --env "WITHOUT=$without" --env "CHECKS_LOGIN=$checks_login" m1 sh -ec '
     IFS= read -r keys
-    if [ -e /mnt/m1/member.restored ]; then
-        echo "Error: the script of 0.7.0 has stopped halfway. Finish with that script" >&2
-        exit 1
-    fi
     for member in $MEMBERS; do
         set -- "$@" "--other-member=/mnt/$member"
         data=/mnt/$member/member

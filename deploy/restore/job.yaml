@@ -50,12 +50,12 @@ spec:
         - -euc
         - |
           cd /var/lib/etcd
+          claims=.
           name=etcd-0
-          home=.
           set -- "$@" "$ETCD_BACKUP_URL" "--choose=$ETCD_BACKUP_URL"
+          home=${claims%% *}
           if [ -f /etc/etcd/key.txt ]; then set -- "$@" --identity=/etc/etcd/key.txt; fi
-          export TMPDIR=$PWD/${home:=$name}
-          etcdpyutl recover "$@" --data-dir="$home/data" --in-place --name="$name" \
+          TMPDIR=$PWD/$home etcdpyutl recover "$@" --data-dir="$home/data" --in-place --name="$name" \
             --initial-advertise-peer-urls="https://$name.etcd.etcd.svc:2380" --resume-command="its Job, again"
           case " $* " in *" --dry-run"*) echo "The job fails on purpose, because nothing was recovered."; exit 1; esac
         - restore

@@ -40,8 +40,6 @@ def add_backup(words: list[str]) -> list[str]:
 def run_step(step: dict[str, Any]) -> dict[str, Any]:
     data = Path(os.environ["ETCD_DATA_DIR"])
     os.environ["TMPDIR"] = str(data.parent)
-    if any(data.parent.glob(f"{data.name}.moving-*")):
-        sys.exit("The Job of an earlier recovery was interrupted. Run that Job again")
     # The script uploads the files of one run into a directory of their own.
     uploads = data.with_name(step["uploads"])
     for path in set(data.parent.glob("recovery-upload-*")) - {uploads}:

@@ -13,17 +13,13 @@ import hashlib
 import json
 import os
 import re
-import secrets
 import shlex
 import subprocess
 import sys
 import tempfile
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+from typing import Any
 
 # A Kubernetes object, or the output of `etcdpyutl recover`.
 Json = dict[str, Any]
@@ -31,10 +27,10 @@ Json = dict[str, Any]
 LABEL = "etcdpy/recovery"
 POLL_SECONDS = 1.0
 VOLUME_FIELDS = {"volumeName", "selector", "dataSource", "dataSourceRef"}
-MOMENTS = ("time", "revision", "index")
-PASSED_ON = (*MOMENTS, "timeline", "allow-missing-log", "skip-hash-check")
+MOMENTS = ["time", "revision", "index"]
+PASSED_ON = [*MOMENTS, "timeline", "allow-missing-log", "skip-hash-check"]
 # The flags that decide which data the cluster gets. A finished recovery is not repeated with the same.
-DECISIVE = ("volume", "choose", "no-backup", "bump-revision", *PASSED_ON, "go-back")
+DECISIVE = ["volume", "choose", "no-backup", "bump-revision", *PASSED_ON, "go-back"]
 HOW_TO_CHOOSE = (
     "To choose, give this script --volume=POD, --choose=volume, --choose=backup, --timeline or --no-backup. "
     "In place of --identity, it takes key.txt from the Secret {}-backup-identity"
@@ -45,7 +41,7 @@ class Stop(Exception):
     """The recovery cannot go on. The message says why, and what to do."""
 
 
-def parse_arguments(words: Sequence[str]) -> argparse.Namespace:
+def parse_arguments(words: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, allow_abbrev=False)
     add = parser.add_argument
     add("name", help="the StatefulSet")
@@ -55,58 +51,45 @@ def parse_arguments(words: Sequence[str]) -> argparse.Namespace:
     source = parser.add_mutually_exclusive_group().add_argument
     source("--choose", choices=["volume", "backup"], help="take this one, even if the other has more")
     source("--snapshot", type=Path, metavar="FILE", help="take this local snapshot of etcd or etcdpy")
-    source("--time", type=moment, help="take the backup at this time, such as 2026-01-31T14:05:00Z")
-    source("--revision", type=positive, help="take the backup at this revision")
-    source("--index", type=positive, help="take the backup at this Raft entry")
+    source("--time", help="take the backup at this time, such as 2026-01-31T14:05:00Z")
+    source("--revision", type=int, help="take the backup at this revision")
+    source("--index", type=int, help="take the backup at this Raft entry")
     source("--go-back", nargs="?", const="previous", metavar="ID", help="return to the replaced cluster")
     add("--timeline", metavar="ID", help="the backup's timeline")
     add("--no-backup", action="store_true", help="do not read the backup")
-    add("--bump-revision", type=positive, metavar="N", help="add N to the highest revision, not a billion")
+    add("--bump-revision", type=int, metavar="N", help="add N to the highest revision, not a billion")
     add("--allow-missing-log", action="store_true", help="accept a volume that has lost its log")
     add("--skip-hash-check", action="store_true", help="accept a copy of a database as the snapshot")
     add("--image", help="for the Jobs (default: that of the pods)")
-    add("--timeout", type=positive, default=300, help="seconds for pods to stop or start (default: 300)")
+    add("--timeout", type=int, default=300, help="seconds for pods to stop or start (default: 300)")
     options = parser.parse_args(words)
     # An unset shell variable must not turn a point in time into the latest state.
-    if "" in vars(options).values():
-        parser.error("an argument is empty")
-    if source_of(options) == "backup" and options.no_backup:
+    for name, value in vars(options).items():
+        if value == "" or (type(value) is int and value < 1):
+            parser.error(f"{name.replace('_', '-')} cannot be {value!r}")
+    # An age such as 10m would count from the start of a Job, which can be much later.
+    if options.time and not re.fullmatch(r"\d{4}-\d\d-\d\dT[\d:.]+(Z|[+-][\d:]+)", options.time):
+        parser.error("write --time with its zone, such as 2026-01-31T14:05:00Z")
+    takes_backup = options.choose == "backup" or format_flags(options, MOMENTS)
+    if takes_backup and options.no_backup:
         parser.error("--no-backup leaves nothing to recover from")
+    options.takes_volume = not (takes_backup or options.snapshot)
     return options
 
 
-def positive(text: str) -> int:
-    if int(text) < 1:
-        raise ValueError(text)
-    return int(text)
-
-
-def moment(text: str) -> str:
-    """Refuse an age such as 10m. It would count from the start of a Job, which can be much later."""
-    if not re.fullmatch(r"\d{4}-\d\d-\d\dT[\d:.]+(Z|[+-][\d:]+)", text):
-        raise argparse.ArgumentTypeError("write a time with its zone, such as 2026-01-31T14:05:00Z")
-    return text
-
-
-def format_flags(options: argparse.Namespace, names: Sequence[str]) -> list[str]:
+def format_flags(options: argparse.Namespace, names: list[str]) -> list[str]:
     values = {name: getattr(options, name.replace("-", "_")) for name in names}
     return [f"--{name}" if value is True else f"--{name}={value}" for name, value in values.items() if value]
 
 
-def source_of(options: argparse.Namespace) -> str:
-    if options.snapshot:
-        return "snapshot"
-    return "backup" if options.choose == "backup" or format_flags(options, MOMENTS) else "volume"
-
-
-def list_sources(options: argparse.Namespace, volumes: Sequence[str]) -> list[str]:
+def list_sources(options: argparse.Namespace, volumes: list[str]) -> list[str]:
     """Return the sources for `recover`. The backup is one even if it is not chosen, for its revision."""
     backup = [] if options.no_backup else ["BACKUP"]
     if options.snapshot:
         return ["snapshot", "--choose=snapshot", *backup]
-    if source_of(options) == "volume" and volumes:
+    if options.takes_volume and volumes:
         return [*volumes, *backup, *([f"--choose={volumes[0]}"] if options.choose else [])]
-    if options.no_backup or (source_of(options) == "volume" and (options.choose or options.volume)):
+    if options.no_backup or (options.takes_volume and (options.choose or options.volume)):
         raise Stop("no such volume has data")
     # Choosing the backup does not settle a doubt about its timeline.
     return [*backup, *(["--choose=BACKUP"] if options.timeline else [])]
@@ -203,13 +186,11 @@ class Namespace:
     def write(self, verb: str, body: Json) -> Any:
         return json.loads(self.run(verb, "-f-", "-ojson", input=json.dumps(body)))
 
-    def wait(self, list_waiting: Callable[[], list[str]], problem: str) -> None:
-        """Wait until a list of names is empty. `problem` follows the first name in the error."""
-        deadline = time.monotonic() + self._timeout
-        while names := list_waiting():
-            if time.monotonic() > deadline:
-                raise Stop(f"after {self._timeout} s, {names[0]} {problem}")
-            time.sleep(POLL_SECONDS)
+    def pause(self, since: float, problem: str) -> None:
+        """Sleep between two polls. Report the problem if it has lasted too long."""
+        if time.monotonic() > since + self._timeout:
+            raise Stop(f"after {self._timeout} s, {problem}")
+        time.sleep(POLL_SECONDS)
 
 
 class Recovery:
@@ -225,7 +206,7 @@ class Recovery:
         self._name = options.name
         self._resume = f"--resume-command={resume}"
         self._request = format_flags(options, DECISIVE)
-        self._uploads = f"recovery-upload-{secrets.token_hex(4)}"
+        self._uploads = f"recovery-upload-{os.urandom(4).hex()}"
         self._uploaded_to = ""
         self._old_cluster = ""
         self._advice = "" if options.go_back else f". {HOW_TO_CHOOSE.format(self._name)}"
@@ -269,7 +250,7 @@ class Recovery:
 
     def _refuse_mistakes(self, last: Json, *, is_repeated: bool) -> None:
         options = self._options
-        is_explicit = options.volume or options.choose or options.go_back or source_of(options) != "volume"
+        is_explicit = options.volume or options.choose or options.go_back or not options.takes_volume
         if is_explicit and is_repeated:
             state = "has already finished" if last["phase"] == "done" else "has already let pods run"
             raise Stop(f"this recovery of {last['time']} {state}, so nothing was changed. {self._reset}")
@@ -307,14 +288,13 @@ class Recovery:
         self._set = json.loads(self._namespace.run("patch", "statefulset", self._name, patch, "-ojson"))
         selector = f"--selector={LABEL}={self._name}"
         self._namespace.run("delete", "jobs", selector)
-        self._namespace.wait(
-            lambda: [*self._pods(), *self._namespace.find("pods", selector)],
-            "has not stopped. If its node is switched off, delete it with --force, and repeat the command",
-        )
-        self._namespace.wait(
-            lambda: [pod for pod, claim in self._claims().items() if is_deleted(claim)],
-            "has a claim that is still being deleted. Delete the pods that use it, and repeat the command",
-        )
+        since = time.monotonic()
+        while pods := [*self._pods(), *self._namespace.find("pods", selector)]:
+            remedy = "If its node is switched off, delete it with --force, and repeat the command"
+            self._namespace.pause(since, f"{pods[0]} has not stopped. {remedy}")
+        while pods := [pod for pod, claim in self._claims().items() if is_deleted(claim)]:
+            remedy = "Delete the pods that use it, and repeat the command"
+            self._namespace.pause(since, f"the claim of {pods[0]} is still being deleted. {remedy}")
 
     def _inspect(self, scratch_dir: Path) -> dict[str, Json]:
         """Return the facts of each volume. Its description becomes a file with the name of its pod."""
@@ -339,9 +319,9 @@ class Recovery:
         options = self._options
         used = [pod for pod in volumes if volumes[pod]["has_data"] and options.volume in (None, pod)]
         # `recover` names another pod if this guess is wrong.
-        pods = (used if source_of(options) == "volume" else []) or set(self._initial_pods) & set(volumes)
+        pods = (used if options.takes_volume else []) or set(self._initial_pods) & set(volumes)
         target = options.volume or max(sorted(pods), key=lambda pod: volumes[pod].get("revision_max") or 0)
-        if source_of(options) == "volume" and len(used) > 1:
+        if options.takes_volume and len(used) > 1:
             backup = [] if options.choose or options.no_backup else ["BACKUP"]
             words = self._words_for(target, [*self._volumes_for(target, used), *backup])
             choice = self._call(target, "try", [*words, "--dry-run"])
@@ -352,9 +332,7 @@ class Recovery:
         self._call(target, "try", [*words, "--dry-run"])
         guard = f"{self._name}-existing"
         if target not in self._initial_pods and not self._namespace.get("configmap", guard):
-            raise Stop(
-                f"{target} is no initial member, so first create the ConfigMap {guard} (deploy/README.md)"
-            )
+            raise Stop(f"{target} is no initial member. Create the ConfigMap {guard} (deploy/README.md)")
         clusters = {volumes[pod]["cluster_id"] or "unknown" for pod in volumes if volumes[pod]["has_data"]}
         plan = {"target": target, "cluster": self._old_cluster or "+".join(clusters)}
         self._set_aside([pod for pod in volumes if pod != target], plan)
@@ -373,17 +351,17 @@ class Recovery:
             self._call(pod, "go-back", ["--in-place", f"--go-back={copy_name}", self._resume])
         return plan
 
-    def _volumes_for(self, target: str, used: Sequence[str]) -> list[str]:
+    def _volumes_for(self, target: str, used: list[str]) -> list[str]:
         """Return the target's own directory, and the descriptions of the other pods that have data."""
         return [self._settings["ETCD_DATA_DIR"]] * (target in used) + [pod for pod in used if pod != target]
 
-    def _words_for(self, target: str, sources: Sequence[str]) -> list[str]:
+    def _words_for(self, target: str, sources: list[str]) -> list[str]:
         peer_url = self._settings["ETCD_INITIAL_ADVERTISE_PEER_URLS"].replace("$(ETCD_NAME)", target)
         others = [f"--other-member={name}" for name in self._files if name != "snapshot"]
         flags = [*format_flags(self._options, [*PASSED_ON, "bump-revision"]), self._resume]
         return [*sources, *others, "--in-place", f"--initial-cluster={target}={peer_url}", *flags]
 
-    def _set_aside(self, pods: Sequence[str], plan: Json) -> None:
+    def _set_aside(self, pods: list[str], plan: Json) -> None:
         self._save("set-aside", plan)
         for pod in pods:
             print(f"Setting the data of {pod} aside.", flush=True)
@@ -397,14 +375,14 @@ class Recovery:
         if not plan.get("has_quorum", True):
             print(f"The old data has no quorum. To serve it, pass --volume={plan['target']} --choose=volume.")
             return
-        self._namespace.wait(
-            lambda: sorted(set(self._initial_pods) - set(self._ready_pods())),
-            "is not ready. Read its events and log. To join, it needs the recovered root password. "
-            f"Repeat the command to wait longer. {self._reset}",
-        )
+        since = time.monotonic()
+        while pods := sorted(set(self._initial_pods) - set(self._ready_pods())):
+            hint = "Read its events and log. To join, it needs the recovered root password"
+            remedy = f"Repeat the command to wait longer. {self._reset}"
+            self._namespace.pause(since, f"{pods[0]} is not ready. {hint}. {remedy}")
         print(f"These pods are ready: {', '.join(self._initial_pods)}.")
 
-    def _call(self, pod: str, step: str, words: Sequence[str]) -> Any:
+    def _call(self, pod: str, step: str, words: list[str]) -> Any:
         """Run a step while the pods are stopped. Raises Stop if `recover` fails."""
         self._check_stopped()
         result = self._run_job(pod, step, words)
@@ -416,7 +394,7 @@ class Recovery:
             raise Stop(f"the Job has built nothing, for the reason above{self._advice}")
         return result
 
-    def _run_job(self, pod: str, step: str, words: Sequence[str]) -> Any:
+    def _run_job(self, pod: str, step: str, words: list[str]) -> Any:
         """Print the output of a step, and return its result. A failed Job stays until the next run."""
         namespace = self._namespace
         files = list(self._files) if step in ("try", "plan", "build") else []
@@ -453,27 +431,23 @@ class Recovery:
 
     def _wait_for_start(self, job: str, member: str) -> str:
         """Return the name of a Job's pod, when it runs or has ended. Until then, print what holds it up."""
+        problem = (
+            f"the Job {job} has not started. Remove the cause above, and repeat the command. Only if the "
+            f"volume is lost for good, run `{self._kubectl} delete pvc data-{member}`"
+        )
         shown = set()
-        pods: dict[str, Json] = {}
-
-        def list_waiting() -> list[str]:
-            pods.update(self._namespace.find("pods", f"--selector=job-name={job}"))
+        since = time.monotonic()
+        while True:
+            pods = self._namespace.find("pods", f"--selector=job-name={job}")
             if any(pod["status"]["phase"] != "Pending" for pod in pods.values()):
-                return []
+                return next(iter(pods))
             for event in self._namespace.find("events", "--field-selector=type=Warning").values():
                 name = event["involvedObject"].get("name")
                 line = f"  {name}: {event.get('message')}"
                 if name in (job, *pods, f"data-{member}") and line not in shown:
                     shown.add(line)
                     print(line, flush=True)
-            return [f"the Job {job}"]
-
-        self._namespace.wait(
-            list_waiting,
-            "has not started. Remove the cause above, and repeat the command. Only if the volume is lost for "
-            f"good, run `{self._kubectl} delete pvc data-{member}`",
-        )
-        return next(iter(pods))
+            self._namespace.pause(since, problem)
 
     def _wait_for_end(self, name: str) -> Any:
         """Return how a pod's container has ended. An injected sidecar may keep the pod itself running."""
@@ -481,13 +455,13 @@ class Recovery:
             pod = self._namespace.get("pod", name)
             if not pod or is_deleted(pod):
                 raise Stop(f"the pod {name} was deleted. Repeat the command, unless someone else runs it")
-            if pod["status"]["phase"] == "Failed" and "message" in pod["status"]:
-                raise Stop(f"the pod {name} has failed: {pod['status']['message']}")
-            for status in pod["status"].get("containerStatuses", []):
-                if status["name"] == "etcd" and "terminated" in status["state"]:
-                    return status["state"]["terminated"]
-            if pod["status"]["phase"] == "Failed":
-                raise Stop(f"an init container of the pod {name} has failed")
+            status = pod["status"]
+            states = {state["name"]: state["state"] for state in status.get("containerStatuses", [])}
+            end = states.get("etcd", {}).get("terminated")
+            if status["phase"] == "Failed" and ("message" in status or not end):
+                raise Stop(f"the pod {name} has failed: {status.get('message', 'see its init containers')}")
+            if end:
+                return end
             time.sleep(POLL_SECONDS)
 
     def _check_stopped(self) -> None:

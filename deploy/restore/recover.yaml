@@ -41,17 +41,16 @@ spec:
         - -euc
         - |
           cd /claims
-          for claim in etcd-*/; do name=${name:-${claim%/}}; set -- "$@" "--other-member=${claim}data"; done
-          for data in etcd-*/data.moving-*; do
-            if [ -e "$data" ]; then echo "The Job of an earlier release has stopped halfway. Run that Job again."; exit 1; fi
-          done
-          for data in etcd-*/data; do
-            if [ -e "$data/member/wal" ] || [ -e "$data/member/snap/db" ]; then set -- "$@" "$data"; fi
+          claims=$(echo etcd-*)
+          for claim in $claims; do
+            name=${name:-$claim}
+            set -- "$@" "--other-member=$claim/data"
+            if [ -e "$claim/data/member/wal" ] || [ -e "$claim/data/member/snap/db" ]; then set -- "$@" "$claim/data"; fi
           done
           case ${ETCD_BACKUP_URL:-none} in none) ;; *) set -- "$@" "$ETCD_BACKUP_URL"; esac
+          home=${claims%% *}
           if [ -f /etc/etcd/key.txt ]; then set -- "$@" --identity=/etc/etcd/key.txt; fi
-          export TMPDIR=$PWD/${home:=$name}
-          etcdpyutl recover "$@" --data-dir="$home/data" --in-place --name="$name" \
+          TMPDIR=$PWD/$home etcdpyutl recover "$@" --data-dir="$home/data" --in-place --name="$name" \
             --initial-advertise-peer-urls="https://$name.etcd.etcd.svc:2380" --resume-command="its Job, again"
           case " $* " in *" --dry-run"*) echo "The job fails on purpose, because nothing was recovered."; exit 1; esac
           echo "This job has set the data of its other claims aside. Empty any other claims, and scale the StatefulSet up."

@@ -328,3 +328,12 @@ def test_volume_can_be_chosen_without_the_key_of_the_archive(own_stage, project)
     assert "--choose a volume" in restore(project, source="--recover").stderr
     done = restore(project, f"--choose={project}/m1/member", source="--recover")
     assert done.returncode == 0, done.stderr
+
+
+def test_run_of_the_released_script_is_not_mixed_with_a_new_one(project, lost):
+    fill_volumes(project, *lost.volumes)
+    (project / "m1/member.restored").mkdir()
+    before = listing(project)
+    done = restore(project, source="--recover", ETCD_BACKUP_URL=lost.archive)
+    assert "stopped halfway" in done.stderr
+    assert listing(project) == before

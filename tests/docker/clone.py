@@ -14,9 +14,10 @@ from typing import TYPE_CHECKING, Any
 from tests.docker.engine import ROOT
 from tests.support.application import FOLDER
 from tests.support.waiting import eventually
+from tests.support.writer import Writer
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
 FILES = (
     "docker-compose.yml",
@@ -87,6 +88,13 @@ class Clone:
 
         check()
         return check
+
+    def writing(self) -> Writer:
+        return Writer(self.run, str(ETCDPYCTL), self._ask_members)
+
+    def _ask_members(self, arguments: str) -> Iterator[str]:
+        for port in PORTS.values():
+            yield self.run(f"{ETCDPYCTL} --endpoints=127.0.0.1:{port} {arguments}")
 
     def _count(self, prefix: str, port: int) -> int:
         return self.ctl(f"get --prefix '{prefix}'", port).get("count", 0)

@@ -408,36 +408,44 @@ def start_with_backup(project: Clone) -> Callable[[str], int]:
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(1200)
 def test_each_recovery_can_be_undone_as_far_as_volumes_are_left(project: Clone) -> None:
     put_and_archive = start_with_backup(project)
     check_application = project.start_application()
-    put_and_archive("first")
-    put_and_archive("second")
+    with project.writing() as writer:
 
-    project.run("docker compose down; docker compose down --volumes m1 m2")
-    project.run(RECOVER)
-    project.check_members(2)
-    check_application()
-    assert "too few members" in project.run("docker compose stop; sh deploy/compose/restore.sh --go-back")
-    project.run(RECOVER.replace("--recover", "--recover --choose=/mnt/m3/member"))
-    project.check_members(2)
-    check_application()
+        def check(keys: int) -> int:
+            """Return the id of the cluster."""
+            project.check_members(keys)
+            check_application()
+            writer.wait_for_write()
+            writer.check()
+            return project.ctl("get first")["header"]["cluster_id"]
 
-    put_and_archive("third")
-    project.run("docker compose down --volumes")
-    project.run(RECOVER)
-    project.check_members(3)
-    check_application()
-    assert "no member has data of an earlier cluster" in project.attempt(GO_BACK).stderr
-    project.run("docker compose up --wait")
+        put_and_archive("first")
+        put_and_archive("second")
+        project.run("docker compose down; docker compose down --volumes m1 m2")
+        project.run(RECOVER)
+        writer.kept_until[check(2)] = 0
+        assert "too few members" in project.run("docker compose stop; sh deploy/compose/restore.sh --go-back")
+        project.run(RECOVER.replace("--recover", "--recover --choose=/mnt/m3/member"))
+        cluster = check(2)
 
-    early = put_and_archive("fourth")
-    put_and_archive("fifth")
-    project.run(RECOVER.replace("--recover", f"--revision={early}"))
-    project.check_members(4)
-    check_application()
-    project.run(GO_BACK)
-    project.check_members(5)
+        writer.kept_until[cluster] = put_and_archive("third")
+        project.run("docker compose down --volumes")
+        project.run(RECOVER)
+        check(3)
+        assert "no member has data of an earlier cluster" in project.attempt(GO_BACK).stderr
+        project.run("docker compose up --wait")
+        cluster = check(3)
+
+        writer.kept_until[cluster] = put_and_archive("fourth")
+        put_and_archive("fifth")
+        project.run(RECOVER.replace("--recover", f"--revision={writer.kept_until[cluster]}"))
+        writer.kept_until[check(4)] = 0
+        del writer.kept_until[cluster]
+        project.run(GO_BACK)
+        project.check_members(5)
 
 
 @pytest.mark.slow
@@ -453,7 +461,7 @@ def test_members_that_start_after_a_killed_restore_form_one_cluster_at_most(proj
         }
         (project.directory / "hook.json").write_text(json.dumps({"services": {"m1": service}}))
         files = "COMPOSE_FILE=docker-compose.yml:docker-compose.override.yml:hook.json"
-        killed = project.attempt(f"docker compose stop; {files} sh deploy/compose/restore.sh --recover")
+        killed = project.attempt(f"docker compose kill; {files} sh deploy/compose/restore.sh --recover")
         if killed.returncode == 0:
             break
         project.run("docker compose up --detach; sleep 8")

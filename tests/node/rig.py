@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import re
 import subprocess
 import textwrap
-import threading
 import time
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tests.manual.page import ROOT
 from tests.support.waiting import eventually
+from tests.support.writer import Writer
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -92,29 +90,12 @@ class Node:
         pods = claims.replace("data-", "")
         self.paste(f"{KUBECTL} delete pvc --wait=false {claims} && {KUBECTL} delete pod {pods}")
 
-    @contextlib.contextmanager
-    def writing(self) -> Iterator[None]:
-        """Write during the block, and then check that each pod has every acknowledged key."""
+    def writing(self) -> Writer:
         self.fetch_root_certificate()
-        ended = threading.Event()
-        written: set[str] = set()
+        return Writer(self.paste, ETCDCTL, self._ask_pods)
 
-        def write() -> None:
-            put = f"key=load-$SRANDOM; {ETCDCTL} put $key value &>/dev/null && echo -n $key ''"
-            while not ended.is_set():
-                written.update(self.paste(f"for _ in {{1..20}}; do {put}; sleep 0.3; done").split())
-
-        with ThreadPoolExecutor(1) as pool:
-            writer = pool.submit(write)
-            try:
-                eventually(lambda: written, SECONDS_MAX)
-                yield
-                count = len(written)
-                eventually(lambda: len(written) > count, SECONDS_MAX)
-            finally:
-                ended.set()
-                writer.result()
+    def _ask_pods(self, arguments: str) -> Iterator[str]:
         for number in range(len(self.pod_uids())):
             etcdctl = ETCDCTL.replace("etcd-client.", f"etcd-{number}.etcd.")
-            self.repeat(f"{etcdctl} get load- --prefix --keys-only >/files/keys")
-            assert written <= set((self.files / "keys").read_text().split())
+            self.repeat(f"{etcdctl} {arguments} >/files/answer")
+            yield (self.files / "answer").read_text()

@@ -20,6 +20,8 @@ PUT, FETCH, LOG_IN = blocks(PAGE, "Connect")
 FUNCTIONS, UPGRADE, ROLL = blocks(PAGE, "Upgrade")
 DOCTOR, RECOVER = blocks(PAGE, "Disaster recovery")
 RELEASE_0_6_0 = "a6e5b428"
+GO_BACK = f"{RECOVER.strip()} --go-back"
+ARCHIVE = f"{KUBECTL} exec etcd-0 -- etcdctl --user=root:secret backup now"
 AUTH = "auth.existingSecret=root"
 NO_POD_IS_READY = f"! {KUBECTL} get pods | grep 1/1"
 
@@ -35,6 +37,11 @@ def install(node, values, directory="."):
 def create(node, kind, name, **spec):
     body = {"apiVersion": "v1", "kind": kind, "metadata": {"name": name}, "spec": spec}
     node.paste(f"echo '{json.dumps(body)}' | {KUBECTL} create -f-")
+
+
+def kill_at(node, command, line):
+    """Run a command until it has printed a line."""
+    node.paste(f"coproc {{ exec {command}; }}; grep -m1 '{line}' <&$COPROC && kill -9 $COPROC_PID")
 
 
 def read_header(node):
@@ -132,41 +139,63 @@ def test_data_returns_after_two_lost_volumes_after_all_and_at_an_earlier_time(no
     create(node, "PersistentVolumeClaim", "archive", accessModes=["ReadWriteMany"], resources=size)
     install(node, f"{AUTH},backup.url=none,backup.existingClaim=archive")
     node.paste("URL=file:///backup\n" + blocks(PAGE, "Turn on the backup")[0])
-    archive = f"{KUBECTL} exec etcd-0 -- etcdctl --user=root:secret backup now"
     assert "a pod is ready" in node.paste(RECOVER, 1)
 
-    go_back = f"{RECOVER.strip()} --go-back"
-    with node.writing():
-        node.lose_volumes(0, 1)
-        node.repeat(NO_POD_IS_READY)
-        node.paste(RECOVER)
-    revision = read_header(node)["revision"]
-    (flags,) = re.findall(r"no quorum. To serve it, pass (.*)\.", node.paste(go_back))
-    node.paste(f"{RECOVER.strip()} {flags}")
-    assert read_header(node)["revision"] > revision
+    with node.writing() as writer:
+        lose_two_volumes_and_go_back(node, writer)
+        lose_all_volumes_and_go_back(node, writer)
+        take_an_earlier_time_and_go_back(node, writer)
+    node.paste(*blocks(PAGE, "Renew certificates"))  # the scaling has left no conflict for Helm
 
-    node.paste(f"{ETCDCTL} put lost all")
-    node.repeat(archive)
+
+def lose_two_volumes_and_go_back(node, writer):
+    node.lose_volumes(0, 1)
+    node.repeat(NO_POD_IS_READY)
+    node.paste(RECOVER)
+    writer.wait_for_write()
+    writer.check()
+    recovered = read_header(node)
+    (flags,) = re.findall(r"no quorum. To serve it, pass (.*)\.", node.paste(GO_BACK))
+    node.paste(f"{RECOVER.strip()} {flags}")
+    assert read_header(node)["revision"] > recovered["revision"]
+    writer.kept_until[recovered["cluster_id"]] = 0
+    writer.check()
+
+
+def lose_all_volumes_and_go_back(node, writer):
+    writer.wait_for_write()
+    archived = read_header(node)
+    node.repeat(ARCHIVE)
     node.lose_volumes(0, 1, 2)
     node.repeat(NO_POD_IS_READY)
     node.repeat(f"{KUBECTL} logs -l app=etcd | grep 'etcdpyutl recover'")
     node.paste(RECOVER)
-    assert node.paste(f"{ETCDCTL} get lost") == "lost\nall\n"
-    assert "no member has data of an earlier cluster" in node.paste(go_back, 1)
+    writer.kept_until[archived["cluster_id"]] = archived["revision"]
+    writer.check()
+    assert "no member has data of an earlier cluster" in node.paste(GO_BACK, 1)
     node.paste(f"{KUBECTL} scale statefulset etcd --replicas=3 && {STATUS}")
+    writer.check()
 
-    node.repeat(archive)
+
+def take_an_earlier_time_and_go_back(node, writer):
+    original = read_header(node)
+    node.repeat(ARCHIVE)
     moment = node.paste("sleep 2; date -u +%FT%TZ; sleep 2").strip()
     node.paste(f"{ETCDCTL} del greeting")
-    node.repeat(archive)
-    cluster = read_header(node)["cluster_id"]
+    node.repeat(ARCHIVE)
     node.paste(f"{RECOVER.strip()} --time={moment}")
-    read_header(node)
+    restored = read_header(node)
     assert "hello" in node.paste(f"{ETCDCTL} get greeting")
-    node.paste(go_back)
-    assert read_header(node)["cluster_id"] == cluster
+    writer.kept_until[original["cluster_id"]] = original["revision"]
+    writer.check()
+
+    for line in ("Stopping", "etcd-1:", "old data of etcd-0", "old data of etcd-1", "old data of etcd-2"):
+        kill_at(node, GO_BACK, line)
+    node.paste(GO_BACK)
+    assert read_header(node)["cluster_id"] == original["cluster_id"]
     assert not node.paste(f"{ETCDCTL} get greeting")
-    node.paste(*blocks(PAGE, "Renew certificates"))  # the scaling has left no conflict for Helm
+    del writer.kept_until[original["cluster_id"]]
+    writer.kept_until[restored["cluster_id"]] = 0
 
 
 def test_snapshot_of_etcd_is_moved_in_despite_interruptions(node):
@@ -188,7 +217,7 @@ def test_snapshot_of_etcd_is_moved_in_despite_interruptions(node):
 
     moving = ("Setting the data of etcd-1", "Setting the data of etcd-2", "Building", "Built")
     for line in ("Stopping", "etcd-1:", *moving, "Starting"):
-        node.paste(f"coproc {{ exec {move} }}; grep -m1 '{line}' <&$COPROC && kill -9 $COPROC_PID")
+        kill_at(node, move.strip(), line)
         if line in moving:
             assert "during a recovery" in node.paste(f"{FUNCTIONS}upgrade", 1)
     node.paste(move)
@@ -201,5 +230,5 @@ def test_snapshot_of_etcd_is_moved_in_despite_interruptions(node):
         copies = node.paste(f"{KUBECTL} exec etcd-{number} -- ls /var/lib/etcd /var/lib/etcd/data")
         assert ".before-" in copies
     node.paste(STATUS)
-    node.paste(f"{RECOVER.strip()} --go-back")
+    node.paste(GO_BACK)
     assert "hello" in node.paste(f"{ETCDCTL} get greeting")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import glob
 import os
 import shlex
 from dataclasses import replace
@@ -18,6 +19,7 @@ from etcdpy.commands.utl.snapshot import read_member_flags
 from etcdpy.commands.utl.verify import is_bbolt
 from etcdpy.operations.backup.location import parse_url
 from etcdpy.operations.fencing.files import is_set_aside
+from etcdpy.server.startup.bootstrap import MOVING_PATTERN
 from etcdpy.server.startup.unfinished_recovery import unfinished_exchange
 from etcdpy.state.cluster.urls import parse_initial_cluster
 from etcdpy.storage import wal
@@ -29,6 +31,9 @@ if TYPE_CHECKING:
     from etcdpy.commands.utl.recover.directory import DirectorySource
     from etcdpy.server.startup.bootstrap import Layout
     from etcdpy.state.cluster.bootstrap import Cluster
+
+# Where `restore.sh` of 0.7.0 keeps the new data while it renames the old.
+RESTORED_NAME = "member.restored"
 
 
 def is_url(name: str) -> bool:
@@ -70,6 +75,20 @@ def find_other_members(target: Layout, options: Options) -> list[Layout]:
         require_exists(Path(name).absolute().parent)
     layouts = {Path(name).resolve(): resolve_layout(name, "") for name in paths}
     return [layout for layout in layouts.values() if not is_same_place(layout, target)]
+
+
+def check_no_earlier_run(layouts: Sequence[Layout]) -> None:
+    """Refuse members whose data a script or Job of 0.7.0 or earlier has left halfway.
+
+    Those moved data by themselves, so such a member looks empty although its data is the newest.
+    """
+    for layout in layouts:
+        data_dir = layout.data_dir.absolute()
+        moved = data_dir.parent.glob(glob.escape(data_dir.name) + MOVING_PATTERN)
+        if left := [*data_dir.glob(RESTORED_NAME), *moved]:
+            raise CommandError(
+                f"{left[0]}: the script or Job of an earlier release has stopped halfway. Run that one again"
+            )
 
 
 def without_empty(names: Sequence[str]) -> list[str]:
