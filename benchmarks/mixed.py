@@ -49,7 +49,8 @@ def measure(kind: Kind) -> dict[str, float]:
 
 
 def main() -> int:
-    ratios = compare(parse_options(__doc__), measure)
+    medians = compare(parse_options(__doc__), measure)
+    ratios = {figure: medians[figure]["etcdpy"] / medians[figure]["etcd"] for figure in ("rate", "p99_ms")}
     return 0 if ratios["rate"] >= RATE_RATIO_MIN and ratios["p99_ms"] <= P99_RATIO_MAX else 1
 
 

@@ -1,15 +1,26 @@
 """Measures the delay of watch events, and what many watchers cost the clients of other keys.
 
-    python -m benchmarks.watchers [--rounds 5] [--baseline OTHER/bin/etcdpy] [--save watchers]
+    python -m benchmarks.watchers [--only TEXT] [--rounds 5] [--baseline OTHER/bin/etcdpy] [--save watchers]
 
-Each round starts a new member. All watchers watch one prefix, and values have 256 bytes.
+Each load gets a new member, and values have 256 bytes. Times are in milliseconds from the start of a put, and
+are medians of the rounds.
+
+The grid uses Go's client. `50x10 many random` has 50 connections with 10 watches each:
+
+    same, many    all watch the same key, or they are spread over up to 100 keys
+    rare          a put 30 ms after all have received the previous one; `consecutive` does not wait
+    random        puts at random moments, about 4,000 events and at most 1,000 puts a second
+    full          ten callers put as fast as they can
+    etcd-proxy    the watches go through etcd's gRPC proxy; with `own-proxy`, through that of the server
+
+Two crowded loads watch one prefix. Meanwhile, other clients hand a lock over, and request a watch's progress:
 
     grpcio    100 watches on one stream of grpcio's asyncio client, with 100 puts a second
     go        1,000 watchers of Go's client on ten connections, while ten callers put as fast as they can
-    one, ten  that many watchers of Go's client, with 1,000 puts a second
 
-During the first two, other clients hand a lock over, and request the progress of a quiet watch. Times are in
-milliseconds, and are medians of the rounds. The exit code is 1 if either has a higher p99 than on etcd.
+The exit code is 1 if a figure exceeds its limit. With up to ten watches on a connection, that is 1.1 times
+etcd's figure plus 1 ms. With more, --baseline takes the place of etcd. A crowded load gets half of
+etcd's p99.
 """
 
 from __future__ import annotations
@@ -18,23 +29,34 @@ import asyncio
 import sys
 import tempfile
 import time
+from contextlib import ExitStack
+from dataclasses import dataclass
 from functools import partial
+from math import inf
 from pathlib import Path
 from statistics import median, quantiles
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.client import AsyncClient, prefix
+from etcdpy.state.mvcc.watcher import FEW_WATCHERS_MAX
+from tests.support.programs import reference_kind
+from tests.support.proxies import GrpcProxy
 from tests.support.server import Server
 
 from .cases import WATCH_PREFIX
-from .side_by_side import compare, parse_options
+from .side_by_side import compare, make_parser
 from .tools import loadgen_result, loadgen_samples
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from tests.support.programs import Kind
 
 GRPCIO_WATCHES = 100
 GRPCIO_PUTS = 500
+KEYS_MAX = 100
+RANDOM_EVENTS_PER_S = 4000
+FULL_LOAD_EVENTS = 300_000
 
 
 def go_load(endpoint: str, **settings: int) -> dict[str, Any]:
@@ -63,36 +85,112 @@ CROWDS = {
 }
 
 
-def measure(kind: Kind) -> dict[str, float]:
-    figures = {}
+@dataclass(frozen=True)
+class Shape:
+    """The watchers of one row of the grid."""
+
+    connections: int
+    watches: int
+    keys: int
+    writes: str = "rare,random,full"
+    proxy: str = ""
+
+    @property
+    def name(self) -> str:
+        keys = "same" if self.keys == 1 else "many"
+        return f"{self.connections}x{self.watches} {keys} {self.proxy}".strip()
+
+
+def list_shapes() -> list[Shape]:
+    grid = [
+        Shape(connections, watches, min(keys, connections * watches))
+        for connections in (1, 50, 1000)
+        for watches in (1, 10, 100)
+        for keys in (1, KEYS_MAX)
+    ]
+    others = [
+        Shape(10, 1, 1, "steady"),
+        Shape(200, 1, 1, "random"),
+        Shape(500, 1, 1, "random"),
+        Shape(1000, 1, 1, "consecutive"),
+        Shape(100, 1, KEYS_MAX, proxy="etcd-proxy"),
+        Shape(100, 1, KEYS_MAX, proxy="own-proxy"),
+    ]
+    return [*dict.fromkeys(grid), *others]
+
+
+def measure_shape(shape: Shape, server: Server) -> dict[str, float]:
+    fan_out = shape.connections * shape.watches // shape.keys
+    if shape.writes == "steady":
+        loads = {"steady": go_load(server.endpoint, watchers=fan_out, rate=1000, count=1500)}
+    else:
+        with ExitStack() as stack:
+            watched = server
+            if shape.proxy:
+                kind = server.kind if shape.proxy == "own-proxy" else reference_kind()
+                proxy = GrpcProxy(kind, server.directory / "proxy", [server.endpoint])
+                watched = stack.enter_context(proxy)
+            loads = loadgen_result(
+                watched.endpoint,
+                "watch-grid",
+                connections=shape.connections,
+                watchers=shape.watches,
+                keys=shape.keys,
+                writes=shape.writes,
+                seconds=1.5,
+                rate=min(max(RANDOM_EVENTS_PER_S / fan_out, 2), 1000),
+                callers=10,
+                count=min(max(FULL_LOAD_EVENTS // fan_out, 10), 5000),
+                **{"write-to": server.endpoint},
+            )["kinds"]
+    return {
+        f"{shape.name} {writes} {figure}": load[f"{figure}_ms"]
+        for writes, load in loads.items()
+        for figure in ("p50", "p99")
+    }
+
+
+def measure_crowd(name: str, server: Server) -> dict[str, float]:
+    with loadgen_samples(server.endpoint, "probe-watches") as samples:
+        load = CROWDS[name](server.endpoint)
+    figures = {"p50": load["p50_ms"], "p99": load["p99_ms"], "duration": load["seconds"] * 1000}
+    during = [sample for sample in samples if 0 <= sample.began_ns - load["began_ns"] < load["seconds"] * 1e9]
+    for probe in ("lock", "progress"):
+        waits_ms = [sample.took_ms for sample in during if sample.kind == probe]
+        figures[f"{probe} p50"] = median(waits_ms)
+        figures[f"{probe} max"] = max(waits_ms)
+    return {f"{name} {figure}": value for figure, value in figures.items()}
+
+
+def on_new_member(measure: Callable[[Server], dict[str, float]], kind: Kind) -> dict[str, float]:
     with (
         tempfile.TemporaryDirectory(prefix="etcdpy-bench-") as directory,
         Server(kind, Path(directory)) as server,
     ):
-        for name, watchers in {"one": 1, "ten": 10}.items():
-            load = go_load(server.endpoint, watchers=watchers, rate=1000, count=1000)
-            figures[f"{name}_p50"] = load["p50_ms"]
-        for name, run_load in CROWDS.items():
-            with loadgen_samples(server.endpoint, "probe-watches") as samples:
-                load = run_load(server.endpoint)
-            figures[f"{name}_p50"] = load["p50_ms"]
-            figures[f"{name}_p99"] = load["p99_ms"]
-            figures[f"{name}_duration"] = load["seconds"] * 1000
-            during = [
-                sample
-                for sample in samples
-                if 0 <= sample.began_ns - load["began_ns"] < load["seconds"] * 1e9
-            ]
-            for probe in ("lock", "progress"):
-                waits_ms = [sample.took_ms for sample in during if sample.kind == probe]
-                figures[f"{name}_{probe}_p50"] = median(waits_ms)
-                figures[f"{name}_{probe}_max"] = max(waits_ms)
-    return figures
+        return measure(server)
+
+
+def find_limit(figure: str, row: dict[str, float]) -> float:
+    load, _, rest = figure.partition(" ")
+    if load in CROWDS:
+        return row["etcd"] / 2 if rest == "p99" else inf
+    watches = int(load.partition("x")[2])
+    return 1.1 * row.get("etcd" if watches <= FEW_WATCHERS_MAX else "baseline", inf) + 1
 
 
 def main() -> int:
-    ratios = compare(parse_options(__doc__), measure)
-    return 0 if all(ratios[f"{name}_p99"] <= 1 for name in CROWDS) else 1
+    parser = make_parser(__doc__)
+    parser.add_argument("--only", action="append", metavar="TEXT", help="run the loads whose names begin so")
+    options = parser.parse_args()
+    loads = [(shape.name, partial(measure_shape, shape)) for shape in list_shapes()]
+    loads += [(name, partial(measure_crowd, name)) for name in CROWDS]
+    chosen = [measure for name, measure in loads if name.startswith(tuple(options.only or [""]))]
+    if not chosen:
+        parser.error("no load has such a name")
+    medians = compare(options, *(partial(on_new_member, measure) for measure in chosen))
+    missed = [figure for figure, row in medians.items() if row["etcdpy"] > find_limit(figure, row)]
+    print("Above the limit:", ", ".join(missed) or "none")
+    return 1 if missed else 0
 
 
 if __name__ == "__main__":

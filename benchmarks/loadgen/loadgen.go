@@ -44,6 +44,8 @@ type settings struct {
 	past          int
 	valueBytes    int
 	watchers      int
+	writes        string
+	writeTo       string
 	previous      bool
 	prefix        string
 	stride        int
@@ -80,7 +82,7 @@ type outcome struct {
 	ServerCPU float64        `json:"server_cpu_start_s"` // what the servers had used before the first call
 	Replay    *replayOutcome `json:"replay,omitempty"`
 
-	Kinds map[string]outcome `json:"kinds,omitempty"` // for -op mixed
+	Kinds map[string]outcome `json:"kinds,omitempty"` // for -op mixed and watch-grid
 }
 
 // operation makes call number n with a client.
@@ -89,7 +91,7 @@ type operation func(ctx context.Context, client *clientv3.Client, n int) error
 func main() {
 	s := settings{}
 	flag.StringVar(&s.endpoint, "endpoint", "127.0.0.1:2379", "host:port of the server, or https://host:port, whose certificate is not verified")
-	flag.StringVar(&s.operation, "op", "put", "put, get, sget, txn, list, relist, keepalive, fill, mixed or watch; of Kubernetes: stream, pages, update, replace, fresh, apiserver, populate or replay; for overload: bare-list, bare-put, rewatch, gateway-list, busy or large-events; for storms: login, dial or visit; for incidents: batch, grant, role, user, standby, sessions or probe-watches")
+	flag.StringVar(&s.operation, "op", "put", "put, get, sget, txn, list, relist, keepalive, fill, mixed, watch or watch-grid; of Kubernetes: stream, pages, update, replace, fresh, apiserver, populate or replay; for overload: bare-list, bare-put, rewatch, gateway-list, busy or large-events; for storms: login, dial or visit; for incidents: batch, grant, role, user, standby, sessions or probe-watches")
 	flag.IntVar(&s.connections, "connections", 10, "client connections")
 	flag.IntVar(&s.callers, "callers", 100, "concurrent calls")
 	flag.IntVar(&s.count, "count", 10000, "total number of calls; for watch: of puts")
@@ -97,7 +99,9 @@ func main() {
 	flag.IntVar(&s.namespaces, "namespaces", 0, "number of namespaces, among which the keys are divided; 0: keys have none")
 	flag.IntVar(&s.past, "past", 0, "for stream and pages: list the objects as they were so many revisions ago")
 	flag.IntVar(&s.valueBytes, "value", 256, "bytes of a value")
-	flag.IntVar(&s.watchers, "watchers", 100, "watchers, for -op watch")
+	flag.IntVar(&s.watchers, "watchers", 100, "watchers, for -op watch; for watch-grid: of each connection")
+	flag.StringVar(&s.writes, "writes", "rare", "for -op watch-grid, with commas: rare, consecutive, random (at -rate) or full (-count puts)")
+	flag.StringVar(&s.writeTo, "write-to", "", "for -op watch-grid: the endpoint of the puts, if it is not that of the watches")
 	flag.BoolVar(&s.previous, "previous", false, "for -op watch: events contain the previous value, as for Kubernetes")
 	flag.StringVar(&s.prefix, "prefix", "/bench/keys/", "prefix of every key")
 	flag.IntVar(&s.stride, "stride", 1, "key number n is n*stride+offset")
@@ -130,6 +134,8 @@ func main() {
 		return
 	case "watch":
 		result = fanOut(s, connectNow(s))
+	case "watch-grid":
+		result = watchGrid(s)
 	case "populate":
 		result = populate(s)
 	case "replay":

@@ -26,7 +26,15 @@ from etcdpy.state.mvcc.interval_tree import OPEN_END
 from etcdpy.state.mvcc.watch_events import EncodedEvents, EventEncoder
 from etcdpy.state.mvcc.watch_history import HistoryPass
 from etcdpy.state.mvcc.watch_pauses import Pauses
-from etcdpy.state.mvcc.watcher import TRANSITIONS, Cause, EmptyWatchRange, Watcher, WatcherState
+from etcdpy.state.mvcc.watcher import (
+    FEW_WATCHERS_MAX,
+    TRANSITIONS,
+    Cause,
+    EmptyWatchRange,
+    WatchConnection,
+    Watcher,
+    WatcherState,
+)
 from etcdpy.state.mvcc.watcher_index import WatcherGroup, WatcherIndex
 from etcdpy.state.mvcc.watcher_sets import ProgressTimers, WatcherSets
 from etcdpy.storage.backend import READ_ERRORS
@@ -38,7 +46,7 @@ if TYPE_CHECKING:
     from etcdpy.state.mvcc.records import Event
     from etcdpy.state.mvcc.watcher import WatchableStore, WatchSink
 
-__all__ = ["WatchHub", "Watcher", "EmptyWatchRange", "NO_PUT", "NO_DELETE"]
+__all__ = ["WatchHub", "Watcher", "WatchConnection", "EmptyWatchRange", "NO_PUT", "NO_DELETE"]
 
 # Maximum rows or responses per step, unless the store's `rows_max` is lower.
 STEP_ROWS_MAX: Final = 1024
@@ -63,7 +71,7 @@ class _PendingEvents:
     """The encoded, undelivered events of one or more revisions for one watcher group.
 
     Attributes:
-        fan_out: the number of watchers, in all groups, that receive events of the first revision.
+        fan_out: the number of watchers, in all crowded groups, that receive events of the first revision.
         watchers: the recipients, fixed when the events enter the outbox.
         sent: the number of recipients served so far.
     """
@@ -180,6 +188,7 @@ class WatchHub:
         *,
         watch_id: int,
         sink: WatchSink,
+        connection: WatchConnection | None = None,
         prev_kv: bool = False,
         filters: Iterable[int] = (),
         fragment: bool = False,
@@ -204,10 +213,15 @@ class WatchHub:
             start_revision,
             watch_id=watch_id,
             sink=sink,
+            connection=connection or WatchConnection(),
             prev_kv=prev_kv,
             filters=mask,
             fragment=fragment,
         )
+        watcher.connection.watchers[watcher] = None
+        if len(watcher.connection.watchers) == FEW_WATCHERS_MAX + 1:
+            self._regroup(watcher.connection)
+            self._start_sending()
         if start_revision in (0, self._revision + 1):
             self._flush_group_of(watcher)
             self._move(watcher, Cause.START_NOW, self._revision + 1)
@@ -223,6 +237,8 @@ class WatchHub:
         """Remove a watcher. Cancelling a closed watcher is harmless."""
         self._flush_group_of(watcher)
         self._move(watcher, Cause.CANCELLED, watcher.next_revision)
+        if self._outbox:  # from `_regroup`
+            self._start_sending()
 
     def _move(self, watcher: Watcher, cause: Cause, next_revision: int) -> None:
         """Move a watcher to the state that `TRANSITIONS` specifies for `cause`, and set its next revision."""
@@ -237,8 +253,28 @@ class WatchHub:
             self.on_unsynced()
         elif state is WatcherState.VICTIM and watcher.sink in self._held_back:
             self._hold_history(watcher)
-        elif state is WatcherState.CLOSED:
+        elif state is WatcherState.CLOSED and watcher in watcher.connection.watchers:
             self._watcher_timers.discard(watcher)
+            del watcher.connection.watchers[watcher]
+            if len(watcher.connection.watchers) == FEW_WATCHERS_MAX:
+                self._regroup(watcher.connection)
+
+    def _regroup(self, connection: WatchConnection) -> None:
+        """Move the watchers of a connection that has just become crowded, or has ceased to be.
+
+        This can put batches into the outbox, which the caller has to send.
+        """
+        synced = self._watchers.synced
+        for watcher in connection.watchers:
+            if watcher.state is not WatcherState.SYNCED:
+                watcher.update_group_key()
+                continue
+            # The two groups have collected different revisions, so neither batch may wait any longer.
+            self._close_group_of(watcher)
+            synced.remove(watcher)
+            watcher.update_group_key()
+            self._close_group_of(watcher)
+            synced.add(watcher)
 
     def _hold_history(self, victim: Watcher) -> None:
         """Make compactions wait for a blocked watcher, unless the history it needs is already compacted."""
@@ -304,7 +340,8 @@ class WatchHub:
         budget = StepBudget()
         fan_out = 0
         for group in positions_by_group:
-            fan_out += len(group.watchers)
+            if group.is_crowded:
+                fan_out += len(group.watchers)
         for group, positions in positions_by_group.items():
             prev_kv = group.prev_kv
             fields: list[bytes] = []

@@ -1,8 +1,11 @@
 """Decides when each group of watchers gets its next batch of events.
 
-A client pays for each response, and much less for each event in it. Flow control cannot tell us that it falls
-behind, because grpcio first buffers seconds of events. So each batch is followed by a pause in proportion to
-its responses, and the events of that time form the next batch. An event after a quiet period is sent at once.
+A response costs the member and the client much more than another event in it. So each batch is followed by a
+pause, and the events of that time form the next batch. An event after a quiet period is sent at once.
+
+Most pauses last only about as long as it takes to send the batch. But a client with many watches can fall
+behind, and flow control does not tell us, because grpcio first buffers seconds of events. The watches of such
+a *crowded* connection form groups of their own, which also wait until the client should have read them.
 """
 
 from __future__ import annotations
@@ -11,15 +14,15 @@ from heapq import heappop, heappush
 from math import inf
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.state.mvcc.watcher import FEW_WATCHERS_MAX
+
 if TYPE_CHECKING:
     from etcdpy.state.mvcc.watcher_index import WatcherGroup
 
-# A client of grpcio needs about 100 us to read a response.
-PAUSE_S_PER_RESPONSE: Final = 0.000_3
+SEND_S_PER_RESPONSE: Final = 0.000_015
+# A client of grpcio needs about a third of this to read a response, and has other work too.
+READ_S_PER_RESPONSE: Final = 0.000_3
 PAUSE_S_MAX: Final = 0.1
-# A revision with more watchers than this has a *crowd*. One client may be in many crowds, so their pauses add
-# up. Other watchers, such as the waiter of a lock, pause only for the responses of their own revisions.
-FEW_WATCHERS_MAX: Final = 10
 
 
 class Pauses:
@@ -28,7 +31,6 @@ class Pauses:
     def __init__(self) -> None:
         self._heap: list[tuple[float, int, WatcherGroup]] = []
         self._arrivals = 0
-        self._crowds_due_at = 0.0
 
     @property
     def next_due_at(self) -> float:
@@ -49,10 +51,13 @@ class Pauses:
         return group
 
     def start(self, group: WatcherGroup, fan_out: int, now: float) -> None:
-        """Start the pause after a batch. `fan_out` counts the watchers of its revision in all groups."""
-        if fan_out <= FEW_WATCHERS_MAX:
-            group.due_at = now + PAUSE_S_PER_RESPONSE * fan_out
-            return
-        due_at = max(self._crowds_due_at, now) + PAUSE_S_PER_RESPONSE * len(group.watchers)
-        self._crowds_due_at = min(due_at, now + PAUSE_S_MAX)
-        group.due_at = self._crowds_due_at
+        """Start the pause after a batch. `fan_out` counts the watchers of its revision in crowded groups."""
+        latest = now + PAUSE_S_MAX
+        due_at = now + SEND_S_PER_RESPONSE * len(group.watchers)
+        # A proxy has many watches too, but few get the same revision. A pause would only delay them.
+        if group.is_crowded and fan_out > FEW_WATCHERS_MAX:
+            for watcher in group.watchers:
+                connection = watcher.connection
+                connection.read_at = min(max(connection.read_at, now) + READ_S_PER_RESPONSE, latest)
+                due_at = max(due_at, connection.read_at)
+        group.due_at = min(due_at, latest)

@@ -14,6 +14,12 @@ if TYPE_CHECKING:
     from etcdpy.state.mvcc.records import Event
     from etcdpy.state.mvcc.watch_events import EncodedEvents
 
+# A connection with more watchers than this is *crowded* (see `watch_pauses`).
+FEW_WATCHERS_MAX: Final = 10
+
+# A key, the end of its range, `prev_kv`, the filters, and whether the connection is crowded.
+GroupKey = tuple[bytes, bytes, bool, int, bool]
+
 
 class WatcherState(IntEnum):
     """How a watcher receives its events."""
@@ -135,12 +141,30 @@ class WatchSink(Protocol):
         """Send a progress response: the watcher has all events up to `revision`."""
 
 
+class WatchConnection:
+    """The open watchers of one client connection, in all its streams.
+
+    Attributes:
+        read_at: when a slow client should have read the responses that it was sent.
+    """
+
+    __slots__ = ("read_at", "watchers")
+
+    def __init__(self) -> None:
+        self.watchers: dict[Watcher, None] = {}
+        self.read_at = 0.0
+
+    @property
+    def is_crowded(self) -> bool:
+        return len(self.watchers) > FEW_WATCHERS_MAX
+
+
 class Watcher:
     """One watch on one sink. Created by `WatchHub.watch`, and read-only outside the hub.
 
     Attributes:
         filters: a bit mask of the event types to omit.
-        group_key: equal for watchers that receive the same events in the same form.
+        group_key: equal for watchers that receive the same events in the same form, and pause together.
         next_revision: the first revision not yet delivered. It is not updated while the watcher is synced.
         hold: protects the watcher's history from compaction while it lags through no fault of the client,
             because the hub deferred a revision or the server is short of memory.
@@ -148,6 +172,7 @@ class Watcher:
     """
 
     __slots__ = (
+        "connection",
         "filters",
         "fragment",
         "group_key",
@@ -171,6 +196,7 @@ class Watcher:
         *,
         watch_id: int,
         sink: WatchSink,
+        connection: WatchConnection,
         prev_kv: bool,
         filters: int,
         fragment: bool,
@@ -180,14 +206,19 @@ class Watcher:
         self.start_revision = start_revision
         self.watch_id = watch_id
         self.sink = sink
+        self.connection = connection
         self.prev_kv = prev_kv
         self.filters = filters
         self.fragment = fragment
-        self.group_key = (key, range_end, prev_kv, filters)
+        self.group_key: GroupKey = (key, range_end, prev_kv, filters, connection.is_crowded)
         self.state = WatcherState.NEW
         self.next_revision = start_revision
         self.is_quiet = True
         self.hold: ReadHold | None = None
+
+    def update_group_key(self) -> None:
+        """Follow a change of `connection.is_crowded`. The watcher must not be in a `WatcherIndex`."""
+        self.group_key = (self.key, self.range_end, self.prev_kv, self.filters, self.connection.is_crowded)
 
     def __repr__(self) -> str:
         return f"Watcher(id={self.watch_id}, [{self.key!r}, {self.range_end!r}), {self.state.name})"

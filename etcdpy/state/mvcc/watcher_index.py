@@ -1,8 +1,9 @@
 """Find the watchers of a key, in groups, so that events are encoded once per group.
 
 A `WatcherGroup` holds the watchers that receive identical bytes: same key or range, same `prev_kv` and same
-filters. A thousand clients that watch one prefix form one group. Groups that watch a single key are kept in a
-dict. Groups that watch a range are kept in an interval tree with one entry per distinct range.
+filters. A thousand clients that watch one prefix form one group, and those with crowded connections a second.
+Groups that watch a single key are kept in a dict. Groups that watch a range are kept in an interval tree with
+one entry per distinct range.
 
 Changing the tree is much slower than any other operation on a watcher. Empty groups are therefore not removed
 until `sweep` is called, which makes it cheap to remove thousands of watchers at once.
@@ -16,7 +17,7 @@ from typing import TYPE_CHECKING
 from etcdpy.state.mvcc.interval_tree import OPEN_END, IntervalTree
 
 if TYPE_CHECKING:
-    from etcdpy.state.mvcc.watcher import Watcher
+    from etcdpy.state.mvcc.watcher import GroupKey, Watcher
 
 
 class WatcherGroup:
@@ -25,11 +26,12 @@ class WatcherGroup:
     `due_at` and `is_queued` belong to `watch_pauses.Pauses`.
     """
 
-    __slots__ = ("due_at", "filters", "is_queued", "prev_kv", "watchers")
+    __slots__ = ("due_at", "filters", "is_crowded", "is_queued", "prev_kv", "watchers")
 
-    def __init__(self, prev_kv: bool, filters: int) -> None:
+    def __init__(self, prev_kv: bool, filters: int, is_crowded: bool) -> None:
         self.prev_kv = prev_kv
         self.filters = filters
+        self.is_crowded = is_crowded
         self.watchers: dict[Watcher, None] = {}
         self.due_at = 0.0
         self.is_queued = False
@@ -50,8 +52,8 @@ class WatcherIndex:
     def __init__(self) -> None:
         self._by_key: dict[bytes, list[WatcherGroup]] = {}
         self._by_range: IntervalTree[list[WatcherGroup]] = IntervalTree()
-        self._by_group_key: dict[tuple[bytes, bytes, bool, int], WatcherGroup] = {}
-        self._empty: dict[tuple[bytes, bytes, bool, int], None] = {}
+        self._by_group_key: dict[GroupKey, WatcherGroup] = {}
+        self._empty: dict[GroupKey, None] = {}
         self.size = 0
         self.with_previous = 0
 
@@ -68,7 +70,8 @@ class WatcherIndex:
         group = self._by_group_key.get(watcher.group_key)
         if group is None:
             self.sweep(1)  # so that empty groups cannot pile up
-            group = self._by_group_key[watcher.group_key] = WatcherGroup(watcher.prev_kv, watcher.filters)
+            group = WatcherGroup(watcher.prev_kv, watcher.filters, watcher.group_key[4])
+            self._by_group_key[watcher.group_key] = group
             self._add_group(watcher.key, watcher.range_end, group)
         elif not group.watchers:
             del self._empty[watcher.group_key]
@@ -108,7 +111,7 @@ class WatcherIndex:
                 firsts.append(first)
                 lasts.append(last)
         found: list[Watcher] = []
-        for (key, range_end, _, _), group in self._by_group_key.items():
+        for (key, range_end, _, _, _), group in self._by_group_key.items():
             place = bisect_left(lasts, key)
             if place < len(firsts) and (range_end == OPEN_END or firsts[place] < (range_end or key + b"\0")):
                 found += group.watchers

@@ -10,6 +10,7 @@ from etcdpy.server.background.watch_delivery import WatchDelivery
 from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.server.core.counters import WatchTimes
 from etcdpy.state.mvcc import WatchHub
+from etcdpy.state.mvcc.watcher import WatchConnection
 from etcdpy.state.mvcc.watcher_sets import ProgressTimers
 from etcdpy.testing.simulation.clock import SimClock
 from tests.state.mvcc_watch.conftest import FakeStore
@@ -28,6 +29,7 @@ class Bench:
         scheduler = Scheduler(lambda step: self.call_later(0.002, step), self.clock.time, slice_s=0.0)
         self.delivery = WatchDelivery(self.hub, scheduler, self.clock.time, self, WatchTimes())
         self.batches = defaultdict(list)
+        self.connection = WatchConnection()
 
     def call_later(self, delay_s, callback):
         self.timers += 1
@@ -37,11 +39,18 @@ class Bench:
         self.batches[watcher].append(len(events))
         return True
 
-    def watch(self, key, count=1, range_end=b"", start=0):
-        """Add some watchers, and return the last."""
+    def watch(self, key, count=1, range_end=b"", start=0, connection=None):
+        """Add some watchers, by default to the same connection, and return the last."""
+        connection = connection or self.connection
         for watch_id in range(count):
-            watcher = self.hub.watch(key, range_end, start, watch_id=watch_id, sink=self)
+            watcher = self.hub.watch(
+                key, range_end, start, watch_id=watch_id, sink=self, connection=connection
+            )
         return watcher
+
+    def connect(self, key, clients, count=1):
+        """Add clients that each have a connection, and return the last watcher."""
+        return [self.watch(key, count, connection=WatchConnection()) for _ in range(clients)][-1]
 
     def put(self, *keys):
         for key in keys:
@@ -61,9 +70,21 @@ def bench():
     return Bench()
 
 
-@pytest.mark.parametrize(("watchers", "pause_s"), [(1, 0.0003), (10, 0.003), (100, 0.03), (1000, 0.1)])
-def test_the_events_of_a_pause_form_one_batch(bench, watchers, pause_s):
-    watcher = bench.watch(b"a", watchers)
+@pytest.mark.parametrize(
+    ("clients", "watchers", "pause_s"),
+    [
+        (1, 1, 0.000_015),
+        (1, 10, 0.000_15),
+        (200, 1, 0.003),
+        (20, 10, 0.003),
+        (1, 11, 0.0033),
+        (1, 100, 0.03),
+        (10, 100, 0.03),
+        (1, 1000, 0.1),
+    ],
+)
+def test_the_events_of_a_pause_form_one_batch(bench, clients, watchers, pause_s):
+    watcher = bench.connect(b"a", clients, watchers)
     bench.put(b"a", b"a", b"a")
     bench.wait(0.99 * pause_s)
     assert (bench.batches[watcher], bench.timers) == ([1], 1)
@@ -127,6 +148,37 @@ def test_a_watcher_does_not_wait_for_the_crowd_of_another_key(bench):
     assert (bench.batches[waiter], bench.batches[crowd]) == ([1, 1], [1])
     bench.wait(0.1)
     assert bench.batches[crowd] == [1, 1]
+
+
+@pytest.mark.parametrize(("key", "clients", "watchers"), [(b"b", 12, 1), (b"a", 12, 1), (b"b", 1, 12)])
+def test_clients_do_not_wait_for_the_backlog_of_another(bench, key, clients, watchers):
+    bench.watch(b"a", 400)
+    watcher = bench.connect(key, clients, watchers)
+    bench.put(b"a", b"a")
+    bench.wait(0.001)
+    bench.batches.clear()
+    bench.put(key, key)
+    bench.wait(0.004)
+    assert sum(bench.batches[watcher]) == 2
+
+
+def test_a_proxy_with_one_watch_for_each_key_gets_no_long_pause(bench):
+    keys = [b"%d" % number for number in range(1000)]
+    watchers = [bench.watch(key) for key in keys]
+    bench.put(*keys, keys[-1])
+    bench.wait(0.0001)
+    assert bench.batches[watchers[-1]] == [1, 1]
+
+
+def test_a_connection_that_is_no_longer_crowded_stops_waiting(bench):
+    bench.connect(b"a", 1, 1000)
+    watcher = bench.watch(b"a", 10)
+    eleventh = bench.watch(b"b")
+    bench.put(b"a", b"a")
+    assert bench.batches[watcher] == [1]
+    bench.hub.cancel(eleventh)
+    bench.put(b"a")
+    assert bench.batches[watcher] == [1, 1, 1]
 
 
 def test_full_batches_of_a_crowd_do_not_keep_another_watcher_waiting(bench):

@@ -17,7 +17,7 @@ from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import WatchResponse
 from etcdpy.state.mvcc import Event, EventType
 from etcdpy.state.mvcc.watch import Watcher, WatchHub
-from etcdpy.state.mvcc.watcher import WatcherState
+from etcdpy.state.mvcc.watcher import WatchConnection, WatcherState
 from tests.state.mvcc_watch.conftest import FakeStore
 from tests.support.groups import sized
 from tests.support.model import is_in_range
@@ -53,6 +53,9 @@ def test_watchers_against_the_model(seed: int, request: pytest.FixtureRequest) -
         machine.settle: 2,
         machine.damage: 3 * (seed % 3 == 2),
     }
+    # Both connections begin just short of being crowded, so that they cross the limit in both directions.
+    for _ in range(18 * (seed % 2)):
+        machine.watch()
     for change in rng.choices(list(weights), list(weights.values()), k=200):
         change()
         machine.check_counts()
@@ -73,6 +76,7 @@ class Expected:
 class CheckingSink:
     def __init__(self, machine: WatchMachine) -> None:
         self.machine = machine
+        self.connection = WatchConnection()
         self.capacity = -1  # without a limit
 
     def deliver(self, watcher: Watcher, revision: int, events: EncodedEvents) -> bool:
@@ -169,11 +173,13 @@ class WatchMachine:
         rng, now = self.rng, self.store.revision
         start = rng.choice([0, now + 2, max(1, now + rng.randint(-6, 3))])
         filters = rng.choice([[], [], [], [0], [1], [2]])
+        sink = rng.choice(self.sinks)
         watcher = self.hub.watch(
             *rng.choice(RANGES),
             start,
             watch_id=0,
-            sink=rng.choice(self.sinks),
+            sink=sink,
+            connection=sink.connection,
             prev_kv=rng.random() < 0.5,
             filters=filters,
         )
@@ -265,6 +271,10 @@ class WatchMachine:
             one.prev_kv for one in self.open if one.state is WatcherState.SYNCED
         )
         assert Counter(events=hub.delivered_events, responses=hub.delivered_responses) == self.delivered
+        for sink in self.sinks:
+            watchers = sink.connection.watchers
+            assert set(watchers) == {watcher for watcher in self.open if watcher.sink is sink}
+            assert all(watcher.group_key[-1] == sink.connection.is_crowded for watcher in watchers)
         assert hub.needs_ticks or not states["SYNCED"]
         if not (hub.pending_revisions or self.is_scheduled):
             assert not any(self.open[one].events for one in self.open if one.state is not WatcherState.VICTIM)

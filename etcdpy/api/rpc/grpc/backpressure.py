@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.net.http2 import Engine
     from etcdpy.proto.overload_pb2 import SlowedClient
+    from etcdpy.state.mvcc.watch import WatchConnection
 
 # Responses up to this size are never delayed, because the stream's own state takes about as much memory.
 TINY_BYTES: Final = 1024
@@ -109,6 +110,7 @@ class Client(Lane):
         reply_bytes: the expected size of the next write's response.
         receiving_bytes: the size of large requests that are being received or waiting to be proposed.
         waiting: the waiting RPCs for each resource.
+        watches: None until the connection opens a Watch stream.
     """
 
     def __init__(self, shared: Backpressure, address: str) -> None:
@@ -123,6 +125,7 @@ class Client(Lane):
         self.reply_bytes = FIRST_REPLY_BYTES
         self.receiving_bytes = 0
         self.waiting: dict[Need, dict[Waiter, None]] = {}
+        self.watches: WatchConnection | None = None
         self._spare_slots: SpareSlots | None = None  # created on first use; most connections never need them
 
     @property

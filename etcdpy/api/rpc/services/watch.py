@@ -23,7 +23,7 @@ from etcdpy.api.rpc.services.base import Service
 from etcdpy.proto.rpc_pb2 import WatchCreateRequest, WatchRequest, WatchResponse
 from etcdpy.proto.wire.protobuf import encode_varint
 from etcdpy.state.auth import AuthError, AuthOldRevision, InvalidAuthToken, PermissionDenied, UserEmpty
-from etcdpy.state.mvcc.watch import EmptyWatchRange
+from etcdpy.state.mvcc.watch import EmptyWatchRange, WatchConnection
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -92,6 +92,8 @@ class WatchStream:
         self._progress_requests = 0
         self._is_reading = True
         self._shared = call.client.shared
+        if call.client.watches is None:
+            call.client.watches = WatchConnection()
         self._has_refused = False
         self._awaits_memory = self._has_waited = False
         self._is_open = False
@@ -154,6 +156,7 @@ class WatchStream:
                 request.start_revision,
                 watch_id=watch_id,
                 sink=self,
+                connection=self._call.client.watches,
                 prev_kv=request.prev_kv,
                 filters=request.filters,
                 fragment=request.fragment,
