@@ -330,10 +330,11 @@ def test_volume_can_be_chosen_without_the_key_of_the_archive(own_stage, project)
     assert done.returncode == 0, done.stderr
 
 
-def test_run_of_the_released_script_is_not_mixed_with_a_new_one(project, lost):
-    fill_volumes(project, *lost.volumes)
+@pytest.mark.parametrize("has_data", [True, False])
+def test_run_of_the_released_script_is_not_mixed_with_a_new_one(project, lost, has_data):
+    fill_volumes(project, *(lost.volumes if has_data else [None] * 3))
     (project / "m1/member.restored").mkdir()
     before = listing(project)
-    done = restore(project, source="--recover", ETCD_BACKUP_URL=lost.archive)
+    done = restore(project, source="--recover", ETCD_BACKUP_URL="none")
     assert "stopped halfway" in done.stderr
     assert listing(project) == before

@@ -40,6 +40,6 @@ TMPDIR=$PWD/$home etcdpyutl recover "$@" --data-dir="$home/data" --in-place --na
   --initial-advertise-peer-urls="https://$name.{{ include "etcdpy.domain" . }}:2380" --resume-command="its Job, again"
 case " $* " in *" --dry-run"*) echo "The job fails on purpose, because nothing was recovered."; exit 1; esac
 {{- if not (include "etcdpy.isPlain" .) }}
-for claim in $claims; do echo "$JOB_ID" >>"$claim/finished-jobs" && sync "$claim/finished-jobs" || true; done
+for claim in $claims; do echo "$JOB_ID" >>"$claim/finished-jobs" && sync "$claim/finished-jobs" || [ "$claim" != "$home" ]; done
 {{- end }}
 {{- end }}

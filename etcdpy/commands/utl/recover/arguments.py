@@ -77,13 +77,15 @@ def find_other_members(target: Layout, options: Options) -> list[Layout]:
     return [layout for layout in layouts.values() if not is_same_place(layout, target)]
 
 
-def check_no_earlier_run(layouts: Sequence[Layout]) -> None:
+def check_no_earlier_run(names: Sequence[str], options: Options) -> None:
     """Refuse members whose data a script or Job of 0.7.0 or earlier has left halfway.
 
     Those moved data by themselves, so such a member looks empty although its data is the newest.
     """
-    for layout in layouts:
-        data_dir = layout.data_dir.absolute()
+    if names and not options.is_set("in-place"):
+        return  # that is how they call this command
+    for name in filter(None, [options.text("data-dir"), *options.texts("other-member")]):
+        data_dir = Path(name).absolute()
         moved = data_dir.parent.glob(glob.escape(data_dir.name) + MOVING_PATTERN)
         if left := [*data_dir.glob(RESTORED_NAME), *moved]:
             raise CommandError(

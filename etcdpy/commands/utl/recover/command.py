@@ -43,6 +43,7 @@ _RESULT_NAME: Final = "result"
 def recover(words: Sequence[str], options: Options) -> None:
     """Build a single member from the source that has the writes of all others. Raises CommandError."""
     names = list(dict.fromkeys(words))
+    arguments.check_no_earlier_run(names, options)
     arguments.check_flags(names, options)
     layout = resolve_layout(options.text("data-dir"), options.text("wal-dir"))
     report = Report(
@@ -62,7 +63,6 @@ def _preview(names: Sequence[str], layout: Layout, options: Options, report: Rep
         members = {name: source.holdings for name, source in described.items()}
         report.end_planned(plan_going_back(members, options.text("go-back")))
     elif not names:
-        arguments.check_no_earlier_run([layout])
         with errors_of(options.text("data-dir")):
             report.end_described(layout, *describe_member(layout, options))
     else:
@@ -90,7 +90,6 @@ def _change_in_place(names: Sequence[str], layout: Layout, options: Options, rep
     back_to = Path(options.text("go-back")).name
     has_task = bool(names or back_to) or options.is_set("set-aside")
     layouts = [layout, *arguments.find_other_members(layout, options)]
-    arguments.check_no_earlier_run(layouts)
     if not any(map(unfinished_exchange, layouts)):  # fail before any directory is created
         if not has_task:
             text = f"recover requires sources, and {layout.data_dir} has no interrupted recovery to finish"
