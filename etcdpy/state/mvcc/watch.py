@@ -117,6 +117,7 @@ class WatchHub:
         self._watchers = WatcherSets()
         self._pending: dict[WatcherGroup, _PendingEvents] = {}
         self._pauses = Pauses()
+        self._thinned: dict[WatchConnection, None] = {}  # crowded connections that may have few watchers now
         self.pending_revisions = 0
         self._outbox: deque[_PendingEvents | _ProgressCheck] = deque()
         self._is_sending = False  # true from the start of a flush until the outbox is empty
@@ -162,7 +163,7 @@ class WatchHub:
     @property
     def needs_ticks(self) -> bool:
         """Whether `tick` may have anything to do."""
-        return len(self._stream_timers) > 0 or self._watchers.synced.has_groups
+        return len(self._stream_timers) > 0 or self._watchers.synced.has_groups or bool(self._thinned)
 
     @property
     def streams(self) -> int:
@@ -219,9 +220,8 @@ class WatchHub:
             fragment=fragment,
         )
         watcher.connection.watchers[watcher] = None
-        if len(watcher.connection.watchers) == FEW_WATCHERS_MAX + 1:
-            self._regroup(watcher.connection)
-            self._start_sending()
+        if len(watcher.connection.watchers) > FEW_WATCHERS_MAX and not watcher.connection.is_crowded:
+            self._regroup(watcher.connection, is_crowded=True)
         if start_revision in (0, self._revision + 1):
             self._flush_group_of(watcher)
             self._move(watcher, Cause.START_NOW, self._revision + 1)
@@ -237,8 +237,6 @@ class WatchHub:
         """Remove a watcher. Cancelling a closed watcher is harmless."""
         self._flush_group_of(watcher)
         self._move(watcher, Cause.CANCELLED, watcher.next_revision)
-        if self._outbox:  # from `_regroup`
-            self._start_sending()
 
     def _move(self, watcher: Watcher, cause: Cause, next_revision: int) -> None:
         """Move a watcher to the state that `TRANSITIONS` specifies for `cause`, and set its next revision."""
@@ -253,17 +251,17 @@ class WatchHub:
             self.on_unsynced()
         elif state is WatcherState.VICTIM and watcher.sink in self._held_back:
             self._hold_history(watcher)
-        elif state is WatcherState.CLOSED and watcher in watcher.connection.watchers:
+        elif state is WatcherState.CLOSED:
             self._watcher_timers.discard(watcher)
-            del watcher.connection.watchers[watcher]
-            if len(watcher.connection.watchers) == FEW_WATCHERS_MAX:
-                self._regroup(watcher.connection)
+            connection = watcher.connection
+            connection.watchers.pop(watcher, None)
+            # Regrouping ends the pauses of other clients, so a short eleventh watch must not cause it often.
+            if connection.is_crowded and len(connection.watchers) <= FEW_WATCHERS_MAX:
+                self._thinned[connection] = None
 
-    def _regroup(self, connection: WatchConnection) -> None:
-        """Move the watchers of a connection that has just become crowded, or has ceased to be.
-
-        This can put batches into the outbox, which the caller has to send.
-        """
+    def _regroup(self, connection: WatchConnection, *, is_crowded: bool) -> None:
+        """Move the watchers of a connection that becomes crowded, or ceases to be."""
+        connection.is_crowded = is_crowded
         synced = self._watchers.synced
         for watcher in connection.watchers:
             if watcher.state is not WatcherState.SYNCED:
@@ -275,6 +273,7 @@ class WatchHub:
             watcher.update_group_key()
             self._close_group_of(watcher)
             synced.add(watcher)
+        self._start_sending()
 
     def _hold_history(self, victim: Watcher) -> None:
         """Make compactions wait for a blocked watcher, unless the history it needs is already compacted."""
@@ -704,6 +703,10 @@ class WatchHub:
         Returns:
             The number of streams whose interval has ended.
         """
+        for connection in list(islice(self._thinned, 1 + self._rows_max // FEW_WATCHERS_MAX)):
+            del self._thinned[connection]
+            if len(connection.watchers) <= FEW_WATCHERS_MAX:
+                self._regroup(connection, is_crowded=False)
         self._watchers.synced.sweep(self._rows_max)
         for watcher in self._watcher_timers.restart_expired(now, self._rows_max):
             if watcher.is_quiet:

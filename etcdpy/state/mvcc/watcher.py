@@ -145,18 +145,16 @@ class WatchConnection:
     """The open watchers of one client connection, in all its streams.
 
     Attributes:
+        is_crowded: whether it has more than `FEW_WATCHERS_MAX` watchers, or had since the hub's last tick.
         read_at: when a slow client should have read the responses that it was sent.
     """
 
-    __slots__ = ("read_at", "watchers")
+    __slots__ = ("is_crowded", "read_at", "watchers")
 
     def __init__(self) -> None:
         self.watchers: dict[Watcher, None] = {}
+        self.is_crowded = False
         self.read_at = 0.0
-
-    @property
-    def is_crowded(self) -> bool:
-        return len(self.watchers) > FEW_WATCHERS_MAX
 
 
 class Watcher:

@@ -177,8 +177,18 @@ def test_a_connection_that_is_no_longer_crowded_stops_waiting(bench):
     bench.put(b"a", b"a")
     assert bench.batches[watcher] == [1]
     bench.hub.cancel(eleventh)
+    bench.delivery.tick(bench.clock.now, 0.1)
     bench.put(b"a")
     assert bench.batches[watcher] == [1, 1, 1]
+
+
+def test_short_eleventh_watches_do_not_end_the_pauses_of_another_client(bench):
+    crowd = bench.connect(b"a", 1, 100)
+    bench.watch(b"a", 10)
+    for _ in range(20):
+        bench.hub.cancel(bench.watch(b"lock"))
+        bench.put(b"a")
+    assert bench.batches[crowd] == [1]
 
 
 def test_full_batches_of_a_crowd_do_not_keep_another_watcher_waiting(bench):

@@ -43,7 +43,8 @@ def test_watchers_against_the_model(seed: int, request: pytest.FixtureRequest) -
         machine.catch_up: 25,
         machine.hub.flush: 1,
         machine.flush_due: 8,
-        machine.cancel: 3,
+        machine.cancel: 3 + 6 * (seed % 2),
+        machine.tick: 3,
         machine.block: 3,
         machine.resume: 4,
         machine.request_progress: 6,
@@ -207,6 +208,9 @@ class WatchMachine:
         self.now += self.rng.choice([0, 0.001])
         assert self.hub.flush_due(self.now) > self.now
 
+    def tick(self) -> None:
+        self.hub.tick(self.now)
+
     def catch_up(self) -> None:
         """Like the server, call the hub only if it has announced work."""
         if self.is_scheduled:
@@ -274,6 +278,7 @@ class WatchMachine:
         for sink in self.sinks:
             watchers = sink.connection.watchers
             assert set(watchers) == {watcher for watcher in self.open if watcher.sink is sink}
+            assert sink.connection.is_crowded or len(watchers) <= 10
             assert all(watcher.group_key[-1] == sink.connection.is_crowded for watcher in watchers)
         assert hub.needs_ticks or not states["SYNCED"]
         if not (hub.pending_revisions or self.is_scheduled):
