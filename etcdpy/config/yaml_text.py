@@ -29,6 +29,10 @@ LINE_HINTS = (
 # Matches the name quoted in a YAML error. That name may be a password, because a value that starts with `*`,
 # `&` or `!` is parsed as an alias, anchor or tag.
 _QUOTED_NAME = re.compile(r"(?:(?<=alias)|(?<=anchor)|(?<=tag)|(?<=handle)) ['\"].*")
+# Maximum number of characters that aliases may repeat. A few lines of aliases can stand for gigabytes.
+REPEATED_LETTERS_MAX = 4 << 20
+# What a node counts besides its text, so that empty nodes are limited too.
+_NODE_LETTERS = 32
 _KEY_OR_COMMENT = re.compile(r"^\s*(#|-|$)|:(\s|$)", re.ASCII)
 
 
@@ -98,9 +102,12 @@ def parse_document(data: bytes) -> Document:
         root = loader.get_node() if loader.check_node() else None
         if root is None:
             return Document()
+        _check_aliases(root)
         # Collect the keys first, because constructing the document merges `<<` keys into the nodes.
         keys = list(_keys(root, ""))
         document = Document(loader.construct_document(root))
+    except ConfigError:
+        raise
     except (yaml.YAMLError, ValueError, LookupError, AttributeError, RecursionError) as error:
         # PyYAML raises built-in exceptions if a value does not match its tag, such as `!!bool x`.
         return _parse_json(text, _syntax_error(error, text))
@@ -126,6 +133,41 @@ def _parse_json(text: str, error: ConfigError) -> Document:
     except (ValueError, RecursionError):
         raise error from None
     return Document(content)
+
+
+def _check_aliases(root: Any) -> None:
+    """Raise ConfigError if aliases repeat too much. An alias inside its own anchor repeats without end."""
+    seen = {root}
+    repeated = 0
+    # Each node waits with the length of the keys above it, which `_keys` repeats for each key below.
+    pending = [(root, 0)]
+    while pending:
+        parent, key_letters = pending.pop()
+        for node, letters in _children(parent, key_letters):
+            if node in seen:
+                repeated += _NODE_LETTERS + letters + _text_length(node)
+            if repeated > REPEATED_LETTERS_MAX:
+                raise ConfigError(
+                    "error converting YAML to JSON: yaml: document contains excessive aliasing",
+                    hint="use fewer aliases, and none inside its own anchor",
+                    line=node.start_mark.line + 1,
+                )
+            seen.add(node)
+            pending.append((node, letters))
+
+
+def _children(node: Any, key_letters: int) -> Iterator[tuple[Any, int]]:
+    if isinstance(node, yaml.SequenceNode):
+        for child in node.value:
+            yield child, key_letters
+    elif isinstance(node, yaml.MappingNode):
+        for key, value in node.value:
+            yield key, key_letters
+            yield value, key_letters + _text_length(key)
+
+
+def _text_length(node: Any) -> int:
+    return len(node.value) if isinstance(node, yaml.ScalarNode) else 0
 
 
 def _keys(node: Any, prefix: str) -> Iterator[tuple[str, int]]:

@@ -13,6 +13,7 @@ from etcdpy.config.sources import UsageError, load
 from etcdpy.config.validation import check
 from etcdpy.config.value_types import ConfigError
 from tests.commands.cli.test_cli_main import error_in, run_etcd
+from tests.support.alias_bombs import BOMBS
 from tests.support.groups import examples
 
 # etcd refuses this timeout and names it, which shows that it has read the file.
@@ -194,6 +195,17 @@ def test_password_in_a_key_is_not_shown():
 def test_deep_nesting_is_refused():
     with pytest.raises(ConfigError, match="error converting YAML"):
         read("- " * 100_000)
+
+
+@pytest.mark.parametrize("name", BOMBS)
+def test_aliases_that_repeat_too_much_are_refused(name):
+    with pytest.raises(ConfigError, match="excessive aliasing"):
+        read(BOMBS[name])
+
+
+def test_a_block_can_be_reused():
+    reused = "client-transport-security: &tls {auto-tls: true}\npeer-transport-security: {<<: *tls}"
+    assert read(reused) == read(reused.replace("&tls", "").replace("<<: *tls", "auto-tls: true"))
 
 
 FIXTURE = HealthCheck.function_scoped_fixture
