@@ -265,7 +265,7 @@ APPLY: Final = (
     Flag("diff", False, "Show how the values differ"),
     Flag("prune", False, "Delete the keys under the prefix that the file lacks"),
     Flag("create-only", False, "Create missing keys, and keep the values of the others"),
-    Flag("format", "dump", "Format of the file (dump, tree, env, dir, etcdctl, consul)"),
+    Flag("format", "dump", "Format of the file (dump, tree, traefik, env, dir, etcdctl, consul)"),
     Flag("document", 0, "Document to read if a tree has several; the first with content is 1"),
     Flag("dest-prefix", "", "Write under this prefix instead of the file's"),
     Flag("atomic", False, "Make all changes in one transaction, or none"),

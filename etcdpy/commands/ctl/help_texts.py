@@ -177,7 +177,9 @@ The file has the YAML or JSON format of the command dump, and at most 256 MiB. T
 and asks for confirmation. It ends with the command that undoes them.
 
 --format reads other files, and puts their names after --dest-prefix:
-  tree     nested YAML or JSON, whose names are joined with /; list items are named 0, 1 and so on
+  tree     nested YAML, JSON or TOML, whose names are joined with /; list items are named 0, 1 and so on
+  traefik  Traefik's dynamic configuration, as a tree; an empty map such as "tls: {}" becomes true, and
+           the items after 9 are named 910, 911 and so on, because Traefik sorts them as text
   env      a .env file; variables are not expanded
   dir      a folder with one key for each file; hidden names are skipped
   etcdctl  the output of "etcdctl get -w json"; the prefix is optional

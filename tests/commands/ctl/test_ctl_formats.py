@@ -144,14 +144,13 @@ def test_values_of_an_env_file():
         ("tree", "a:\n- b:\u00a0secret\n", "line 2: .*invisible"),
         ("tree", "a/0: secret\na: [secret]\n", 'line 2: duplicate key "a/0"'),
         ("tree", "[secret]: 1\n", "line 1: a name must be text"),
-        ("tree", '["secret",\nnull]', "line 2: null is not a value"),
         ("tree", "a: " + "[" * 100_000, "line 1: .*nested too deeply"),
         ("tree", '{"a": ' + "[ " * 100_000, "line 1: .*nested too deeply"),
         ("tree", "a/b: secret\na:\n  b: secret\n", 'line 3: duplicate key "a/b"'),
         ("tree", "a: {b: 1}\na: {c: 2}\n", 'line 2: duplicate key "a"'),
         ("tree", "a: 1\n---\nb: 2\n", "line 3: a second document .*--document=N"),
         ("tree", "a: 1\n// old: secret\n", "line 2: a comment must"),
-        ("tree", '{ /* note */ "a": 1}', "line 1: a comment must"),
+        ("tree", "{a: 1, /* note */ b: 1}", "line 1: a comment must"),
         ("tree", "a:\n\u00a0\u00a0b: 1\n", "line 2: .*invisible"),
         ("tree", "{\u201ca\u201d: 1}", "line 1: .*curved quotes"),
         ("tree", "a:\n  b:\u00a0secret\n  c: 1\n", "line 2: .*invisible"),
@@ -259,6 +258,24 @@ def test_a_mounted_config_map(tmp_path):
     assert file.skipped == {b"..1", b"..data", b"db/.old"}
 
 
+def test_an_empty_folder_gets_a_warning(tmp_path):
+    (tmp_path / "a").touch()
+    (tmp_path / "b" / "c").mkdir(parents=True)
+    assert read_key_file(str(tmp_path), "dir").warnings == ['empty folders give no key: "b/c/"']
+
+
+def test_toml_that_is_read_as_a_list_gets_a_warning(tmp_path, capsys):
+    (tmp_path / "app.toml").write_text("[server]\n")
+    assert target_of(tmp_path / "app.toml", "--format=tree --dest-prefix=/app/").values == {b"0": b"server"}
+    assert "read as a YAML list" in capsys.readouterr().err
+
+
+def test_an_empty_key_in_toml_is_refused(tmp_path):
+    (tmp_path / "file").write_text('"" = 1')
+    with pytest.raises(CommandError, match="file: the name and the prefix are both empty"):
+        target_of(tmp_path / "file", "--format=tree --dest-prefix=")
+
+
 def test_two_versions_of_a_config_map_are_not_mixed(tmp_path, monkeypatch):
     def read(_limit, file):
         publish(tmp_path, "..2", {"host": b"2", "password": b"2"})
@@ -345,6 +362,8 @@ def test_a_key_that_the_export_has_is_not_pruned(tmp_path):
         ("db/: {a: b}", "--format=tree --dest-prefix=/app/", '"db//a"'),
         ("app: {a: b}", "--format=tree --dest-prefix=/app/", "app/a becomes /app/app/a"),
         ("prefix: /app/\nkeys: {a: b}", "--format=tree --dest-prefix=/app/", "looks like a dump"),
+        (CONSUL.replace('"flags": 0', '"namespace": "a"', 1), "--format=consul", 'lose theirs: "db/port"'),
+        (CONSUL.replace('"flags": 0', '"partition": "default"'), "--format=consul", ""),
         (CONSUL.replace(": 0", ": 42", 1), "--format=consul", "those of 1 key are not stored"),
     ],
     ids=lambda text: ascii(text[-24:]),

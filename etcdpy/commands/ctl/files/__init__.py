@@ -7,7 +7,8 @@
     apply           compares, and runs the steps; read it first
     request         validates the command line of `apply`
     key_file        reads and decodes the input of `apply`
-    formats/        validates each `--format`, mostly from the `tokens` of `yaml_input` or `json_input`
+    formats/        validates each `--format`, mostly from `tokens`
+    yaml_input      produces tokens, as do `json_input` and `toml_input`; `yaml_aliases` expands them
     file_plan       the differences between file and cluster, and the writes that contradict the file
     guards          `--max-deletes` and `--unchanged-since`
     report          the wording of the preview and the result

@@ -17,18 +17,29 @@ if TYPE_CHECKING:
 
 _START: Final = re.compile(r'[ \t\n]*+(\{|\[[\[{ \t\n]*+)[ \t\n]*+"')
 _SPACE: Final = re.compile(r"[ \t\n]*")
+_COMMENT: Final = r"//.*+|/\*(?s:.*?)\*/"
+_SPACE_OR_COMMENTS: Final = re.compile(rf"(?:[ \t\n]++|{_COMMENT}|#.*+)*+")
+# YAML has comments with # too, and reads `[//host/share]` as a list with one item.
+_START_WITH_COMMENT: Final = re.compile(
+    rf"\s*+(?:(?:{_COMMENT})\s*+)++[\[{{]|[\[\s]*+\{{\s*+/[/*]|\s*+\[[\[\s]*+/(?:/|\*+)\s"
+)
 _LITERAL: Final = re.compile(r"true|false|-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][-+]?[0-9]+)?")
 _DECODER: Final = json.JSONDecoder()
 
 
-def is_json(text: str) -> bool:
+def is_json(text: str, *, allows_comments: bool = False) -> bool:
     """Return whether a text begins like a JSON object or list."""
-    return _START.match(text) is not None
+    return bool(_START.match(text) or (allows_comments and _START_WITH_COMMENT.match(text)))
 
 
-def json_tokens(text: str, *, allows_lists: bool = False, allows_null: bool = False) -> Iterator[Token]:
-    """Yield the tokens of a text whose lines end with LF. Raises FileError."""
-    scanner = _Scanner(text, allows_lists, allows_null)
+def json_tokens(
+    text: str, *, allows_lists: bool = False, allows_null: bool = False, allows_comments: bool = False
+) -> Iterator[Token]:
+    """Yield the tokens of a text whose lines end with LF. Raises FileError.
+
+    `allows_comments` also allows a comma after the last entry, which most files with comments may have.
+    """
+    scanner = _Scanner(text, allows_lists, allows_null, allows_comments)
     yield from scanner.value()
     if scanner.peek():
         raise FileError(scanner.line, "text follows the end of the JSON; remove it")
@@ -37,16 +48,18 @@ def json_tokens(text: str, *, allows_lists: bool = False, allows_null: bool = Fa
 class _Scanner:
     """A recursive descent parser. It is lazy, so its consumer limits the depth."""
 
-    def __init__(self, text: str, allows_lists: bool, allows_null: bool) -> None:
+    def __init__(self, text: str, allows_lists: bool, allows_null: bool, allows_comments: bool) -> None:
         self.line = 1
         self._allows_lists = allows_lists
         self._allows_null = allows_null
+        self._allows_comments = allows_comments
+        self._space = _SPACE_OR_COMMENTS if allows_comments else _SPACE
         self._text = text
         self._position = 0
 
     def peek(self) -> str:
         """Skip whitespace. Return the next character, or an empty string at the end."""
-        space = _SPACE.match(self._text, self._position)
+        space = self._space.match(self._text, self._position)
         assert space is not None
         self._position = space.end()
         letter = self._text[self._position : self._position + 1]
@@ -70,7 +83,7 @@ class _Scanner:
             if not self._allows_null:
                 raise FileError(self.line, 'null is not a value; write "" or "null", or remove the key')
             self._position += len("null")
-            yield Token(Kind.NOTHING, self.line)
+            yield Token(Kind.NULL, self.line)
         else:
             raise self._error("a value in double quotes")
 
@@ -90,6 +103,8 @@ class _Scanner:
             is_open = not self._take("}")
             if is_open and not self._take(","):
                 raise self._error("a comma or }")
+            if is_open and self._allows_comments:
+                is_open = not self._take("}")
         yield Token(Kind.END, self.line)
 
     def _list(self) -> Iterator[Token]:
@@ -105,6 +120,8 @@ class _Scanner:
             is_open = not self._take("]")
             if is_open and not self._take(","):
                 raise self._error("a comma or ]")
+            if is_open and self._allows_comments:
+                is_open = not self._take("]")
         yield Token(Kind.END, self.line)
 
     def _string(self) -> Token:
@@ -123,4 +140,6 @@ class _Scanner:
     def _error(self, expected: str) -> FileError:
         letter = self.peek()
         cause = {"": ", but the file ends", "/": "; JSON has no comments", "#": "; JSON has no comments"}
+        if self._allows_comments:
+            cause["/"] = "; write a comment as // text or /* text */"
         return FileError(self.line, f"invalid JSON: expected {expected}{cause.get(letter, '')}")

@@ -15,6 +15,7 @@ from etcdpy.commands.ctl.files.formats.env import parse_env
 from etcdpy.commands.ctl.files.formats.exports import parse_consul, parse_etcdctl
 from etcdpy.commands.ctl.files.formats.folder import read_folder
 from etcdpy.commands.ctl.files.formats.guess import format_hint
+from etcdpy.commands.ctl.files.formats.traefik import parse_traefik
 from etcdpy.commands.ctl.files.formats.tree import parse_tree
 from etcdpy.commands.ctl.files.tokens import FileError
 from etcdpy.foundation.text_input import BOM, decode_text, wide_encoding
@@ -25,9 +26,11 @@ if TYPE_CHECKING:
     from etcdpy.commands.ctl.files.formats.content import KeyFile
 
 STANDARD_INPUT: Final = "-"
+# The formats that can have several documents.
+NESTED_PARSERS: Final = {"tree": parse_tree, "traefik": parse_traefik}
 _PARSERS: Final[dict[str, Callable[[str, Callable[[int], None]], KeyFile]]] = {
     "dump": parse_dump,
-    "tree": parse_tree,
+    **NESTED_PARSERS,
     "env": parse_env,
     "etcdctl": parse_etcdctl,
     "consul": parse_consul,
@@ -67,7 +70,7 @@ def parse_key_file(data: bytes, format_name: str = "dump", document: int = 0) ->
     try:
         with Progress("Reading the file", text.count("\n"), in_bytes=False) as progress:
             if document:
-                return parse_tree(text, progress.advance_to, document)
+                return NESTED_PARSERS.get(format_name, parse_tree)(text, progress.advance_to, document)
             return _PARSERS[format_name](text, progress.advance_to)
     except FileError as error:
         if hint := format_hint(text, format_name):

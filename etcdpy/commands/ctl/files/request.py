@@ -13,8 +13,15 @@ from etcdpy.commands.commandline.errors import (
     check_argument_count,
 )
 from etcdpy.commands.ctl.files.file_plan import FileTarget
-from etcdpy.commands.ctl.files.key_file import FORMATS, STANDARD_INPUT, read_key_file, source_name
+from etcdpy.commands.ctl.files.key_file import (
+    FORMATS,
+    NESTED_PARSERS,
+    STANDARD_INPUT,
+    read_key_file,
+    source_name,
+)
 from etcdpy.commands.ctl.files.prefixes import warn, warn_about_destination
+from etcdpy.commands.ctl.files.tokens import FileError
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.state.usage.labels import key_label
 
@@ -42,9 +49,9 @@ def read_target(arguments: Sequence[str], options: Options) -> FileTarget:
         raise CommandError(
             f"{name}: the field prefix is missing; add it, or pass --dest-prefix", EXIT_INVALID_INPUT
         )
-    if not prefix and file.empty_name_line:
+    if not prefix and b"" in file.values:
         problem = "the name and the prefix are both empty, and a key cannot be"
-        raise CommandError(f"{name}: line {file.empty_name_line}: {problem}", EXIT_INVALID_INPUT)
+        raise CommandError(f"{name}: {FileError(file.empty_name_line, problem)}", EXIT_INVALID_INPUT)
     if prunes and not prefix:
         raise CommandError(
             "--prune needs a prefix; an empty one would delete all other keys", EXIT_BAD_ARGUMENTS
@@ -54,6 +61,8 @@ def read_target(arguments: Sequence[str], options: Options) -> FileTarget:
         raise CommandError(f"{name} has no keys, so {problem}", EXIT_INVALID_INPUT)
     if prunes and options.text("format") in _EXPORTS:
         _check_keeps_originals(file.values, prefix)
+    if path.lower().endswith(".toml") and b"" in file.lists:  # `[server]` alone is valid in both
+        warn("the file is read as a YAML list, because it has no line of the form name = value")
     for problem in file.warnings:
         warn(problem)
     warn_about_destination(file, prefix, prunes=prunes)
@@ -84,13 +93,14 @@ def _check_format(options: Options) -> str:
     """Return the value of `--format`. Raise CommandError if it is unknown or needs `--dest-prefix`."""
     name = options.text("format")
     if name not in FORMATS:
-        problem = f"--format must be one of {', '.join(FORMATS)}; tree is nested YAML or JSON"
-    elif "document" in options.given and (name != "tree" or options.number("document") < 1):
-        problem = "--document needs --format=tree, and counts from 1"
+        problem = f"--format must be one of {', '.join(FORMATS)}; tree is nested YAML, JSON or TOML"
+    elif "document" in options.given and (name not in NESTED_PARSERS or options.number("document") < 1):
+        problem = "--document needs --format=tree or traefik, and counts from 1"
     elif name == "dump" or "dest-prefix" in options.given:
         return name
     elif name not in _EXPORTS:
-        problem = f"--format={name} needs a prefix for the names, such as --dest-prefix=/app/"
+        example = "traefik/" if name == "traefik" else "/app/"
+        problem = f"--format={name} needs a prefix for the names, such as --dest-prefix={example}"
     elif options.is_set("prune"):
         problem = "--prune needs --dest-prefix, because an export does not say which prefix it covers"
     else:

@@ -1,4 +1,4 @@
-"""The tokens that the YAML and JSON parsers produce, and the error for a file that cannot be used."""
+"""The tokens that the YAML, JSON and TOML parsers produce, and the error for an unusable file."""
 
 from __future__ import annotations
 
@@ -27,24 +27,38 @@ class Kind(Enum):
     END = auto()
     TEXT = auto()
     NOTHING = auto()
-    """A YAML name or value that was left out, as in `color:`, or JSON's null."""
+    """A YAML name or value that was left out, as in `color:`."""
+    NULL = auto()
+    """JSON's null."""
+    ALIAS = auto()
+
+
+BRANCHES: Final = (Kind.MAP, Kind.LIST)
 
 
 class Token(NamedTuple):
-    """A scalar, or the start or end of a map or list."""
+    """A scalar, or the start or end of a map or list.
+
+    Attributes:
+        line: 0 if it is unknown.
+        anchor: the YAML anchor that the token defines, or that an alias refers to.
+        is_copy: whether an alias has produced the token. It has the line of the original.
+    """
 
     kind: Kind
     line: int
     text: str = ""
     is_unquoted: bool = False
     has_braces: bool = False
+    anchor: str = ""
+    is_copy: bool = False
 
 
 class FileError(Exception):
     """A file is invalid. The message never quotes a value, because it may be a secret."""
 
     def __init__(self, line: int | None, problem: str) -> None:
-        super().__init__(problem if line is None else f"line {line}: {problem}")
+        super().__init__(f"line {line}: {problem}" if line else problem)
 
 
 def line_at(text: str, position: int) -> int:
@@ -55,6 +69,8 @@ def line_at(text: str, position: int) -> int:
 def map_entries(tokens: Iterator[Token]) -> Iterator[tuple[Token, Token]]:
     """Yield each name of the open map with the first token of its value."""
     while (name := next(tokens)).kind is not Kind.END:
+        if name.kind is Kind.ALIAS:
+            raise FileError(name.line, "an alias cannot be a name; write the name, in quotes if it has a *")
         if name.kind is not Kind.TEXT:
             raise FileError(name.line, "a name must be text; put it in quotes")
         yield name, next(tokens)

@@ -34,7 +34,7 @@ def yaml_tokens(text: str, *, is_tree: bool = False, document: int = 0) -> Itera
     """Yield the tokens of a text whose lines end with LF. Raises FileError.
 
     Args:
-        is_tree: yield lists instead of refusing them.
+        is_tree: yield lists, anchors and aliases instead of refusing them.
         document: the number of the document to read. With 0, there must be only one.
     """
     if found := _FORBIDDEN.search(text):
@@ -65,6 +65,8 @@ def _convert_events(text: str, is_tree: bool, document: int) -> Iterator[Token]:
         if number != (document or 1):
             continue
         token = _node_token(event, line) if isinstance(event, yaml.NodeEvent) else Token(Kind.END, line)
+        if token.anchor and not is_tree:
+            raise FileError(line, "anchors and aliases " + _QUOTE_IT.format("& or *"))
         if token.kind is Kind.NOTHING and line in suspect_lines:
             raise FileError(line, 'the value is read as a comment; put it in quotes, or write ""')
         if token.kind is Kind.LIST and not is_tree:
@@ -96,16 +98,17 @@ def _numbered_events(text: str) -> Iterator[tuple[int, Any]]:
 
 
 def _node_token(event: Any, line: int) -> Token:
-    if event.anchor is not None:
-        raise FileError(line, "anchors and aliases " + _QUOTE_IT.format("& or *"))
+    anchor = event.anchor or ""
+    if isinstance(event, yaml.AliasEvent):
+        return Token(Kind.ALIAS, line, anchor=anchor)
     if event.tag is not None:
         raise FileError(line, "tags " + _QUOTE_IT.format("!"))
     if isinstance(event, yaml.ScalarEvent):
         kind = Kind.TEXT if event.value or event.style else Kind.NOTHING
-        return Token(kind, line, event.value, not event.style)
+        return Token(kind, line, event.value, not event.style, anchor=anchor)
     if isinstance(event, yaml.SequenceStartEvent):
-        return Token(Kind.LIST, line)
-    return Token(Kind.MAP, line, has_braces=bool(event.flow_style))
+        return Token(Kind.LIST, line, anchor=anchor)
+    return Token(Kind.MAP, line, has_braces=bool(event.flow_style), anchor=anchor)
 
 
 def _lines_with_comment_as_value(text: str) -> Iterator[int]:

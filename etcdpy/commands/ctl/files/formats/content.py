@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import os
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import IO, TYPE_CHECKING, Final
 
 from etcdpy.commands.ctl.files.json_input import is_json, json_tokens
@@ -16,12 +17,14 @@ from etcdpy.commands.ctl.files.tokens import (
 from etcdpy.commands.ctl.files.yaml_input import yaml_tokens
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Collection, Iterator
 
 # The file is held in memory, at times more than once.
 FILE_BYTES_MAX: Final = 256 << 20
 # `read(n)` allocates n bytes, however short the file is.
 _READ_BYTES: Final = 1 << 16
+# Maximum number of names in one warning. More would push the other warnings off the screen.
+WARNED_NAMES_MAX: Final = 50
 
 
 @dataclass(slots=True)
@@ -54,6 +57,14 @@ class KeyFile:
         if not name:
             self.empty_name_line = line
         self.values[name] = value
+
+    def warn_about(self, problem: str, names: Collection[bytes]) -> None:
+        """Add a warning that lists the names, if there are any."""
+        listed = ", ".join(map(quote_name, islice(names, WARNED_NAMES_MAX)))
+        if len(names) > WARNED_NAMES_MAX:
+            listed += f" and {len(names) - WARNED_NAMES_MAX:,} more"
+        if names:
+            self.warnings.append(f"{problem}: {listed}")
 
 
 class SizeLimit:

@@ -57,17 +57,21 @@ def parse_consul(text: str, show_line: Callable[[int], None]) -> KeyFile:
     """Parse a list of entries, whose keys are text and whose values are base64. Raises FileError."""
     tokens = _export_tokens(text, "[", "consul kv export")
     file, flagged = KeyFile(prefix=b""), 0
+    scoped: list[bytes] = []
     for pair in _pairs(tokens, next(tokens), _CONSUL_FIELDS):
         line = pair["key"].line
         if "value" not in pair:
             raise FileError(line, "the field value is missing")
         file.add(line, token_bytes(pair["key"]), base64_bytes(pair["value"]))
         flagged += _number(pair, "flags") != 0
+        if any(pair[field].text not in ("", "default") for field in pair.keys() & {"namespace", "partition"}):
+            scoped.append(token_bytes(pair["key"]))
         show_line(line)
     next(tokens, None)  # raises an error for whatever follows the list
     _check_has_value(file, "")
     if flagged:
         file.warnings.append(f"etcd has no flags, so those of {count_text(flagged, 'key')} are not stored")
+    file.warn_about("etcd has no namespaces or partitions, so these keys lose theirs", scoped)
     return file
 
 

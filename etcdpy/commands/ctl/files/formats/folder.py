@@ -29,6 +29,7 @@ def read_folder(path: str) -> KeyFile:
     reader.read(root, b"", ())
     if not reader.file.values:
         raise FileError(None, "the folder has no files, or only hidden ones")
+    reader.file.warn_about("empty folders give no key", reader.empty_folders)
     return reader.file
 
 
@@ -37,6 +38,7 @@ class _Reader:
 
     def __init__(self, root: Path) -> None:
         self.file = KeyFile(skip_reason="a hidden name", skips_hidden_names=True)
+        self.empty_folders: list[bytes] = []
         self._root = root
         self._limit = SizeLimit("the names and the files of a folder", FILE_BYTES_MAX)
         self._visits: Counter[Path] = Counter()
@@ -45,7 +47,10 @@ class _Reader:
         """Add the files below a folder, with names that begin with `start`."""
         self._check_folder(folder, start, parents)
         version = os.path.realpath(folder / _CURRENT_VERSION)
-        for entry in sorted(os.listdir(folder)):
+        entries = sorted(os.listdir(folder))
+        if not entries:
+            self.empty_folders.append(start)
+        for entry in entries:
             name = start + os.fsencode(entry)
             self._limit.add(len(name))
             if entry.startswith("."):

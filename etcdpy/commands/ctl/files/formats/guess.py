@@ -12,6 +12,7 @@ _SIGNS: Final = (
     ("etcdctl", r'\{\s*+("header"\s*:\s*\{\s*"cluster_id"|(?s:.*)"kvs"\s*:\s*\[)', "the output of etcdctl"),
     ("consul", r'\[\s*(\]|\{\s*"(key|flags|value)")', "an export of Consul"),
     ("dump", r'[{\s"]*(prefix"?\s*:.*(\n\s*+)?"?)?(base64_)?keys"?\s*:', "a dump"),
+    ("tree", r'(?m)([\w."-]+ *=(?s:.*)^)?\[\[?[\w."-]+\]\]?$', "TOML"),
     ("env", r"(export\s+)?[\w./-]+[ \t]*=", "a .env file"),
     ("tree", r"\{|.*:(\s|$)", "nested YAML or JSON"),
 )
@@ -22,5 +23,6 @@ def format_hint(text: str, format_name: str) -> str:
     head = _PREAMBLE_LINE.sub("", text[:_HEAD_LETTERS]).lstrip()
     for name, start, description in _SIGNS:
         if re.match(start, head):
-            return "" if name == format_name else f"If the file is {description}, pass --format={name}."
+            is_read = name == format_name or (name, format_name) == ("tree", "traefik")
+            return "" if is_read else f"If the file is {description}, pass --format={name}."
     return "For files that are not dumps, see --format in the help." if head and format_name == "dump" else ""

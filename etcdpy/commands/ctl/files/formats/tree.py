@@ -1,33 +1,36 @@
-"""Reads nested YAML or JSON. The names of the levels are joined with `/`, and list items are numbered."""
+"""Reads nested YAML, JSON or TOML. The names of the levels are joined with `/`, and items are numbered."""
 
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX, KeyFile, SizeLimit
 from etcdpy.commands.ctl.files.json_input import is_json, json_tokens
 from etcdpy.commands.ctl.files.tokens import (
+    BRANCHES,
     DEPTH_PROBLEM,
     LEVELS_MAX,
     FileError,
     Kind,
+    Token,
     map_entries,
     quote_name,
     token_bytes,
 )
+from etcdpy.commands.ctl.files.toml_input import is_toml, toml_tokens
+from etcdpy.commands.ctl.files.yaml_aliases import expand_aliases
 from etcdpy.commands.ctl.files.yaml_input import yaml_tokens
 from etcdpy.config.yaml_text import syntax_hint
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from etcdpy.commands.ctl.files.tokens import Token
-
-    # The line, the joined name, and the first token of the value.
-    _Node = tuple[int, bytes, Token]
-
-_BRANCHES: Final = (Kind.MAP, Kind.LIST)
+# Maximum size of the names and values that aliases produce. With only the limit for the whole input, a file
+# of a few lines could take several hundred MiB before it is refused.
+COPIED_BYTES_MAX: Final = 32 << 20
+TRAEFIK_SECTIONS: Final = re.compile(rb"(?i)(http|tcp|udp|tls)(/|\Z)")
+_NULLS: Final = ("~", "null", "Null", "NULL")
 # The exports of etcdctl and Consul are valid trees, but have formats of their own.
 _EXPORT_NAMES: Final = ({b"header/cluster_id", b"kvs/0/key"}, {b"0/key", b"0/flags", b"0/value"})
 # YAML accepts these as the start of a name, although the author meant something else.
@@ -35,7 +38,6 @@ _MISREAD_NAMES: Final = (
     (re.compile(r"//|/\*|;"), "a comment must begin with #"),
     (re.compile(r"[\s\u200b]"), "the line is indented with an invisible character; use spaces"),
     (re.compile("[\u2018\u201c\u201e]"), "the name has curved quotes; use straight ones"),
-    (re.compile(r"<<\Z"), "merging with << is not supported"),
 )
 # YAML reads an indented `port:5432` or `port = 5432` as the value of the name above it.
 _ENTRY_AS_VALUE: Final = re.compile(r"[A-Za-z_][\w.-]*(:(?!//)| *= *[^=])")
@@ -48,30 +50,29 @@ _NAME_WITHOUT_VALUE: Final = (
 )
 
 
+class Node(NamedTuple):
+    """An entry of a map, or an item of a list.
+
+    Attributes:
+        folder: the joined name of that map or list, with a final `/` unless it is the root.
+        name: the joined name, which begins with `folder`.
+        start: the first token of the value.
+    """
+
+    line: int
+    folder: bytes
+    name: bytes
+    start: Token
+    is_item: bool
+
+
 def parse_tree(text: str, show_line: Callable[[int], None], document: int = 0) -> KeyFile:
     """Parse nested maps and lists. `document` chooses one of several, counting from 1. Raises FileError."""
-    if is_json(text) and document <= 1 and "\n---" not in text:
-        tokens = json_tokens(text, allows_lists=True)
-    else:
-        tokens = yaml_tokens(text, is_tree=True, document=document)
-    root = next(tokens, None)
-    if root is None:
-        raise FileError(1, "the file is empty")
-    if root.kind not in _BRANCHES:
-        raise FileError(root.line, f"expected names with values; {syntax_hint(root.text)}")
-    file = KeyFile(lists={b""} if root.kind is Kind.LIST else set())
-    limit = SizeLimit("the joined names and the values", FILE_BYTES_MAX)
-    for line, name, start in _walk(tokens, root, b"", 1):
-        value = token_bytes(start)
-        limit.add(len(name) + len(value))  # a long name of a map or list is repeated in each of its keys
-        if start.kind in (Kind.LIST, Kind.NOTHING):  # a block list without items is an empty value
-            file.lists.add(name + b"/")
-        if start.kind not in _BRANCHES:
-            file.add(line, name, value)
-            show_line(line)
-    next(tokens, None)  # raises an error for whatever follows the root
+    file = read_nested(text, show_line, document, _add_keys, lambda index: b"%d" % index)
     if file.lists and any(names <= file.values.keys() for names in _EXPORT_NAMES):
-        raise FileError(root.line, "the file is an export, whose values are in base64")
+        raise FileError(1, "the file is an export, whose values are in base64")
+    if not file.values:
+        file.warnings.append("the file gives no keys")
     if {name.partition(b"/")[0] for name in file.values} == {b"prefix", b"keys"}:
         file.warnings.append("the file looks like a dump, which is read without --format")
     if doubled := next((name for name in file.values if b"//" in name.replace(b"://", b"")), None):
@@ -79,37 +80,123 @@ def parse_tree(text: str, show_line: Callable[[int], None], document: int = 0) -
     return file
 
 
-def _walk(tokens: Iterator[Token], opening: Token, folder: bytes, level: int) -> Iterator[_Node]:
+def read_nested(
+    text: str,
+    show_line: Callable[[int], None],
+    document: int,
+    add_keys: Callable[[Iterator[Node], KeyFile], None],
+    item_name: Callable[[int], bytes],
+) -> KeyFile:
+    """Pass the nodes of a text to `add_keys`, each before its children. Raises FileError."""
+    file = KeyFile()
+    toml_error = None
+    tokens = None
+    if document <= 1 and is_toml(text):
+        try:
+            tokens = toml_tokens(text)
+        except FileError as error:  # a name in YAML may contain =
+            toml_error = error
+            file.warnings.append(f"the file is read as YAML, although it begins like TOML ({error})")
+    tokens = tokens or _yaml_or_json_tokens(text, document, file.warnings)
+    try:
+        root = next(tokens, None)
+        if root is None:
+            raise FileError(1, "the file is empty")
+        if root.kind not in BRANCHES:
+            raise FileError(root.line, f"expected names with values; {syntax_hint(root.text)}")
+        if root.kind is Kind.LIST:
+            file.lists.add(b"")
+        add_keys(_within_limits(_walk(tokens, root, b"", 1, item_name), show_line), file)
+        next(tokens, None)  # raises an error for whatever follows the root
+    except FileError as error:
+        raise toml_error or error from None
+    return file
+
+
+def is_null(token: Token) -> bool:
+    """Return whether other programs read a token as null."""
+    return token.kind in (Kind.NOTHING, Kind.NULL) or (token.is_unquoted and token.text in _NULLS)
+
+
+def _yaml_or_json_tokens(text: str, document: int, warnings: list[str]) -> Iterator[Token]:
+    if is_json(text, allows_comments=True) and document <= 1 and "\n---" not in text:
+        return json_tokens(text, allows_lists=True, allows_null=True, allows_comments=True)
+    return expand_aliases(yaml_tokens(text, is_tree=True, document=document), warnings)
+
+
+def _add_keys(nodes: Iterator[Node], file: KeyFile) -> None:
+    keyless: dict[bytes, None] = {}
+    null_texts: list[bytes] = []
+    long_lists: list[bytes] = []
+    for line, folder, name, start, is_item in nodes:
+        if folder:
+            keyless.pop(folder[:-1], None)
+        if start.kind in (Kind.LIST, Kind.NOTHING, Kind.NULL):  # a block list without items is an empty value
+            file.lists.add(name + b"/")
+        if start.kind in (Kind.TEXT, Kind.NOTHING):
+            file.add(line, name, token_bytes(start))
+        else:
+            keyless[name] = None
+        if start.kind is Kind.TEXT and is_null(start):
+            null_texts.append(name)
+        if is_item and name == folder + b"10":
+            long_lists.append(folder[:-1])
+    file.warn_about("empty maps, empty lists and null give no key", keyless)
+    file.warn_about(
+        "YAML's null and ~ are stored as text; put them in quotes if that is intended", null_texts
+    )
+    file.warn_about("Traefik and `get` read the items of these lists in the order 0, 1, 10, 2", long_lists)
+    if any(map(TRAEFIK_SECTIONS.match, [*keyless, *null_texts, *long_lists])):
+        file.warnings.append("if this file is for Traefik, pass --format=traefik, or routes can lose TLS")
+
+
+def _within_limits(nodes: Iterator[Node], show_line: Callable[[int], None]) -> Iterator[Node]:
+    limit = SizeLimit("the joined names and the values", FILE_BYTES_MAX)
+    copies = SizeLimit("what aliases repeat", COPIED_BYTES_MAX)
+    for node in nodes:
+        # A long name of a map or list is repeated in each of its keys.
+        size = len(node.name) + len(token_bytes(node.start))
+        limit.add(size)
+        if node.start.is_copy:
+            copies.add(size)
+        else:
+            show_line(node.line)
+        yield node
+
+
+def _walk(
+    tokens: Iterator[Token], opening: Token, folder: bytes, level: int, item_name: Callable[[int], bytes]
+) -> Iterator[Node]:
     """Yield all that the open map or list contains, at any depth."""
     if level > LEVELS_MAX:
         raise FileError(opening.line, DEPTH_PROBLEM)
-    nodes = _items(tokens, folder) if opening.kind is Kind.LIST else _entries(tokens, opening, folder)
-    for line, name, start in nodes:
-        yield line, name, start
-        if start.kind in _BRANCHES:
-            yield from _walk(tokens, start, name + b"/", level + 1)
+    is_list = opening.kind is Kind.LIST
+    for node in _items(tokens, folder, item_name) if is_list else _entries(tokens, opening, folder):
+        yield node
+        if node.start.kind in BRANCHES:
+            yield from _walk(tokens, node.start, node.name + b"/", level + 1, item_name)
 
 
-def _items(tokens: Iterator[Token], folder: bytes) -> Iterator[_Node]:
+def _items(tokens: Iterator[Token], folder: bytes, item_name: Callable[[int], bytes]) -> Iterator[Node]:
     for index, start in enumerate(tokens):
         if start.kind is Kind.END:
             return
         if start.is_unquoted and _ENTRY_AS_ITEM.match(start.text):
             raise FileError(start.line, "an invisible character follows the colon; use a space")
-        yield start.line, b"%b%d" % (folder, index), start
+        yield Node(start.line, folder, folder + item_name(index), start, is_item=True)
 
 
-def _entries(tokens: Iterator[Token], opening: Token, folder: bytes) -> Iterator[_Node]:
+def _entries(tokens: Iterator[Token], opening: Token, folder: bytes) -> Iterator[Node]:
     seen: set[str] = set()
     for token, start in map_entries(tokens):
         _check_entry(token, start)
-        if opening.has_braces and start.kind is Kind.NOTHING:
+        if opening.has_braces and start.kind is Kind.NOTHING and not start.is_copy:
             raise FileError(token.line, _NAME_WITHOUT_VALUE)
         name = folder + token_bytes(token)
         if token.text in seen:  # other programs would drop the first of two maps
             raise FileError(token.line, f"duplicate key {quote_name(name)}")
         seen.add(token.text)
-        yield token.line, name, start
+        yield Node(token.line, folder, name, start, is_item=False)
 
 
 def _check_entry(token: Token, value: Token) -> None:

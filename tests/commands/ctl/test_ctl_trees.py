@@ -1,0 +1,217 @@
+"""What `apply --format=tree` makes of YAML aliases, TOML and JSON comments, and of entries without a key."""
+
+import json
+import tomllib
+
+import pytest
+import yaml
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from etcdpy.commands.ctl.files import yaml_aliases
+from etcdpy.commands.ctl.files.formats.content import WARNED_NAMES_MAX
+from etcdpy.commands.ctl.files.key_file import parse_key_file
+from etcdpy.commands.ctl.files.tokens import LEVELS_MAX, FileError
+from tests.support.alias_bombs import BOMBS
+
+
+def read(text):
+    return parse_key_file(text.encode(), "tree")
+
+
+def values_of(text):
+    return {name.decode(): value.decode() for name, value in read(text).values.items()}
+
+
+def leaves(node, *path):
+    if isinstance(node, str):
+        yield "/".join(path), node
+    else:
+        for part, child in node.items() if isinstance(node, dict) else enumerate(node):
+            yield from leaves(child, *path, str(part))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "a: {b: {}, c: [], d: {}, e: [x, {}], f: 1}",
+        '{"a": {"b": {}, "c": [], "d": null, "e": ["x", null], "f": 1}}',
+        '[a]\nc = []\nd = {}\ne = ["x", {}]\nf = 1\n[a.b]',
+    ],
+    ids=["yaml", "json", "toml"],
+)
+def test_a_warning_names_what_gives_no_key(text):
+    assert values_of(text) == {"a/e/0": "x", "a/f": "1"}
+    (warning,) = read(text).warnings
+    assert sorted(warning.partition("no key: ")[2].split(", ")) == ['"a/b"', '"a/c"', '"a/d"', '"a/e/1"']
+
+
+@pytest.mark.parametrize(
+    ("text", "warning"),
+    [
+        ("{}", "the file gives no keys"),
+        ("a: ~\nb: 'null'\nc: null", 'if that is intended: "a", "c"'),
+        (f"a: {list(range(11))}\nb: {list(range(10))}\nc: {{10: d}}", 'in the order 0, 1, 10, 2: "a"'),
+        ("http: {routers: {a: {rule: b, tls: {}}}}", "pass --format=traefik, or routes can lose TLS"),
+        (json.dumps({f"a{n}": None for n in range(WARNED_NAMES_MAX + 2)} | {"b": 1}), '"a49" and 2 more'),
+        ("a: 1\npassword: &secret\n", "put text that begins with & in quotes"),
+        ('a = "secret: b', "(line 1: invalid TOML: unterminated string)"),
+    ],
+    ids=lambda text: text[-20:],
+)
+def test_warnings(text, warning):
+    warnings = read(text).warnings
+    assert warnings[-1].endswith(warning)
+    assert "secret" not in str(warnings)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "a: &a {b: c}\nd: *a\ne: [*a, *a]",
+        "a: &a b\nc: *a\n&d e: f\ng: *d",
+        "a: &a {b: c, d: {e: f}}\ng:\n  b: own\n  <<: *a\n  d: {h: own}",
+        "a: &a {b: first}\nc: &c {b: second, d: second}\ne: {<<: [*a, *c]}",
+        "a: &a {b: c}\nd: &d {<<: *a, e: f}\ng: {<<: *d, b: own}",
+        "a: {<<: &a {b: &b [c]}, b: own}\nd: *a\ne: *b",
+        "a: &a [{b: c}, {d: e}]\nf: {<<: *a}",
+        "a: &a {b: c}\n'<<': *a",
+    ],
+)
+def test_aliases_and_merges_give_what_pyyaml_gives(text):
+    assert values_of(text) == dict(leaves(yaml.safe_load(text)))
+    assert not read(text).warnings
+
+
+def test_an_alias_has_the_text_of_the_latest_anchor():
+    text = "a: &a 010\nb: *a\nc: &a [&a no]\nd: *a\ne: &e\n  f:\ng: {<<: *e}"
+    assert values_of(text) == {"a": "010", "b": "010", "c/0": "no", "d": "no", "e/f": "", "g/f": ""}
+
+
+@pytest.mark.parametrize("name", BOMBS)
+def test_aliases_that_repeat_too_much_are_refused(name, monkeypatch):
+    monkeypatch.setattr(yaml_aliases, "REPEATED_TOKENS_MAX", 50_000)  # for speed
+    with pytest.raises(FileError, match=r"the limit for .*aliases|inside its own anchor"):
+        read(BOMBS[name])
+
+
+def test_levels_count_after_aliases_are_expanded():
+    def chain(levels):
+        return "- &a0 x\n" + "".join(f"- &a{level + 1} [*a{level}]\n" for level in range(levels - 1))
+
+    assert len(read(chain(LEVELS_MAX)).values) == LEVELS_MAX
+    with pytest.raises(FileError, match="nested too deeply"):
+        read(chain(LEVELS_MAX + 1))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        '// note\n{"a": "//b", "c": ["/* d */"]}',
+        '/* a\n * note */ {"a": "//b", /* note */ "c": ["/* d */"]} // note',
+        '{ // note\n"a" /**/ : "//b", # note\n"c": ["/* d */",],\n// "e": 1\n}',
+    ],
+)
+def test_json_with_comments(text):
+    assert values_of(text) == {"a": "//b", "c/0": "/* d */"}
+
+
+def test_toml():
+    text = r"""
+        # "note" 1979-05-27
+        title = "a: b"
+        "a.b".c = 'C:\new'
+        1979-05-27 = '''
+it's 07:32:00'''
+        [[servers]]
+        ports = [0x50, 1_000]
+        [[servers]]
+        on = { tls = true }
+    """
+    assert values_of(text) == {
+        "title": "a: b",
+        "a.b/c": "C:\\new",
+        "1979-05-27": "it's 07:32:00",
+        "servers/0/ports/0": "80",
+        "servers/0/ports/1": "1000",
+        "servers/1/on/tls": "true",
+    }
+    assert values_of('title = "a: b"') == {"title": "a: b"}
+
+
+@pytest.mark.parametrize(
+    "typed",
+    [
+        *("1.10", "1e400", "inf", "-inf", "nan", "1979-05-27", "07:32:00.5"),
+        *("1979-05-27T07:32:00.123456789Z", "1979-05-27 07:32:00", "1979-05-27t07:32:00-07:00"),
+    ],
+)
+def test_toml_keeps_floats_and_dates_as_typed(typed):
+    assert values_of(f"a = {typed} # note\nb = [{typed},{typed}]") == dict.fromkeys(
+        ("a", "b/0", "b/1"), typed
+    )
+
+
+@settings(deadline=None)
+@given(st.lists(st.sampled_from(['"', "'", '""', "''", "#", "\\\\", " 1979-05-27 ", "\n"])).map("".join))
+def test_quotes_in_toml_hide_no_date_and_change_no_string(content):
+    for quotes in ('"', "'", '"""', "'''"):
+        text = f"a = {quotes}{content}{quotes}\nb = 07:32:00"
+        try:
+            expected = tomllib.loads(text)["a"]
+        except tomllib.TOMLDecodeError:
+            continue
+        assert values_of(text) == {"a": expected, "b": "07:32:00"}
+
+
+@pytest.mark.parametrize(
+    ("text", "values"),
+    [
+        ("[a]", {"0": "a"}),
+        ("[[a]]\n---\n", {"0/0": "a"}),
+        ("- a = 1", {"0": "a = 1"}),
+        ("a=b: c", {"a=b": "c"}),
+        ("[//host/share,\n b]", {"0": "//host/share", "1": "b"}),
+        ("[/*, b]", {"0": "/*", "1": "b"}),
+        ('# note\n{"a": null}', {"a": "null"}),
+    ],
+)
+def test_yaml_that_resembles_toml_or_json_keeps_its_keys(text, values):
+    assert values_of(text) == values
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        ("a: 1\nb: *secret", "line 2: no anchor precedes"),
+        ("a: &secret b\n*secret : c", "line 2: an alias cannot be a name"),
+        ("a: &a secret\n<<: *a", "line 2: << needs a map"),
+        ("a: 1\n<<: [secret]", "line 2: << needs a map"),
+        ("<<: {a: 1}\n<<: {b: secret}", "line 2: duplicate key <<"),
+        ("a: 1\n<<: {a: 2, a: secret}", 'line 2: duplicate key "a"'),
+        ("a: &a {b: secret}\nc: {<<: *a, d: 1, d: 2}", 'line 2: duplicate key "c/d"'),
+        ('{"a": null,\n"a": "secret"}', 'line 2: duplicate key "a"'),
+        ('{"a": 1 /* secret', "line 1: invalid JSON: .*write a comment as"),
+        ('/* a\nb */\n{"a": [1,,]}', "line 3: invalid JSON"),
+        ("[a]\nb = secret", "line 2: invalid TOML: .*quotes"),
+        ("a = 1\na = 'secret'\n", "line 2: invalid TOML: .*duplicate"),
+        ("a = 1\nb = 1979-02-30", "line 2: invalid TOML: invalid date"),
+        ("'a/b' = 1\na.b = 'secret'", 'duplicate key "a/b"'),
+        ("a = " + "9" * 5000, "invalid TOML: .*too many digits"),
+        ("a = 0x" + "f" * 5000, "invalid TOML: .*too many digits"),
+        ("a = " + "[" * 100_000, ".*nested too deeply"),
+        ("a = " + "[" * LEVELS_MAX + "]" * LEVELS_MAX, ".*nested too deeply"),
+        ("a" + '."b"' * 2000 + " = secret", ".*nested too deeply"),
+    ],
+    ids=lambda text: ascii(text[-24:]),
+)
+def test_errors_name_the_cause_and_no_value(text, error):
+    with pytest.raises(FileError, match=f"^{error}") as raised:
+        read(text)
+    assert "secret" not in str(raised.value)
+
+
+@pytest.mark.parametrize("form", ["dump", "env"])
+def test_the_error_for_toml_names_the_flag(form):
+    with pytest.raises(FileError, match="is TOML, pass --format=tree"):
+        parse_key_file(b"a = 1\n[b]\nc = 2\n", form)
