@@ -193,6 +193,8 @@ def test_yaml_that_resembles_toml_or_json_keeps_its_keys(text, values):
         ('{"a": null,\n"a": "secret"}', 'line 2: duplicate key "a"'),
         ('{"a": 1 /* secret', "line 1: invalid JSON: .*write a comment as"),
         ('/* a\nb */\n{"a": [1,,]}', "line 3: invalid JSON"),
+        ('{"a": NaN}', "line 1: invalid JSON: it has no NaN"),
+        ("a = 1\nb =\u00a0'secret'", "line 2: invalid TOML: .*invisible"),
         ("[a]\nb = secret", "line 2: invalid TOML: .*quotes"),
         ("a = 1\na = 'secret'\n", "line 2: invalid TOML: .*duplicate"),
         ("a = 1\nb = 1979-02-30", "line 2: invalid TOML: invalid date"),

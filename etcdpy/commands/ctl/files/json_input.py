@@ -84,6 +84,8 @@ class _Scanner:
                 raise FileError(self.line, 'null is not a value; write "" or "null", or remove the key')
             self._position += len("null")
             yield Token(Kind.NULL, self.line)
+        elif self._text.startswith(("NaN", "Infinity", "-Infinity"), self._position):
+            raise FileError(self.line, "invalid JSON: it has no NaN or Infinity; put the value in quotes")
         else:
             raise self._error("a value in double quotes")
 

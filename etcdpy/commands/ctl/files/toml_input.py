@@ -29,6 +29,7 @@ _DATE: Final = re.compile(
 )
 _DEEP_NAME: Final = re.compile(rf"(?:\.[ \t]*+[\w-]++[ \t]*+){{{LEVELS_MAX}}}")
 _POSITION: Final = re.compile(r" \(at (?:line (\d+), column \d+|end of document)\)\Z")
+_INVISIBLE: Final = re.compile(r"[^\S \t]|[\u200b\ufeff]")
 # The start of an error of `tomllib`, and a hint.
 _HINTS: Final = (
     ("Invalid value", "put text in straight quotes"),
@@ -67,6 +68,8 @@ def _load(text: str) -> dict[str, object]:
         line = int(position[1]) if position and position[1] else text.rstrip().count("\n") + 1
         problem = _POSITION.sub("", str(error))
         hint = next((f"; {hint}" for start, hint in _HINTS if problem.startswith(start)), "")
+        if _INVISIBLE.search(text.split("\n", line)[line - 1]):
+            hint = "; replace the invisible character in this line by a space"
         raise FileError(line, f"invalid TOML: {problem[:1].lower()}{problem[1:]}{hint}") from None
     except RecursionError:
         raise FileError(None, DEPTH_PROBLEM) from None
