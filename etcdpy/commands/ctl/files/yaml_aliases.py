@@ -101,6 +101,7 @@ class _Expander:
         """Yield the entries of the open map. Merged ones come last, because the map's own override them."""
         names: set[str] = set()
         merged: list[Token] = []
+        merge_line = 0
         for name, value in map_entries(self._tokens):
             if name.text != "<<" or not name.is_unquoted:
                 names.add(name.text)
