@@ -1,7 +1,11 @@
 """Builds values as Kubernetes' API server stores them, with the field numbers of its generated.proto."""
 
 import json
+import zlib
+from collections.abc import Callable
 from dataclasses import dataclass, replace
+
+import google_crc32c
 
 from etcdpy.commands.ctl.kube.layout import Layout
 from etcdpy.commands.ctl.kube.objects import read_object
@@ -33,6 +37,31 @@ def message(fields):
     return b"".join(parts)
 
 
+def frame(body, algorithm=1):
+    """Return a frame with the layout of k8s.io/apiserver, pkg/storage/value/compression/format.go."""
+    head = b"\0k8s" + bytes([algorithm])
+    return head + google_crc32c.value(head + body).to_bytes(4, "little") + body
+
+
+def deflate(content):
+    return zlib.compress(content, wbits=-15)
+
+
+def compressed(content):
+    return frame(encode_varint(len(content)) + deflate(content))
+
+
+def bomb(declared_size):
+    """Return a frame of 1 MB whose stream expands to 1 GiB."""
+    packer = zlib.compressobj(wbits=-15)
+    block = packer.compress(bytes(1 << 20)) + packer.flush(zlib.Z_FULL_FLUSH)
+    return frame(encode_varint(declared_size) + block * 1024 + packer.flush())
+
+
+def damaged(content):
+    return compressed(content)[:-1]
+
+
 @dataclass(frozen=True)
 class Stored:
     """An object at `path`, which is NAME or NAMESPACE/NAME. `life` tells objects of one name apart."""
@@ -47,6 +76,7 @@ class Stored:
     key_name: str = ""
     api_version: str = "v1"
     metadata: dict | None = None
+    encode: Callable[[bytes], bytes] = bytes
 
     def but(self, **changes):
         return replace(self, **changes)
@@ -70,6 +100,7 @@ class Stored:
     @property
     def value(self):
         plain = self._json() if "." in self.key.partition("/")[0] else self._protobuf()
+        plain = self.encode(plain)
         return f"k8s:enc:aescbc:v1:{self.key_name}:".encode() + plain[::-1] if self.key_name else plain
 
     def read(self, **fields):

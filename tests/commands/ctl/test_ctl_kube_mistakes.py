@@ -22,6 +22,8 @@ from tests.commands.ctl.kube_objects import (
     SYSTEM,
     VOLUME,
     Stored,
+    compressed,
+    damaged,
     volume,
 )
 from tests.commands.ctl.test_ctl_kube import BOTH_SERVERS, ETCDPY, RESTORED
@@ -54,8 +56,9 @@ def save_and_compact(scene, directory):
     return f"--from-snapshot={directory}/after"
 
 
-def record(number, status):
-    return SECRET.but(path=f"shop/sh.helm.release.v1.web.v{number}", metadata={11: {1: "status", 2: status}})
+def record(number, status, modified_at=1_700_000_000):
+    labels = [{1: "status", 2: status}, {1: "modifiedAt", 2: str(modified_at)}]
+    return SECRET.but(path=f"shop/sh.helm.release.v1.web.v{number}", metadata={11: labels})
 
 
 @ETCDPY
@@ -241,6 +244,29 @@ def test_an_uninstalled_release_gets_its_rollback(scene, records, are_purged, nu
     ]
     scene.store(record(11, "deployed"))
     assert scene.kube(f"{line} -wjson")["remedies"] == []
+
+
+@ETCDPY
+@pytest.mark.parametrize(
+    ("writes", "number"),
+    [
+        (
+            [record(1, "superseded"), record(3, "failed"), record(4, "uninstalled"), record(2, "superseded")],
+            2,
+        ),
+        ([record(1, "superseded"), record(2, "uninstalled")], 2),
+        ([record(10, "uninstalled", 1_700_000_009), record(9, "superseded")], 10),
+        ([record(1, "superseded", 1_700_000_009), record(2, "uninstalled")], 1),
+        ([record(1, "superseded"), record(2, "uninstalled").but(encode=damaged)], 2),
+    ],
+    ids=["failed upgrades", "good upgrade", "migrated", "failed and migrated", "unreadable"],
+)
+def test_the_rollback_after_keep_history_names_the_revision_that_was_deployed(scene, writes, number):
+    installed = INSTALLED.but(encode=compressed)
+    for stored in (installed, *writes):
+        scene.store(stored)
+    output = scene.kube(f"undelete {remove_each(scene, installed)} --dry-run")
+    assert re.findall("helm rollback .*", output) == [f"helm rollback web {number} -n shop"]
 
 
 @ETCDPY

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.client import prefix
+from tests.commands.ctl.kube_objects import compressed, frame
 from tests.support.console import expect
 
 if TYPE_CHECKING:
@@ -149,6 +150,8 @@ POD = (
         (b"plain text", "plain text", {"Hex": "70 6c 61 69 6e", "JSON": "The value is not JSON."}),
         (b"\x00\xff", "00000000  00 ff", {"Text": "The value is not Text."}),
         (POD, "kind: Pod", {"Kubernetes": "name: web-1\n  namespace: shop"}),
+        (compressed(POD), "kind: Pod", {"Kubernetes": "name: web-1\n  namespace: shop"}),
+        (frame(b'{"kind": "Widget"}', algorithm=0), '"kind": "Widget"', {"YAML": "kind: Widget"}),
     ],
 )
 def test_formats_of_values(

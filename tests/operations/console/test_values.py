@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 from etcdpy.client import Client
+from tests.commands.ctl.kube_objects import bomb, compressed, damaged, frame
 from tests.operations.console.test_keys_view import open_key, row, start_editing, value
 from tests.support.console import expect
 
@@ -20,6 +21,28 @@ def review(page, key, edit):
     dialog = page.get_by_role("dialog", name=f"Save {key}?")
     expect(dialog).to_be_visible()
     return dialog
+
+
+def test_a_compressed_value_that_cannot_be_read_says_why(console, etcd_client):
+    cases = [
+        (damaged(b"text"), "it is damaged"),
+        (b"\0k8s", "it is damaged"),
+        (frame(b"text", algorithm=2), "the algorithm 2 is unknown"),
+        (bomb(1 << 30), "beyond Kubernetes' limit"),
+        (bomb(1000), "it is damaged"),
+    ]
+    for number, (stored, reason) in enumerate(cases):
+        etcd_client.put(f"k{number}", stored)
+        open_key(console, f"k{number}")
+        expect(console.get_by_role("heading", name=f"k{number}", exact=True)).to_be_visible()
+        expect(console.get_by_text(reason)).to_be_visible()
+
+
+def test_compressed_versions_are_compared_by_their_content(console, etcd_client):
+    first = etcd_client.put("k", compressed(b"replicas: 1")).header.revision
+    etcd_client.put("k", compressed(b"replicas: 2" + b"\n" * 1_000_000))
+    console.evaluate("(hash) => (location.hash = hash)", f"#/keys?key=k&compare={first}")
+    expect(console.get_by_role("region", name="Difference")).to_contain_text("replicas: 1")
 
 
 def test_text_keeps_its_line_ends_and_other_control_characters(console, etcd_client):

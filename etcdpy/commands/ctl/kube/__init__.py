@@ -3,6 +3,7 @@
 undelete, deleted   the two commands; read `undelete` first. `request` checks their command lines
 layout, kinds       the key of an object; the kinds that a user can name
 objects             reads an object's metadata; `documents` decodes protobuf, JSON and CBOR
+compression         expands a compressed value
 deletions           pure: pairs deletion marks with deletions, and groups what went together
 selection           pure: what belongs to an object, and the order of writes
 decision            pure: which objects to create, and why the others are left out

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.commands.ctl.kube import kinds
 from etcdpy.commands.ctl.kube.layout import Place
-from etcdpy.commands.ctl.kube.objects import KubeObject
+from etcdpy.commands.ctl.kube.objects import MALFORMED, KubeObject, unreadable_text
 from etcdpy.commands.ctl.kube.remedies import Remedy, helm_remedies
 from etcdpy.commands.ctl.kube.selection import handle, owner_handles, why_never_restored
 
@@ -35,7 +35,7 @@ class Live:
 
     Attributes:
         encryption_keys: for each resource, the keys that its values use. "" stands for unencrypted values.
-        lost_encrypted: encrypted objects that are gone, and may have been dependents.
+        lost_encrypted: encrypted or unreadable objects that are gone, and may have been dependents.
     """
 
     objects: dict[Place, KubeObject] = field(default_factory=dict)
@@ -128,7 +128,7 @@ class _Rules:
         if (current := self._live.objects.get(one.place)) is not None:
             return _check_name(one, current)
         if one.is_malformed:
-            return Omission(one, "malformed", "its value is malformed, or is no Kubernetes object")
+            return Omission(one, "malformed", one.read_error or MALFORMED)
         for text in _addresses(one):
             if text in self._addresses:
                 return Omission(one, "address-taken", f"its {text} is taken by {self._addresses[text]}")
@@ -284,11 +284,21 @@ def _root_notes(root: KubeObject, live: Live) -> Iterator[str]:
 
 
 def _notes(kept: Sequence[KubeObject], live: Live) -> Iterator[str]:
+    volumes = {Place(kinds.VOLUMES, "", name) for claim in kept for name in claim.find("volume")}
+    if unreadable := [
+        current
+        for current in live.objects.values()
+        if current.read_error or (current.encryption_key and current.place in volumes)
+    ]:
+        yield (
+            f"Warning: {unreadable_text(unreadable)}, so these checks may have missed a deletion in "
+            "progress, a lost disk or an address that is taken."
+        )
     if lost := sorted(live.lost_encrypted):
         rest = len(lost) - _LOST_SHOWN
         names = ", ".join(map(str, lost[:_LOST_SHOWN]))
         yield (
-            f"Warning: encrypted objects hide their owners, and these are gone too: {names}"
+            f"Warning: unreadable or encrypted objects hide their owners, and these are gone too: {names}"
             + (f" and {rest:,} more, which -w json lists" if rest > 0 else "")
             + ". If their owners return here, undelete them by name before you resume the operators."
         )

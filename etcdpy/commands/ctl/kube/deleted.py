@@ -15,6 +15,7 @@ from etcdpy.commands.ctl.history.report import UNKNOWN, format_time
 from etcdpy.commands.ctl.kube.deletions import Deletion, Group, group_deletions, is_routine
 from etcdpy.commands.ctl.kube.disks import warn_about_disks
 from etcdpy.commands.ctl.kube.live import Registry
+from etcdpy.commands.ctl.kube.objects import unreadable_text
 from etcdpy.commands.ctl.kube.request import kube_command, parse_layout, source_flags
 from etcdpy.commands.ctl.kube.search import DeletionSearch
 from etcdpy.commands.ctl.kube.selection import is_bookkeeping, why_never_restored
@@ -71,6 +72,15 @@ def deleted(arguments: Sequence[str], options: Options) -> None:
         if hidden := sum(group.is_hidden_cluster_row(namespace) for group in groups):
             amount = count_text(hidden, "cluster-scoped row")
             found.notes.append(f"-n hides {amount}, which the same mistake may have caused.")
+        if unreadable := [
+            subject
+            for place, subject in search.unreadable.items()
+            if not namespace or place.home in ("", namespace)
+        ]:
+            found.notes.append(
+                f"Warning: {unreadable_text(unreadable)}, so this list may lack deletions that are in "
+                "progress, and what went with an object."
+            )
         found.notes += [] if rows else registry.prefix_hints()
         found.notes += (
             f"The deletion of {row.deletion.subject.place} began before what was read, so more may be gone."
@@ -95,6 +105,8 @@ def _make_row(registry: Registry, group: Group, timeline: str) -> _Row:
     current = registry.read(subject.place)
     if current is None:
         state = "deleted"
+    elif current.read_error:
+        state = "unreadable"
     elif subject.is_same(current):
         state = "terminating" if current.is_terminating else "restored"
     else:

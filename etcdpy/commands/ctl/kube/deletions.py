@@ -79,12 +79,17 @@ class Group:
         return not (self.cause.subject.place.home or self.concerns(namespace))
 
 
-def read_step(place: Place, written: KeyValue, read_previous: Callable[[], KeyValue]) -> Step | None:
+def read_step(
+    place: Place,
+    written: KeyValue,
+    read_previous: Callable[[], KeyValue],
+    read: Callable[[Place, KeyValue], KubeObject] = read_object,
+) -> Step | None:
     """Return the step that a write is, if any. A deletion has version 0, and a creation version 1."""
     is_put = written.version > 0
-    if is_put and (written.version == 1 or not read_object(place, written).is_terminating):
+    if is_put and (written.version == 1 or not read(place, written).is_terminating):
         return None
-    before = read_object(place, read_previous())
+    before = read(place, read_previous())
     return None if is_put and before.is_terminating else Step(written.mod_revision, before, is_put)
 
 

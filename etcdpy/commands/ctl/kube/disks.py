@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.ctl.kube import kinds
 from etcdpy.commands.ctl.kube.layout import Place
+from etcdpy.commands.ctl.kube.objects import unreadable_text
 from etcdpy.commands.ctl.kube.request import custom_kind
 from etcdpy.foundation.escaping import printable
 
@@ -37,6 +38,7 @@ def warn_about_disks(registry: Registry, namespace: str) -> None:
             is_endangered = deletions.includes(claim)
         else:  # a disk outlives its claim until it is detached
             place = _claim_of(volume)
+            deletions.note_if_unreadable(volume)
             is_endangered = namespace in ("", place.namespace) and deletions.releases(volume)
         if is_endangered:
             lines.append(f"Warning: the deletion of {place} erases its disk. To keep the disk:")
@@ -46,6 +48,16 @@ def warn_about_disks(registry: Registry, namespace: str) -> None:
         listing = shlex.join(["kubectl", "get", "pvc", *scope, "-o", _VOLUMES_OF_MARKED])
         lines.append("Warning: encryption hides which PVCs are terminating. To keep their disks:")
         lines.append(f"  {listing} | xargs -r -n1 kubectl patch pv -p {shlex.quote(_RETAIN)}")
+    if unreadable := [
+        subject
+        for subject in deletions.unreadable.values()
+        if not (subject.encryption_key and subject.place.resource == kinds.CLAIMS)  # it has its warning above
+    ]:
+        lines.append(
+            f"Warning: {unreadable_text(unreadable)}, so a deletion may be about to erase a disk. "
+            "Check `kubectl get pv,pvc -A`. To keep the disk of a volume:"
+        )
+        lines.append("  " + shlex.join(["kubectl", "patch", "pv/NAME", "-p", _RETAIN]))
     if lines:
         lines.append("Do that first. Until then, do not stop or restart a pod that uses such a PVC.")
         sys.stderr.writelines(f"{printable(line)}\n" for line in lines)
@@ -57,13 +69,23 @@ def _claim_of(volume: KubeObject) -> Place:
 
 
 class PendingDeletions:
-    """The objects that are terminating, or that will follow their namespace, CRD or owners."""
+    """The objects that are terminating, or that will follow their namespace, CRD or owners.
+
+    Attributes:
+        unreadable: the objects that an answer has depended on, and that may hide a deletion.
+    """
 
     def __init__(self, registry: Registry) -> None:
         self._registry = registry
         self._verdicts: dict[tuple[Place, str], bool] = {}
+        self.unreadable: dict[Place, KubeObject] = {}
+
+    def note_if_unreadable(self, subject: KubeObject) -> None:
+        if not subject.uid:
+            self.unreadable[subject.place] = subject
 
     def includes(self, subject: KubeObject) -> bool:
+        self.note_if_unreadable(subject)
         if subject.is_terminating or any(map(self._is_gone_or_going, subject.place.containers)):
             return True
         namespace = subject.place.namespace
@@ -75,9 +97,12 @@ class PendingDeletions:
         return bool(uid) and self._is_gone_or_going(_claim_of(volume), uid)
 
     @cached_property
+    def _crds(self) -> list[KubeObject]:
+        return list(self._registry.read_all(kinds.CRDS))
+
+    @cached_property
     def _kinds(self) -> list[kinds.Kind]:
-        crds = self._registry.read_all(kinds.CRDS)
-        return [*kinds.BUILT_IN.values(), *(custom_kind(crd, "") for crd in crds)]
+        return [*kinds.BUILT_IN.values(), *(custom_kind(crd, "") for crd in self._crds)]
 
     def _loses_owner(self, owner: Owner, namespace: str) -> bool:
         places = [
@@ -85,6 +110,9 @@ class PendingDeletions:
             for kind in self._kinds
             if kind.name == owner.kind
         ]
+        if not places:  # an unreadable CRD may define the owner's kind
+            for crd in self._crds:
+                self.note_if_unreadable(crd)
         return bool(places) and all(self._is_gone_or_going(place, owner.uid) for place in places)
 
     def _is_gone_or_going(self, place: Place, uid: str = "") -> bool:

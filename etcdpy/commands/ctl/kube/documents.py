@@ -15,7 +15,7 @@ Field = tuple[str, int]
 
 
 class Malformed(Exception):
-    """A value is not in a format of the API server."""
+    """A value is not in a format of the API server. The message, if any, is a clause about the object."""
 
 
 class Document:

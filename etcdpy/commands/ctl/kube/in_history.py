@@ -13,7 +13,7 @@ from etcdpy.commands.ctl.kube.deletions import is_routine
 from etcdpy.commands.ctl.kube.documents import PROTOBUF_MAGIC
 from etcdpy.commands.ctl.kube.layout import KUBE_SYSTEM, Layout, guess_layouts
 from etcdpy.commands.ctl.kube.live import Registry
-from etcdpy.commands.ctl.kube.objects import KubeObject, read_managers, recognize
+from etcdpy.commands.ctl.kube.objects import KubeObject, read_managers, recognize, unreadable_text
 from etcdpy.commands.ctl.kube.request import kube_command
 from etcdpy.foundation.escaping import printable
 from etcdpy.proto.kv_pb2 import KeyValue
@@ -37,6 +37,7 @@ def read_metadata(key: bytes, value: bytes | None) -> dict[str, object]:
         "owners": [f"{owner.kind}/{owner.name}" for owner in one.owners],
         "field_managers": read_managers(value),
         "encryption_key": one.encryption_key or None,
+        **({"read_error": one.read_error} if one.read_error else {}),
     }
 
 
@@ -49,6 +50,8 @@ def metadata_lines(key: bytes, value: bytes | None) -> list[str]:
     one = found[1]
     name = "/".join(filter(None, one.place[1:]))
     identity = f"uid {one.uid}" if one.uid else f"encrypted with {one.encryption_key}"
+    if one.read_error:
+        identity = f"unreadable ({one.read_error})"
     lines = {
         "object": f"{one.api_version} {one.kind} {name}, {identity}, {len(value):,} bytes".lstrip(),
         "state": "terminating" if one.is_terminating else "",
@@ -73,6 +76,8 @@ def add_advice(history: History, found: Findings) -> None:
     if one.is_terminating:
         verb = "is" if newest.is_put else "was"
         found.notes.append(f"{one.place} {verb} terminating. Kubernetes deletes that version if it returns.")
+    if one.read_error:
+        found.notes.append(f"Warning: {unreadable_text([one])}, so it may be terminating or have owners.")
     if is_alone and not newest.is_put:
         found.undelete_command = kube_command(registry, "undelete", *one.place.arguments, *source)
     if history.selection.is_prefix or (is_routine(one) and not newest.is_put):

@@ -39,6 +39,8 @@ class EndangeredObjects:
                 self._layouts.add(layout)
             elif one.encryption_key:
                 self._counts["encrypted, which hides owners"] += 1
+            elif one.read_error:
+                self._counts["unreadable, which hides owners"] += 1
 
     def find_problem(self) -> Problem | None:
         if not self._counts:

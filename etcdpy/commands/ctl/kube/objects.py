@@ -9,15 +9,16 @@ import hashlib
 import re
 import sys
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.commands.ctl.kube import kinds
-from etcdpy.commands.ctl.kube.documents import CBOR_MAGIC, Document, Malformed, decode_value
+from etcdpy.commands.ctl.kube.compression import FRAME_MAGIC, expand
+from etcdpy.commands.ctl.kube.documents import CBOR_MAGIC, PROTOBUF_MAGIC, Document, Malformed, decode_value
 from etcdpy.commands.ctl.kube.layout import Layout, Place, guess_layouts
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterator, Mapping, Sequence
 
     from etcdpy.commands.ctl.kube.documents import Field
     from etcdpy.proto.kv_pb2 import KeyValue
@@ -25,6 +26,9 @@ if TYPE_CHECKING:
 # The provider, its version, and the name of the key or of the KMS plugin.
 _ENCRYPTED: Final = re.compile(rb"k8s:enc:(\w+:v\d+:[^:]{1,253}):")
 _HELM_RECORD: Final = re.compile(r"sh\.helm\.release\.v1\.(\w.*)\.v([0-9]{1,9})")
+MALFORMED: Final = "its value is malformed, or is no Kubernetes object"
+# Unlike JSON, a value with one of these beginnings is Kubernetes' even if it cannot be decoded.
+_OWN_MAGICS: Final = (PROTOBUF_MAGIC, FRAME_MAGIC)
 _METADATA: Final = ("metadata", 1)
 _SPEC: Final = ("spec", 2)
 _STATUS: Final = ("status", 3)
@@ -86,6 +90,7 @@ class KubeObject:
     Attributes:
         is_terminating: it has the deletion mark, `deletionTimestamp`.
         encryption_key: the provider and the key's name; empty if the value is not encrypted.
+        read_error: why the value cannot be decoded, unless the reason is encryption.
         digest: identifies the bytes of a value without a uid.
         details: pairs of a name in `DETAILS` or `_helm_details`, and one of its values.
     """
@@ -101,6 +106,8 @@ class KubeObject:
     encryption_key: str = ""
     digest: bytes = b""
     details: tuple[tuple[str, str], ...] = ()
+    read_error: str = ""
+    mod_revision: int = field(default=0, compare=False)
 
     @property
     def is_malformed(self) -> bool:
@@ -136,9 +143,14 @@ class KubeObject:
 def read_object(place: Place, pair: KeyValue) -> KubeObject:
     """Return the object in any value."""
     value = pair.value
+    read_error = ""
     if not (key_name := encryption_key(value)):
-        with suppress(Malformed):
+        try:
             return _decode(place, pair)
+        except Malformed as error:
+            # The API server's own records, such as `masterleases`, have no uid. Nothing depends on them.
+            is_object = place.resource in kinds.BUILT_IN or place.crd is not None
+            read_error = str(error) or (MALFORMED if is_object else "")
     return KubeObject(
         place,
         kinds.BUILT_IN[place.resource].name if place.resource in kinds.BUILT_IN else place.kind_word,
@@ -146,12 +158,20 @@ def read_object(place: Place, pair: KeyValue) -> KubeObject:
         create_revision=pair.create_revision,
         encryption_key=key_name,
         digest=hashlib.sha256(value).digest(),
+        read_error=read_error,
     )
+
+
+def unreadable_text(subjects: Sequence[KubeObject]) -> str:
+    """Return a clause that names the first of these objects, which have no uid, and counts the others."""
+    first = subjects[0]
+    others = f" and {len(subjects) - 1:,} more" if len(subjects) > 1 else ""
+    return f"{first.place} ({first.read_error or 'it is encrypted'}){others} cannot be read"
 
 
 def recognize(pair: KeyValue) -> tuple[Layout, KubeObject] | None:
     """Return the object under an unknown prefix, or None unless both key and value are Kubernetes'."""
-    if not pair.value.startswith((b"k8s", b"{", CBOR_MAGIC)):
+    if not pair.value.startswith((b"k8s", b"{", CBOR_MAGIC, FRAME_MAGIC)):
         return None
     for layout, place in guess_layouts(pair.key):
         found = read_object(place, pair)
@@ -159,7 +179,8 @@ def recognize(pair: KeyValue) -> tuple[Layout, KubeObject] | None:
             fits = found.api_version.partition("/")[0] == place.resource.partition("/")[0]
         else:
             fits = found.kind == kinds.BUILT_IN[place.resource].name
-        if found.encryption_key or (found.uid and fits):
+        is_unreadable = found.read_error and pair.value.startswith(_OWN_MAGICS)
+        if found.encryption_key or is_unreadable or (found.uid and fits):
             return layout, found
     return None
 
@@ -177,7 +198,7 @@ def read_managers(value: bytes) -> list[str]:
         return entry.child(("time", 4)).number(("seconds", 1)), entry.text(("time", 4))
 
     with suppress(Malformed):
-        entries = decode_value(value)[2].child(_METADATA).children(("managedFields", 17))
+        entries = decode_value(expand(value))[2].child(_METADATA).children(("managedFields", 17))
         newest = sorted(entries, key=time_of, reverse=True)
         return list(dict.fromkeys(one.text(("manager", 1)) for one in newest))
     return []
@@ -186,7 +207,7 @@ def read_managers(value: bytes) -> list[str]:
 def read_generation(value: bytes) -> int:
     """Return the number that rises with each change of the spec; 0 if the object has none."""
     with suppress(Malformed):
-        return decode_value(value)[2].child(_METADATA).number(("generation", 7))
+        return decode_value(expand(value))[2].child(_METADATA).number(("generation", 7))
     return 0
 
 
@@ -197,7 +218,8 @@ def helm_record(place: Place) -> tuple[str, int] | None:
 
 
 def _decode(place: Place, pair: KeyValue) -> KubeObject:
-    api_version, kind, body = decode_value(pair.value)
+    content = expand(pair.value)
+    api_version, kind, body = decode_value(content)
     metadata = body.child(_METADATA)
     uid = metadata.text(("uid", 5))
     if not (kind and uid):
@@ -213,20 +235,22 @@ def _decode(place: Place, pair: KeyValue) -> KubeObject:
         is_terminating=bool(metadata.values(("deletionTimestamp", 9))),
         is_leased=bool(pair.lease),
         create_revision=pair.create_revision,
-        details=(*details, *_helm_details(place, pair.value, metadata)),
+        details=(*details, *_helm_details(place, content, metadata)),
+        mod_revision=pair.mod_revision,
     )
 
 
 def _helm_details(place: Place, value: bytes, metadata: Document) -> Iterator[tuple[str, str]]:
     if helm_record(place):
         yield "release_status", metadata.lookup(("labels", 11), "status")
+        yield "release_modified_at", metadata.lookup(("labels", 11), "modifiedAt")
     elif b"meta.helm.sh/release-name" in value:
         for detail, suffix in (("release", "name"), ("release_namespace", "namespace")):
             yield detail, sys.intern(metadata.lookup(("annotations", 12), f"meta.helm.sh/release-{suffix}"))
 
 
 def _read_owner(entry: Document) -> Owner:
-    kind, name, uid = (sys.intern(entry.text(field)) for field in (("kind", 1), ("name", 3), ("uid", 4)))
+    kind, name, uid = (sys.intern(entry.text(part)) for part in (("kind", 1), ("name", 3), ("uid", 4)))
     api_version = sys.intern(entry.text(("apiVersion", 5)))
     return Owner(kind, name, uid, bool(entry.number(("controller", 6))), api_version)
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.client.errors import CompactedError
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.ctl.kube.compression import FRAME_MAGIC
 from etcdpy.commands.ctl.kube.decision import STILL_TERMINATING, Omission
 from etcdpy.commands.ctl.kube.deletions import Deletion, choose_deletion, find_deletions
 from etcdpy.commands.ctl.kube.kinds import CRDS, NAMESPACES
@@ -302,10 +303,14 @@ class NamedPast(Past):
             not one.place.namespace for one in select(root, self._objects.values()) if one is not root
         ):
             rows = self._values.execute(f"{query} IS NOT NULL")
-        else:  # only a reference to the root leads elsewhere, and each format spells its uid out
-            referring = "SELECT undecoded_namespace FROM pairs WHERE instr(pair, ?)"
-            rows = self._values.execute(f"{query} IN ({referring})", (root.uid.encode(),))
+        else:  # only a reference to the root leads elsewhere, and only compression hides its uid
+            referring = "SELECT undecoded_namespace FROM pairs WHERE instr(pair, ?) OR instr(pair, ?)"
+            rows = self._values.execute(f"{query} IN ({referring})", (root.uid.encode(), FRAME_MAGIC))
         for pair in (KeyValue.FromString(data) for (data,) in rows):
             if (place := self._registry.layout.place(pair.key)) is not None:
                 self._objects[place] = read_object(place, pair)
+        if root.place.resource != NAMESPACES:
+            self.encrypted.update(
+                old.place for old in self._objects.values() if old.read_error and not old.is_leased
+            )
         return select(root, self._objects.values())

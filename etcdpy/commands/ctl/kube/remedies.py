@@ -45,7 +45,11 @@ def helm_remedies(kept: Sequence[KubeObject], live: Mapping[Place, KubeObject]) 
     for subject in (*kept, *live.values()):
         if record := helm_record(subject.place):
             name, number = record
-            releases[subject.place.namespace, name][number] = subject
+            records = releases[subject.place.namespace, name]
+            # An undelete writes the records in another order than Helm did, so the old version says more.
+            old = records.get(number)
+            if old is None or not subject.uid or (old.uid, old.details) != (subject.uid, subject.details):
+                records[number] = subject
     installed = {(subject.detail("release_namespace"), subject.detail("release")) for subject in kept}
     places = {subject.place for subject in kept}
     for (namespace, name), records in sorted(releases.items()):
@@ -54,15 +58,16 @@ def helm_remedies(kept: Sequence[KubeObject], live: Mapping[Place, KubeObject]) 
         is_stuck = status == "uninstalling" and newest.place in places
         if is_stuck or (status in ("uninstalling", "uninstalled") and (namespace, name) in installed):
             problem = f"Helm has the release {name} as {status}. Repair it"
-        elif newest.encryption_key and newest.place not in live:
+        elif not newest.uid and (newest.place not in live or (namespace, name) in installed):
+            cause = "Encryption" if newest.encryption_key else "An unreadable record"
             problem = (
-                f"Encryption hides the status of the release {name}. If `helm history` shows it as "
-                "uninstalling, roll it back to its last deployed revision"
+                f"{cause} hides the status of the release {name}. If `helm history` shows it as "
+                "uninstalling or uninstalled, roll it back to its last deployed revision"
             )
         else:
             continue
         # After a failed upgrade, an older record is still the deployed one.
-        deployed = [number for number in records if records[number].detail("release_status") == "deployed"]
+        deployed = [number for number in records if _was_deployed(records[number], newest)]
         # A new installation counts from 1 again, so the highest number can be older work.
         later = [number for number in deployed if records[number].place not in places]
         target = max(later or deployed or records)
@@ -81,3 +86,21 @@ def helm_remedies(kept: Sequence[KubeObject], live: Mapping[Place, KubeObject]) 
                 f"Helm's records of the release {name} in {namespace} are missing. After `helm uninstall`, "
                 "pass --revisions with a span that includes their Secrets."
             )
+
+
+def _was_deployed(record: KubeObject, newest: KubeObject) -> bool:
+    """Return whether a record was the deployed one when the release was uninstalled.
+
+    `helm uninstall --keep-history` marks the newest record as uninstalled, and then the deployed one as
+    superseded. An upgrade supersedes a record before its last write of the newer one.
+    """
+    status = record.detail("release_status")
+    if status == "superseded" and newest.detail("release_status") == "uninstalled":
+        return _written_at(record) > _written_at(newest)
+    return status == "deployed"
+
+
+def _written_at(record: KubeObject) -> tuple[float, int]:
+    """Return a key that orders Helm's writes. Its label has only seconds, but survives a migration."""
+    seconds = record.detail("release_modified_at")
+    return float(seconds) if seconds.isdecimal() else 0, record.mod_revision

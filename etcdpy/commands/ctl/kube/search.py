@@ -11,6 +11,8 @@ from etcdpy.commands.ctl.history.changes import Findings
 from etcdpy.commands.ctl.history.cluster import UNCONFIRMED, ClusterChanges
 from etcdpy.commands.ctl.history.report import gap_text
 from etcdpy.commands.ctl.kube.deletions import Deletion, Step, pair_steps, read_step
+from etcdpy.commands.ctl.kube.objects import KubeObject, read_object
+from etcdpy.commands.ctl.kube.selection import is_bookkeeping
 from etcdpy.commands.ctl.kube.snapshot import search_snapshot
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -31,6 +33,7 @@ class DeletionSearch(ClusterChanges):
 
     Attributes:
         since_ns: the time of `--since`, after `run`. Older steps are kept, because they explain later ones.
+        unreadable: the objects of which a searched version could not be decoded.
     """
 
     def __init__(
@@ -43,6 +46,7 @@ class DeletionSearch(ClusterChanges):
     ) -> None:
         super().__init__(history, with_values=False)
         self.since_ns = 0
+        self.unreadable: dict[Place, KubeObject] = {}
         self._layout = layout
         self._with_events = with_events
         self._on_write = on_write
@@ -70,10 +74,16 @@ class DeletionSearch(ClusterChanges):
             return None
         if self._on_write is not None:
             self._on_write(written)
-        return read_step(place, written, read_previous)
+        return read_step(place, written, read_previous, self._read_object)
 
     def add(self, steps: Iterable[Step | None]) -> None:
         self._steps.update(((step.revision, step.before.place), step) for step in steps if step is not None)
+
+    def _read_object(self, place: Place, pair: KeyValue) -> KubeObject:
+        subject = read_object(place, pair)
+        if subject.read_error and not is_bookkeeping(subject):
+            self.unreadable[place] = subject
+        return subject
 
     def _search(self, _limit: int, after: int, last: int | None) -> Findings:
         after = max(after, self._history.oldest_revision())

@@ -183,6 +183,6 @@ class SpanPast(Past):
             place = self._registry.layout.place(pair.key)
             if is_needed and pair.version and place is not None and self._may_belong(place):
                 subject = read_object(place, pair)
-                if subject.encryption_key and not subject.is_leased:
+                if (subject.encryption_key or subject.read_error) and not subject.is_leased:
                     self.encrypted.add(place)
                 yield Version(subject, pair.mod_revision, end)

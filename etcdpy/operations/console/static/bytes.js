@@ -10,7 +10,7 @@ const HIDDEN = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
 const PIECE = 8192;
 
 /** Return a Uint8Array as a byte string. */
-function fromArray(array) {
+export function fromArray(array) {
   const pieces = [];
   for (let start = 0; start < array.length; start += PIECE) {
     pieces.push(String.fromCharCode(...array.subarray(start, start + PIECE)));

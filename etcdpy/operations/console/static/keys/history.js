@@ -5,6 +5,7 @@ import {button, element, replaceChildren} from "../dom.js";
 import {link} from "../location.js";
 import {readKey, saveValue} from "./changes.js";
 import {comparison} from "./comparison.js";
+import {expand} from "./compression.js";
 
 /** Return a section with the history. `current` is the KeyValue of the key, null if it is deleted. */
 export function historyView(current, parameters, {open, onRestored, signal}) {
@@ -31,9 +32,10 @@ export function historyView(current, parameters, {open, onRestored, signal}) {
         onRestored();
       }
     };
+    const contents = [old, current].map(async (version) => version && (await expand(version.value)).content);
     replaceChildren(
       compared,
-      comparison(old?.value ?? null, current?.value ?? null, [`Revision ${compare}`, "Shown version"]),
+      comparison(...(await Promise.all(contents)), [`Revision ${compare}`, "Shown version"]),
       old !== null && !parameters.revision && button("Restore this version", restore, {class: "edit-only"}),
     );
   }

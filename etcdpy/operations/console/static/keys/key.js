@@ -35,7 +35,7 @@ export async function showKey(container, parameters, {open, reloadList, signal})
       title,
       current === null ? element("p", {class: "empty"}, "The key does not exist at this revision.") : [
         metadata(current),
-        valueView(current.value, fileName(key), !revision && editButtons(current, reload, reloadWithList)),
+        await valueView(current.value, fileName(key), !revision && editButtons(current, reload, reloadWithList)),
       ],
       historyView(current, parameters, {open, onRestored: current ? reload : reloadWithList, signal}),
     );

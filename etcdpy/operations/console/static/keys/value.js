@@ -2,6 +2,7 @@
 
 import {toArray} from "../bytes.js";
 import {button, element, notify, replaceChildren} from "../dom.js";
+import {expand} from "./compression.js";
 import {FORMATS, bestFormat} from "./formats.js";
 import {withPlainLineEnds} from "./line_ends.js";
 
@@ -10,7 +11,8 @@ const SHOWN_FIRST = 50_000;
 const SHOWN_MAX = 1_000_000;
 
 /** Return the elements of a value. `name` is the name of the downloaded file, `buttons` are added to the toolbar. */
-export function valueView(bytes, name, buttons) {
+export async function valueView(bytes, name, buttons) {
+  const {content, note} = await expand(bytes);
   const shown = element("div");
   let text = null;
   const select = element(
@@ -20,11 +22,11 @@ export function valueView(bytes, name, buttons) {
       return element("option", {value: format}, title);
     }),
   );
-  select.value = bestFormat(bytes);
+  select.value = bestFormat(content);
 
   function draw(length = SHOWN_FIRST) {
     const {title, convert} = FORMATS[select.value];
-    text = convert(bytes);
+    text = convert(content);
     if (text === null) {
       replaceChildren(shown, element("p", {class: "empty"}, `The value is not ${title}.`));
       return;
@@ -48,6 +50,7 @@ export function valueView(bytes, name, buttons) {
       button("Download", () => download(bytes, name)),
       buttons,
     ),
+    note !== "" && element("p", {class: "hint"}, note),
     shown,
   ];
 }
