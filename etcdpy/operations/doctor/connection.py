@@ -88,16 +88,33 @@ def _handshake_failure(error: OSError, dialer: Dialer) -> Failure:
         return _client_failure(dialer)
     if "wrong version number" in reason or "record layer" in reason:
         return Failure(Cause.SERVER_HAS_NO_TLS)
+    response = None
     if "alert" not in reason:  # a server without TLS may also close the connection, or wait for more data
         with dialer.connect() as connection:
             connection.settimeout(dialer.timeout_s / 2)
-            if _is_http2(_greet(connection) or b""):
-                return Failure(Cause.SERVER_HAS_NO_TLS)
+            response = _greet(connection)
+        if _is_http2(response or b""):
+            return Failure(Cause.SERVER_HAS_NO_TLS)
     if isinstance(error, TimeoutError):
         return Failure(Cause.NO_RESPONSE)
-    return (
-        _client_failure(dialer) if _has_asked_for_certificate(dialer) else Failure(Cause.TLS_FAILED, reason)
-    )
+    if _has_asked_for_certificate(dialer):
+        return _client_failure(dialer)
+    if response == b"" and _closes_unasked(dialer):
+        return Failure(Cause.NOT_ETCD, "it closes the connection")
+    return Failure(Cause.TLS_FAILED, reason)
+
+
+def _closes_unasked(dialer: Dialer) -> bool:
+    """Return whether the server closes a connection on which it has received nothing.
+
+    A forwarder such as Docker's does so while nothing listens behind it. A TLS server waits for the client.
+    """
+    with dialer.connect() as connection:
+        connection.settimeout(dialer.timeout_s / 2)
+        try:
+            return not connection.recv(1)
+        except OSError as error:
+            return isinstance(error, ConnectionError)
 
 
 def _has_asked_for_certificate(dialer: Dialer) -> bool:

@@ -4,10 +4,11 @@ from dataclasses import replace
 
 import pytest
 
+from etcdpy.operations.doctor.causes import Cause
 from etcdpy.operations.doctor.metrics import parse_metrics
 from etcdpy.operations.doctor.report import Severity
 from etcdpy.server.report.container import has_container_network
-from tests.operations.doctor.test_rules import codes, member, report
+from tests.operations.doctor.test_rules import codes, member, report, silent
 
 FLAGS = {"listen-client-urls": "http://0.0.0.0:2379", "listen-peer-urls": "http://0.0.0.0:2380"}
 
@@ -33,6 +34,22 @@ def test_the_compose_cluster_is_healthy_and_its_open_ports_are_notes(reached_at)
     assert clients.startswith("Clients of m1, m2, m3 need no login.")
     assert "ETCDPY_PUBLISH_IP=127.0.0.1" in clients
     assert peers.startswith("Peers of m1, m2, m3 need no certificate")
+
+
+@pytest.mark.parametrize(
+    ("cause", "is_inside", "is_open"),
+    [(Cause.UNKNOWN_NAME, False, False), (Cause.CLOSED_PORT, True, False), (Cause.CLOSED_PORT, False, True)],
+)
+def test_members_that_are_not_reached_are_judged_by_their_peers(cause, is_inside, is_open):
+    hidden = [
+        replace(silent(number, cause), peer_urls=(f"http://m{number}:2380",), peer_ports={})
+        for number in (2, 3)
+    ]
+    assert ("open-peer-port" in codes(contained(1), *hidden, has_container_network=is_inside)) == is_open
+    found = report(contained(1, has_container_network=False), *hidden)
+    assert {(2,), (3,)} <= {
+        finding.member_ids for finding in found.findings if finding.code == "open-peer-port"
+    }
 
 
 def test_a_login_or_certificates_leave_no_note():

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from etcdpy.client import Client, rpcs
+from etcdpy.operations.doctor.rules.remedies import RECOVER
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.ports import free_ports
 from tests.operations.doctor.stage import IMPATIENT, finding, wait_for
@@ -178,8 +179,8 @@ def test_a_lost_majority_is_recovered(own_stage):
         application.write()  # the survivor misses these revisions
         application.write()
         cluster.kill_all()
-        remedy = finding(patient.examine("closed-port", *IMPATIENT), "closed-port")["remedy"]
-        (command,) = re.findall(r"`etcdpyutl (.+?)`", remedy)
+        patient.examine("closed-port", *IMPATIENT)
+        (command,) = re.findall(r"`etcdpyutl (.+?)`", RECOVER)
         values = {
             "SOURCE...": directory,
             "--data-dir=DIR": f"--data-dir={directory}",

@@ -175,11 +175,11 @@ def test_the_writes_of_the_other_side_are_copied_before_its_data_is_moved(expect
 
 
 @pytest.mark.parametrize("cause", [Cause.CLOSED_PORT, Cause.NO_RESPONSE])
-def test_a_cluster_in_which_no_member_responds_leads_to_the_page_on_the_quorum(cause):
-    seen = Observations(now=NOW, endpoints=(silent(1, cause).contact,))
-    (finding,) = judge(seen).findings
-    assert finding.code == cause
-    assert "docs/operate/disaster-recovery.md" in finding.remedy
+def test_endpoints_that_may_be_mistyped_get_no_advice_to_recover(cause):
+    seen = Observations(now=NOW, endpoints=(silent(1, cause).contact, silent(2, cause).contact))
+    findings = judge(seen).findings
+    assert {finding.code for finding in findings} == {cause}
+    assert not any("recover" in finding.remedy for finding in findings)
 
 
 def test_a_member_of_another_history_gets_that_remedy_instead_of_a_restart():

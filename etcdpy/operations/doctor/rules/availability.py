@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
-from etcdpy.operations.doctor.causes import Cause
-from etcdpy.operations.doctor.pages import page_of
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.backup import is_backup_learner
 from etcdpy.operations.doctor.rules.damage import is_halted
@@ -19,9 +17,6 @@ if TYPE_CHECKING:
 
     from etcdpy.operations.doctor.observations import Observations
 
-# How a member that has stopped, or has restarted without a quorum, appears to a client.
-_WITHOUT_QUORUM: Final = (Cause.CLOSED_PORT, Cause.NO_RESPONSE)
-
 
 def check_endpoints(seen: Observations) -> Iterator[Finding]:
     """Report a failed login, and failed or unexamined endpoints that are not already reported as members."""
@@ -30,13 +25,7 @@ def check_endpoints(seen: Observations) -> Iterator[Finding]:
     has_status = any(contact.status for contact in seen.endpoints)  # otherwise `check_quorum` reports it
     for contact in seen.endpoints:
         if (failure := contact.failure) is not None and contact not in of_members:
-            remedy = failure.remedy
-            if failure.cause in _WITHOUT_QUORUM and all(one.failure for one in seen.endpoints):
-                remedy += (
-                    " Only if half of the voters or more have lost their data for good "
-                    f"({page_of('no-quorum')}): {RECOVER}"
-                )
-            yield Finding(level, failure.cause, f"{contact.url}: {failure.text}.", remedy)
+            yield Finding(level, failure.cause, f"{contact.url}: {failure.text}.", failure.remedy)
         elif has_status and contact.status is None and contact not in of_members:
             yield _not_examined(contact.url, contact.refusal)
     if (failure := seen.login_failure) is not None:

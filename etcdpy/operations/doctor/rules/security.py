@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.operations.doctor.causes import Cause
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.timing import DAY_S, span_text
 from etcdpy.state.cluster.urls import Url, valid_urls
@@ -144,13 +145,25 @@ def _open_peer_urls(member: SeenMember) -> list[Url]:
 
 def _is_internal(member: SeenMember, advertised: Iterable[str], seen: Observations) -> bool:
     """Return whether a member is in a container network, and advertises only names of containers."""
-    if member.metrics is None or not member.metrics.has_container_network:
+    if not _has_container_network(member, seen):
         return False
     urls, contact = valid_urls(advertised), member.contact
     reached = valid_urls([contact.url] if contact is not None and contact.failure is None else [])
     if not seen.has_container_network and {url.host for url in reached} & {url.host for url in urls}:
         return False  # a name that works outside of containers belongs to a machine
     return bool(urls) and all(_CONTAINER_NAME.fullmatch(url.host) and not url.is_local for url in urls)
+
+
+def _has_container_network(member: SeenMember, seen: Observations) -> bool:
+    """Return what a member reports. One that doctor cannot reach is judged by its peers."""
+    if member.metrics is not None:
+        return member.metrics.has_container_network
+    # The host of a Compose cluster cannot resolve the members' names, and reaches only the given endpoints.
+    failure = member.contact.failure if member.contact else None
+    if failure is None or not (failure.cause is Cause.UNKNOWN_NAME or seen.has_container_network):
+        return False
+    reached = [peer for peer in seen.members if peer.metrics is not None]
+    return bool(reached) and all(_is_internal(peer, peer.peer_urls, seen) for peer in reached)
 
 
 def _is_client_port_internal(member: SeenMember, seen: Observations) -> bool:
