@@ -659,24 +659,33 @@ async def member(config: Config | None = None) -> AsyncIterator[Server]:
 
 
 def run(
-    config: Config, log: Logger, root_password: str = "", on_ready: Callable[[Server], None] | None = None
+    config: Config,
+    log: Logger,
+    root_password: str = "",
+    on_ready: Callable[[Server], None] | None = None,
+    on_failure: Callable[[str], None] = lambda _cause: None,
 ) -> int:
     """Run a member until a signal stops it, and return the exit status of the command.
 
     Args:
         on_ready: called when the member has begun to serve clients.
+        on_failure: called with the cause after the last log line, if the member cannot start or go on.
     """
     process.raise_descriptor_limit()
     save_address_space()
     if descriptors_max() <= RESERVED_DESCRIPTORS:
         limits = {"limit": descriptors_max(), "recommended-limit": RESERVED_DESCRIPTORS}
-        log.fatal("file descriptor limit of etcd process is too low; please set higher", **limits)
+        cause = "file descriptor limit of etcd process is too low; please set higher"
+        try:
+            log.fatal(cause, **limits)
+        finally:
+            on_failure(cause)
     # Limits how long a thread that finishes disk I/O waits for the event loop to release the GIL.
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     gc.freeze()
     gc.set_threshold(GC_THRESHOLD)
     gc.enable()
-    result = process.run(_run(config, log, root_password, on_ready))
+    result = process.run(_run(config, log, root_password, on_ready, on_failure))
     return process.end_by(result) if isinstance(result, signal.Signals) else result
 
 
@@ -685,7 +694,11 @@ def _exit_status(error: Exception) -> int:
 
 
 async def _run(
-    config: Config, log: Logger, root_password: str, on_ready: Callable[[Server], None] | None
+    config: Config,
+    log: Logger,
+    root_password: str,
+    on_ready: Callable[[Server], None] | None,
+    on_failure: Callable[[str], None],
 ) -> signal.Signals | int:
     loop = asyncio.get_running_loop()
     faults = ExceptionHandler(log)
@@ -706,11 +719,9 @@ async def _run(
     try:
         server = starting.result()
     except StartError as error:
-        text = error_text(error)
-        if isinstance(error, _DAMAGED_DATA):
-            text = with_way_out(text, config.data_dir, config.wal_dir)
-        text = with_archive(text, config.backup_url)
-        log.error("failed to start etcd", error=with_database_reminder(text, where.backend))
+        text = _start_error_text(error, config)
+        log.error("failed to start etcd", error=text)
+        on_failure(text)
         return _exit_status(error)
     except Exception as error:
         crash_note.write(error)
@@ -741,7 +752,17 @@ async def _run(
     log.info("closing etcd server", **identity)
     await server.stop()
     log.info("closed etcd server", **identity)
-    return signalled.result() if signalled.done() else _exit_status(server.failed.result())
+    if signalled.done():
+        return signalled.result()
+    on_failure(error_text(server.failed.result()))
+    return _exit_status(server.failed.result())
+
+
+def _start_error_text(error: Exception, config: Config) -> str:
+    text = error_text(error)
+    if isinstance(error, _DAMAGED_DATA):
+        text = with_way_out(text, config.data_dir, config.wal_dir)
+    return with_database_reminder(with_archive(text, config.backup_url), bootstrap.layout(config).backend)
 
 
 def _peer_tls(config: Config, log: Logger) -> PeerTls | None:

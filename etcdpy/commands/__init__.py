@@ -1,6 +1,7 @@
 """The programs that users run. They parse arguments, call into other packages, and print the results.
 
     cli             `etcdpy`: reads the configuration and runs a member through `etcdpy.embed`
+    quiet_log       its log on a terminal if it has no settings; `failed_start` explains a failure there
     container       the image's entry point, which prepares the environment for `cli`
     container_*     its choice of a volume, and what `deploy/compose` runs in the image
     config_check    `etcdpy --check-config`

@@ -14,6 +14,7 @@ import socket
 import sys
 import threading
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.foundation.systems import NEEDS_UNIX, is_unix
@@ -21,7 +22,9 @@ from etcdpy.foundation.systems import NEEDS_UNIX, is_unix
 if not is_unix():
     raise SystemExit(NEEDS_UNIX.format("The etcdpy server"))
 
+from etcdpy.commands import failed_start, quiet_log
 from etcdpy.commands.commandline.programs import find_program
+from etcdpy.commands.commandline.slips import server_advice
 from etcdpy.config import help as config_help
 from etcdpy.config import image_variables
 from etcdpy.config import validation as config_rules
@@ -68,8 +71,12 @@ def run_command(arguments: list[str], root_password: str) -> int:
         return run_proxy(arguments[0], arguments[1:])
     if elsewhere := find_program(arguments):
         return exit_with_message(elsewhere, EXIT_BAD_SETTINGS)
+    advice = server_advice(arguments)
+    if advice and os.isatty(2):
+        return exit_with_message(advice, EXIT_BAD_SETTINGS)
     with ignoring_hangups():
-        return run_member(arguments, root_password)
+        code = run_member(arguments, root_password)
+    return exit_with_message(advice, code) if advice else code
 
 
 @contextmanager
@@ -88,14 +95,17 @@ def ignoring_hangups() -> Iterator[None]:
 def run_member(arguments: list[str], root_password: str) -> int:
     messages: list[DeferredLog] = []
     is_check = False
+    is_quiet = not root_password and quiet_log.is_wanted(arguments)  # loading removes some variables
     try:
         is_check = parse_arguments(arguments).get(CHECK_CONFIG, False)
         config = load_settings(arguments, messages)
         if is_check:
             return check_config(config, messages)
-        log = open_log(config)
+        log = open_log(config, is_quiet=is_quiet)
     except UsageError as error:
         lines = (str(error), error.hint, config_help.USAGE)
+        if os.isatty(2):  # a person looks at the last lines
+            lines = (config_help.USAGE, str(error), error.hint or "`etcdpy --help` lists the flags.")
         return exit_with_message("\n".join(filter(None, lines)), EXIT_USAGE)
     except HelpRequested:
         sys.stdout.write(config_help.help_text() + "\n")
@@ -124,7 +134,8 @@ def run_member(arguments: list[str], root_password: str) -> int:
     from etcdpy import embed
     from etcdpy.commands import greeting
 
-    return embed.run(config, log, root_password, greeting.greet if greeting.is_wanted(config) else None)
+    on_ready = greeting.greet if greeting.is_wanted(config) else None
+    return embed.run(config, log, root_password, on_ready, partial(failed_start.explain_failure, config))
 
 
 def load_settings(arguments: Sequence[str], messages: list[DeferredLog]) -> Config:
@@ -180,12 +191,12 @@ def exit_with_message(text: str, code: int) -> int:
     return code
 
 
-def open_log(config: Config) -> Logger:
+def open_log(config: Config, *, is_quiet: bool = False) -> Logger:
     from etcdpy.foundation.memory import save_address_space  # slow to import
 
     save_address_space()  # must run before the first thread (the log writer) starts
     try:
-        return Logger.from_config(config)
+        return quiet_log.open_quiet_log() if is_quiet else Logger.from_config(config)
     except BadLogSetting as error:
         raise ConfigError(str(error)) from error
 
@@ -205,11 +216,14 @@ def reject_settings(
     if not log.is_enabled_for(Level.WARN):
         log = open_logger()
     log_start(log, arguments, messages)
-    if isinstance(error, ShadowedVariable):
-        log.fatal(str(error), environment_variable=error.variable)
-    log.warn("failed to verify flags", **error.fields)
-    if isinstance(error, config_rules.UnsetAdvertiseClientUrls):
-        log.warn("advertise client URLs are not set", error=str(error))
+    try:
+        if isinstance(error, ShadowedVariable):
+            log.fatal(str(error), environment_variable=error.variable)
+        log.warn("failed to verify flags", **error.fields)
+        if isinstance(error, config_rules.UnsetAdvertiseClientUrls):
+            log.warn("advertise client URLs are not set", error=str(error))
+    finally:
+        failed_start.explain_settings(error)
     return EXIT_BAD_SETTINGS
 
 

@@ -11,7 +11,7 @@ from etcdpy.config.value_types import BOOL, DURATION, MILLISECONDS
 from etcdpy.foundation.durations import NANOSECONDS, parse_duration
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Collection, Iterable
 
     from etcdpy.config.value_types import ValueType
 
@@ -24,6 +24,20 @@ OBSOLETE_KEYS = {
     "ca-file": "use trusted-ca-file",
 }
 REMOVED = "etcd no longer has this setting; remove it"
+# Flags of other servers and of `etcdpyctl`, with a hint for each group.
+FOREIGN_FLAGS = {
+    ("p", "port", "host", "bind", "listen", "addr", "address", "bind-addr", "ip", "client-port", "url"): (
+        "did you mean --listen-client-urls=http://127.0.0.1:PORT? Give --advertise-client-urls that URL too"
+    ),
+    ("peer-port", "peer-addr", "peer-bind-addr"): "did you mean --listen-peer-urls=http://127.0.0.1:PORT?",
+    ("d", "dir", "data", "db", "path", "directory"): "did you mean --data-dir?",
+    ("c", "f", "conf"): "did you mean --config-file?",
+    ("debug", "verbose"): "did you mean --log-level=debug?",
+    ("cacert", "ca-file"): "did you mean --trusted-ca-file?",
+    ("endpoint", "endpoints", "user", "write-out"): "this is the server; the client is etcdpyctl",
+}
+# More flags than this are no suggestion.
+SUGGESTIONS_MAX = 3
 TYPE_HINTS = {
     "string": "put the value in quotes",
     "[]string": 'write a list of strings: ["a", "b"]',
@@ -38,6 +52,19 @@ def closest(written: str, names: Iterable[str]) -> str | None:
     by_letters = {_letters(name): name for name in names}
     found = difflib.get_close_matches(_letters(written), by_letters, 1, SIMILARITY_MIN)
     return by_letters[found[0]] if found else None
+
+
+def flag_hint(written: str, names: Collection[str]) -> str:
+    """Return a hint for an unknown flag, or ""."""
+    if meant := closest(written, names):
+        return f"did you mean --{meant}?"
+    for foreign, hint in FOREIGN_FLAGS.items():
+        if written in foreign:
+            return hint
+    longer = [name for name in names if name.startswith(written)] or [
+        name for name in names if f"-{written}-" in f"-{name}-"
+    ]
+    return f"did you mean --{' or --'.join(longer)}?" if 0 < len(longer) <= SUGGESTIONS_MAX else ""
 
 
 def _letters(name: str) -> str:

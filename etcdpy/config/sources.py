@@ -20,7 +20,7 @@ from etcdpy.config.flags import (
     PEER_URL_DEFAULT,
     variable_of,
 )
-from etcdpy.config.hints import closest, text_hint
+from etcdpy.config.hints import closest, flag_hint, text_hint
 from etcdpy.config.settings import PEER_TIMEOUT_MIN_S, Config
 from etcdpy.config.value_types import BOOL, REPEATED, STRING, BadValue, ConfigError, ValueType
 from etcdpy.foundation.redaction import hide_in_arguments, hide_in_setting, looks_secret
@@ -173,8 +173,7 @@ def parse_arguments(arguments: Sequence[str]) -> dict[str, Any]:
         if value_type is None:
             if name in ("h", "help"):
                 raise HelpRequested
-            meant = closest(name, [*FLAGS, *COMMAND_FLAGS])
-            hint = "" if meant is None else f"did you mean --{meant}?"
+            hint = flag_hint(name, [*FLAGS, *COMMAND_FLAGS])
             raise UsageError(f"flag provided but not defined: {hide_secrets(['-' + name])[0]}", hint)
         if not equals:
             if value_type.is_bool:

@@ -1,7 +1,9 @@
 """Shared by `etcdpyctl`, `etcdpyutl` and the proxies. The server's flags are in `etcdpy.config`.
 
 parser          commands, flags and their parsing, with the syntax and errors of Go's cobra
-programs        which program has each of etcdpy's own commands
+programs        which program has each command
+slips           what a mistyped flag or command probably stands for
+plain_lines     log lines for a terminal
 help            help pages and usage errors
 completion      shell completion scripts
 errors          exit codes, and the exception that ends a command

@@ -7,7 +7,18 @@ from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_ERROR
-from etcdpy.commands.commandline.parser import Command, Flag, UsageError, help_command, help_flag, value_text
+from etcdpy.commands.commandline.parser import (
+    Command,
+    Flag,
+    HelpRequested,
+    UsageError,
+    help_command,
+    help_flag,
+    subcommand_advice,
+    value_text,
+)
+from etcdpy.foundation.escaping import printable
+from etcdpy.foundation.redaction import hide_in_setting
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -41,7 +52,17 @@ def report_usage_error(root: Command, error: UsageError, ending: str = "") -> in
         return 0
     usage = error.hint if error.command is None else usage_text(root, error.command)
     sys.stderr.write(f"Error: {error}\n{usage}\n{ending}")
+    if error.advice:
+        sys.stderr.write(f"{error.advice}\n")
     return EXIT_ERROR
+
+
+def report_unknown_subcommand(request: HelpRequested) -> None:
+    """Tell a terminal why it has got a help page. etcd's groups only print that page, and succeed."""
+    if request.unknown and sys.stderr.isatty():
+        sys.stdout.flush()
+        text = f'"{printable(hide_in_setting(request.unknown))}" is not a command of {request.command.path}.'
+        sys.stderr.write(f"\n{text} {subcommand_advice(request.command, request.unknown)}".rstrip() + "\n")
 
 
 def _subcommand_lines(root: Command, command: Command) -> list[str]:

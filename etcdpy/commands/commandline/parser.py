@@ -8,11 +8,12 @@ returns the command to run with its arguments and options.
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from itertools import takewhile
+from itertools import pairwise, takewhile
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from etcdpy.commands.commandline.go_text import parse_int, parse_uint
 from etcdpy.commands.commandline.programs import OWN_COMMANDS, SYNONYMS, find_program
+from etcdpy.commands.commandline.slips import command_advice, flag_advice
 from etcdpy.commands.commandline.version import etcd_program_name
 from etcdpy.foundation.durations import duration_text, parse_duration
 from etcdpy.foundation.escaping import printable
@@ -205,23 +206,38 @@ class Invocation:
 
 
 class HelpRequested(Exception):
-    """Raised when the command line asks for a command's help page."""
+    """Raised when the command line asks for a command's help page, or names no subcommand of a group.
 
-    def __init__(self, command: Command) -> None:
+    Attributes:
+        unknown: the word that stood in place of a subcommand, if any.
+    """
+
+    def __init__(self, command: Command, unknown: str = "") -> None:
         super().__init__(command.path)
         self.command = command
+        self.unknown = unknown
 
 
 class UsageError(Exception):
     """The command line is invalid.
 
-    The program prints the usage of `command` below the message, or `hint` if `command` is None.
+    The program prints the usage of `command` below the message, or `hint` if `command` is None. It ends with
+    `advice`, which says what the user has probably meant.
     """
 
-    def __init__(self, text: str, command: Command | None, *, hint: str = "") -> None:
+    def __init__(self, text: str, command: Command | None, *, hint: str = "", advice: str = "") -> None:
         super().__init__(text)
         self.command = command
         self.hint = hint
+        self.advice = advice
+
+
+class _UnknownFlag(ValueError):
+    """A flag does not exist. `word` is the flag as it was written, without its value."""
+
+    def __init__(self, text: str, word: str) -> None:
+        super().__init__(text)
+        self.word = word
 
 
 def parse(root: Command, argv: Sequence[str], *, by_prefix: bool = False) -> Invocation:
@@ -244,6 +260,12 @@ def parse(root: Command, argv: Sequence[str], *, by_prefix: bool = False) -> Inv
         flags.append(Flag("version", False, version.short))
     try:
         arguments, options = parse_flags(flags, rest)
+    except _UnknownFlag as error:
+        # The flag may be right for the command that the user meant.
+        typed = _first_word(path, rest[: rest.index(error.word)] if error.word in rest else rest)
+        advice = subcommand_advice(command, typed) if typed and command.run is None else ""
+        advice = advice or flag_advice(error.word, [flag.name for flag in flags])
+        raise UsageError(str(error), command, advice=advice) from None
     except ValueError as error:
         raise UsageError(str(error), command) from None
     if options.is_set("help"):
@@ -253,7 +275,7 @@ def parse(root: Command, argv: Sequence[str], *, by_prefix: bool = False) -> Inv
     if command.run is None:
         if arguments and (command is root or command.is_addition):
             raise _unknown_command(command, arguments[0])
-        raise HelpRequested(command)
+        raise HelpRequested(command, arguments[0] if arguments else "")
     missing = [f'"{flag.name}"' for flag in command.flags if flag.required and flag.name not in options.given]
     if missing:
         raise UsageError(f"required flag(s) {', '.join(missing)} not set", command)
@@ -319,6 +341,20 @@ def _find_command(root: Command, argv: list[str], *, by_prefix: bool) -> tuple[l
     return path, rest + argv[position:]
 
 
+def subcommand_advice(group: Command, typed: str) -> str:
+    """Return a sentence with the command that a word after `group` probably stands for, or ""."""
+    return command_advice(group.path, typed, [command.name for command in group.commands])
+
+
+def _first_word(path: Sequence[Command], words: Sequence[str]) -> str:
+    """Return the first word that is neither a flag nor the value of one, or ""."""
+    for previous, word in pairwise(("", *words)):
+        is_value = previous in _flags_with_value(path)
+        if not (word.startswith("-") or is_value):
+            return word
+    return ""
+
+
 def _flags_with_value(path: Sequence[Command]) -> set[str]:
     """Return the long and short spellings of all flags that can take the next word as their value."""
     flags = [flag for group in path for flag in group.flags if not isinstance(flag.default, bool)]
@@ -365,14 +401,14 @@ def _parse_flag(flags: Sequence[Flag], word: str, remaining: list[str]) -> tuple
         name, equals, value = word[2:].partition("=")
         flag = next((flag for flag in flags if flag.name == name), None)
         if flag is None:
-            raise ValueError(f"unknown flag: --{name}")
+            raise _UnknownFlag(f"unknown flag: --{name}", f"--{name}")
         label = word
     else:
         name, value = word[1], word[2:].removeprefix("=")
         equals = value
         flag = next((flag for flag in flags if flag.short == name), None)
         if flag is None:
-            raise ValueError(f"unknown shorthand flag: '{name}' in {word}")
+            raise _UnknownFlag(f"unknown shorthand flag: '{name}' in {word}", word.partition("=")[0])
         if isinstance(flag.default, bool) and word[2:3] not in ("", "="):
             remaining.append(f"-{word[2:]}")  # combined short flags, as in `-ab`
             return flag, "true"
@@ -393,7 +429,11 @@ def _unknown_command(group: Command, typed: str) -> UsageError:
     elsewhere = find_program([*group.path.split()[1:], typed])
     advice = f"\n\n{elsewhere}\n" if elsewhere else _suggestions(group, typed)
     text = f'unknown command "{shown}" for "{group.path}"{advice}'
-    return UsageError(text, None, hint=f"Run '{group.path} --help' for usage.")
+    meant = "" if elsewhere or _synonyms(group, typed) else subcommand_advice(group, typed)
+    is_listed = any(f"`{group.path} {name}`" in meant for name in advice.split())
+    return UsageError(
+        text, None, hint=f"Run '{group.path} --help' for usage.", advice="" if is_listed else meant
+    )
 
 
 def _suggestions(group: Command, typed: str) -> str:

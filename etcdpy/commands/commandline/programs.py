@@ -1,6 +1,6 @@
-"""The commands that etcd's programs lack, by program. Errors use this table to name the right program.
+"""The commands of each program. Errors use these tables to name the right program.
 
-The table is static because importing the command tree of `etcdpyutl` loads the whole storage layer.
+The tables are static because importing the command tree of `etcdpyutl` loads the whole storage layer.
 """
 
 from __future__ import annotations
@@ -19,6 +19,16 @@ OWN_COMMANDS: Final = {
         *("backup export", "backup list", "backup restore", "backup verify"),
         *("export", "import", "link", "recover", "salvage", "verify"),
     ),
+}
+# The commands that the programs share with etcd's. `version` and `completion` belong to both.
+ETCD_COMMANDS: Final = {
+    "etcdpy": ("gateway", "grpc-proxy"),
+    "etcdpyctl": (
+        *("alarm", "auth", "check", "compaction", "defrag", "del", "downgrade", "elect", "endpoint", "get"),
+        *("lease", "lock", "make-mirror", "member", "move-leader", "put", "role", "snapshot save", "txn"),
+        *("user", "watch"),
+    ),
+    "etcdpyutl": ("defrag", "hashkv", "migrate", "snapshot restore", "snapshot status"),
 }
 # Words that people try for a command, although they are not spelled like it.
 SYNONYMS: Final = {

@@ -293,7 +293,10 @@ def load_tls(options: TlsOptions) -> Tls | None:
     try:
         return options.load()
     except (OSError, ValueError) as error:
-        raise CommandError(str(error), EXIT_BAD_ARGUMENTS) from error
+        from etcdpy.operations.doctor.causes import Cause, Failure
+
+        step = f"\n{Failure(Cause.BAD_TLS_FILE).remedy}" if sys.stderr.isatty() else ""
+        raise CommandError(f"{error}{step}", EXIT_BAD_ARGUMENTS) from error
 
 
 def read_tls_options(options: Options) -> TlsOptions:

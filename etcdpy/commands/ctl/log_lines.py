@@ -5,10 +5,14 @@ from __future__ import annotations
 import sys
 
 from etcdpy.commands.commandline.go_text import json_text
+from etcdpy.commands.commandline.plain_lines import plain_line
 
 
 def log_line(level: str, message: str, **fields: str) -> None:
-    """Write a log line in the format of etcdctl's logger."""
+    """Write a log line in the format of etcdctl's logger, or a sentence if a terminal shows it."""
+    if sys.stderr.isatty():
+        sys.stderr.write(plain_line(level, message, fields))
+        return
     import datetime
 
     now = datetime.datetime.now(datetime.UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")

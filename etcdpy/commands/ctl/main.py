@@ -13,7 +13,12 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_ERROR, CommandError
-from etcdpy.commands.commandline.help import flag_lines, help_text, report_usage_error
+from etcdpy.commands.commandline.help import (
+    flag_lines,
+    help_text,
+    report_unknown_subcommand,
+    report_usage_error,
+)
 from etcdpy.commands.commandline.parser import HelpRequested, Invocation, Options, UsageError, parse
 from etcdpy.commands.ctl.commands import ROOT
 from etcdpy.commands.ctl.connection_log import forget_failures, write_causes
@@ -46,12 +51,14 @@ def main(argv: Sequence[str] | None = None) -> int:
             f'Use "{ROOT.name} options" for a list of global command-line options (applies to all commands).'
         )
         sys.stdout.write(f"{help_text(ROOT, request.command)}{hint}\n")
+        report_unknown_subcommand(request)
     except UsageError as error:
         return report_usage_error(ROOT, error)
     except CommandError as error:
-        write_causes()
+        ending = write_causes(str(error))
         if str(error):
             sys.stderr.write("Error: " + printable(str(error), keep="\n\t") + "\n")
+        sys.stderr.write(ending)
         return error.code
     except UnicodeEncodeError:
         # Do not print the exception, because its text could contain a password.

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_ERROR, CommandError
-from etcdpy.commands.commandline.help import help_text, usage_text
+from etcdpy.commands.commandline.help import help_text, report_unknown_subcommand, usage_text
 from etcdpy.commands.commandline.parser import Command, HelpRequested, UsageError, parse
+from etcdpy.commands.failed_start import system_remedy
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -22,10 +24,16 @@ def run(command: Command, arguments: Sequence[str]) -> int:
         parse(root, (command.name, *arguments)).run()
     except HelpRequested as request:
         sys.stdout.write(help_text(root, request.command))
+        report_unknown_subcommand(request)
     except UsageError as error:
         sys.stderr.write(f"Error: {error}\n{usage_text(root, error.command or command)}\n{error}\n")
+        if error.advice:
+            sys.stderr.write(f"{error.advice}\n")
         return EXIT_ERROR
     except CommandError as error:
         sys.stderr.write(f"{error}\n")
+        if os.isatty(2):
+            usual = f"`{PROGRAM} {command.name} --help` describes the flags."
+            sys.stderr.write(f"{system_remedy(str(error), '--listen-addr') or usual}\n")
         return error.code
     return 0

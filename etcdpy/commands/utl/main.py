@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from google.protobuf.message import DecodeError
 
 from etcdpy.commands.commandline.errors import EXIT_ERROR, CommandError
-from etcdpy.commands.commandline.help import report_usage_error, usage_text
+from etcdpy.commands.commandline.help import report_unknown_subcommand, report_usage_error, usage_text
 from etcdpy.commands.commandline.parser import HelpRequested, UsageError, parse
 from etcdpy.commands.utl.commands import ROOT
 from etcdpy.commands.utl.output import os_error_text
@@ -57,6 +57,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         invocation.run()
     except HelpRequested as request:
         sys.stdout.write(usage_text(ROOT, request.command))
+        report_unknown_subcommand(request)
     except UsageError as error:
         return report_usage_error(ROOT, error, f"Error: {error}\n")  # etcdutl repeats the error
     except CommandError as error:

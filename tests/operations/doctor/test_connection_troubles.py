@@ -2,6 +2,10 @@
 
 import json
 import socket
+import socketserver
+import subprocess
+import sys
+import threading
 
 import pytest
 
@@ -30,6 +34,16 @@ def secure_url(stage, host="127.0.0.1"):
 def silent_port(stage):
     listener = stage.stack.enter_context(socket.create_server(("127.0.0.1", 0)))
     return f"127.0.0.1:{listener.getsockname()[1]}", *IMPATIENT
+
+
+def forwarder_without_server(stage):
+    """Docker's port accepts and closes each connection until the member listens."""
+    server = stage.stack.enter_context(
+        socketserver.TCPServer(("127.0.0.1", 0), socketserver.BaseRequestHandler)
+    )
+    threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+    stage.stack.callback(server.shutdown)
+    return f"https://127.0.0.1:{server.server_address[1]}", trusting(stage)
 
 
 def full_backlog(stage):
@@ -77,6 +91,7 @@ TROUBLES = [
     trouble("no-response", silent_port, slow),
     trouble("peer-port", lambda s: (f"127.0.0.1:{s.shared.plain.peer_port}",)),
     trouble("not-etcd", metrics_port, slow),
+    trouble("not-etcd", forwarder_without_server, name="closed by a forwarder"),
     trouble("server-needs-tls", lambda s: (s.shared.secure.endpoint,)),
     trouble("server-has-no-tls", lambda s: (f"https://{s.shared.plain.endpoint}", trusting(s))),
     trouble("unknown-ca", lambda s: (secure_url(s), *known_client(s)), slow, name="no CA"),
@@ -148,6 +163,14 @@ def test_other_commands_log_the_cause_before_their_error(ctl):
     assert (code, output, error) == (1, "", "Error: context deadline exceeded")
     assert line.startswith('{"level":"warn",')
     assert json.loads(line).items() >= {"endpoint": endpoint, "cause": "closed-port"}.items()
+
+
+def test_a_server_that_closes_connections_does_not_kill_the_command(stage):
+    url, flag = forwarder_without_server(stage)
+    command = [sys.executable, "-m", "etcdpy.commands.ctl.main", f"--endpoints={url}", flag, "get", "a"]
+    done = subprocess.run([*command, "--command-timeout=1s"], capture_output=True, text=True, check=False)
+    assert done.returncode == 1
+    assert "it closes the connection" in done.stderr
 
 
 def test_a_command_that_succeeds_at_another_endpoint_logs_nothing(stage):
