@@ -71,11 +71,11 @@ from etcdpy.server.report.raft_status import raft_status
 from etcdpy.server.runtime import NS_PER_S, Runtime
 from etcdpy.server.space.defragmentation import defragment, is_worthwhile
 from etcdpy.server.startup import bootstrap, force_flag, root_user
-from etcdpy.server.startup.advice import with_archive, with_database_reminder, with_way_out
 from etcdpy.server.startup.crash_note import CrashNote, may_be_damage
 from etcdpy.server.startup.databases import DatabaseFiles
 from etcdpy.server.startup.fence import Fence
-from etcdpy.state.auth import AuthError, CorruptAuth
+from etcdpy.server.startup.start_error import start_error_text
+from etcdpy.state.auth import AuthError
 from etcdpy.state.auth.passwords import PASSWORD_BYTES_MAX
 from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.state.cluster.membership import CorruptMembership
@@ -99,6 +99,8 @@ if TYPE_CHECKING:
     from etcdpy.operations.tracing.tracing import Tracing
     from etcdpy.server.base.proposals import Result
     from etcdpy.state.cluster.bootstrap import Cluster
+
+    _OnReady = Callable[["Server"], None] | None
 
 SWITCH_INTERVAL_S = 0.000_5
 # Requests create no reference cycles, so the default (a collection every 700 allocations) only wastes time.
@@ -129,8 +131,6 @@ StartError = (
     StartFailed,
     OSError,
 )
-# The startup errors that are caused by damaged data, so that every later start fails too.
-_DAMAGED_DATA = (BackendCorrupt, MalformedMessage, CorruptMembership, CorruptExtension, CorruptAuth)
 
 
 class Server:
@@ -662,7 +662,7 @@ def run(
     config: Config,
     log: Logger,
     root_password: str = "",
-    on_ready: Callable[[Server], None] | None = None,
+    on_ready: _OnReady = None,
     on_failure: Callable[[str], None] = lambda _cause: None,
 ) -> int:
     """Run a member until a signal stops it, and return the exit status of the command.
@@ -694,11 +694,7 @@ def _exit_status(error: Exception) -> int:
 
 
 async def _run(
-    config: Config,
-    log: Logger,
-    root_password: str,
-    on_ready: Callable[[Server], None] | None,
-    on_failure: Callable[[str], None],
+    config: Config, log: Logger, root_password: str, on_ready: _OnReady, on_failure: Callable[[str], None]
 ) -> signal.Signals | int:
     loop = asyncio.get_running_loop()
     faults = ExceptionHandler(log)
@@ -719,7 +715,7 @@ async def _run(
     try:
         server = starting.result()
     except StartError as error:
-        text = _start_error_text(error, config)
+        text = start_error_text(error, config)
         log.error("failed to start etcd", error=text)
         on_failure(text)
         return _exit_status(error)
@@ -752,17 +748,9 @@ async def _run(
     log.info("closing etcd server", **identity)
     await server.stop()
     log.info("closed etcd server", **identity)
-    if signalled.done():
-        return signalled.result()
-    on_failure(error_text(server.failed.result()))
-    return _exit_status(server.failed.result())
-
-
-def _start_error_text(error: Exception, config: Config) -> str:
-    text = error_text(error)
-    if isinstance(error, _DAMAGED_DATA):
-        text = with_way_out(text, config.data_dir, config.wal_dir)
-    return with_database_reminder(with_archive(text, config.backup_url), bootstrap.layout(config).backend)
+    if not signalled.done():
+        on_failure(error_text(server.failed.result()))
+    return signalled.result() if signalled.done() else _exit_status(server.failed.result())
 
 
 def _peer_tls(config: Config, log: Logger) -> PeerTls | None:

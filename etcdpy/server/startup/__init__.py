@@ -8,4 +8,5 @@ fence               keeps a member stopped after it has yielded to another clust
 force_flag          detects a `--force-new-cluster` that was left in the settings
 force_new_cluster   the log entries for `--force-new-cluster`
 root_user           creates the root user of a new cluster
+start_error         adds the advice to the error of a failed start
 """

@@ -60,7 +60,7 @@ async def main():
     checks, ready = [], asyncio.Event()
     heap.HeapTrimmer.check = lambda self: checks.append(self)
     config = embed.Config.for_test(Path(sys.argv[1]))
-    running = asyncio.create_task(embed._run(config, embed.Logger.silent(), "", lambda _: ready.set()))
+    running = asyncio.create_task(embed._run(config, embed.Logger.silent(), "", lambda _: ready.set(), print))
     await ready.wait()
     for _ in range(3):
         checks.clear()
