@@ -22,13 +22,15 @@ export async function valueView(bytes, name, buttons) {
       return element("option", {value: format}, title);
     }),
   );
-  select.value = bestFormat(content);
+  // The hex rows of a large value take seconds, and would only delay the note that a frame cannot be read.
+  const isUnreadable = note !== "" && content === bytes;
+  select.value = isUnreadable ? "kubernetes" : bestFormat(content);
 
   function draw(length = SHOWN_FIRST) {
     const {title, convert} = FORMATS[select.value];
     text = convert(content);
     if (text === null) {
-      replaceChildren(shown, element("p", {class: "empty"}, `The value is not ${title}.`));
+      replaceChildren(shown, !isUnreadable && element("p", {class: "empty"}, `The value is not ${title}.`));
       return;
     }
     replaceChildren(
