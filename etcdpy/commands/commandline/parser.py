@@ -7,6 +7,7 @@ returns the command to run with its arguments and options.
 
 from __future__ import annotations
 
+import sys
 from dataclasses import dataclass, field
 from itertools import pairwise, takewhile
 from typing import TYPE_CHECKING, Any, Final, TypeVar
@@ -342,7 +343,12 @@ def _find_command(root: Command, argv: list[str], *, by_prefix: bool) -> tuple[l
 
 
 def subcommand_advice(group: Command, typed: str) -> str:
-    """Return a sentence with the command that a word after `group` probably stands for, or ""."""
+    """Return a sentence with the command that a word after `group` probably stands for, or "".
+
+    Only a terminal gets it, so that a script reads the same error as from etcd's programs.
+    """
+    if not sys.stderr.isatty():
+        return ""
     return command_advice(group.path, typed, [command.name for command in group.commands])
 
 

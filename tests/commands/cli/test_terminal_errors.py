@@ -123,7 +123,9 @@ def test_a_failed_connection_ends_with_its_cause_and_remedy(tmp_path):
         ("etcdpyutl snapshot restore a --data_dir=b", "--data-dir"),
     ],
 )
-def test_a_slip_in_a_tool_ends_with_what_was_meant(run, line, meant):
+def test_a_slip_in_a_tool_ends_with_what_was_meant(run, monkeypatch, line, meant):
+    assert ("Did you mean " + meant in run(line)[2]) == meant.startswith("--")  # a pipe gets only flags
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
     code, _, errors = run(line)
     assert (code, errors.splitlines()[-1]) == (1, f"Did you mean {meant}?")
 
