@@ -71,11 +71,11 @@ from etcdpy.server.report.raft_status import raft_status
 from etcdpy.server.runtime import NS_PER_S, Runtime
 from etcdpy.server.space.defragmentation import defragment, is_worthwhile
 from etcdpy.server.startup import bootstrap, force_flag, root_user
-from etcdpy.server.startup.advice import with_archive, with_database_reminder, with_way_out
 from etcdpy.server.startup.crash_note import CrashNote, may_be_damage
 from etcdpy.server.startup.databases import DatabaseFiles
 from etcdpy.server.startup.fence import Fence
-from etcdpy.state.auth import AuthError, CorruptAuth
+from etcdpy.server.startup.start_error import start_error_text
+from etcdpy.state.auth import AuthError
 from etcdpy.state.auth.passwords import PASSWORD_BYTES_MAX
 from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.state.cluster.membership import CorruptMembership
@@ -99,6 +99,8 @@ if TYPE_CHECKING:
     from etcdpy.operations.tracing.tracing import Tracing
     from etcdpy.server.base.proposals import Result
     from etcdpy.state.cluster.bootstrap import Cluster
+
+    _OnReady = Callable[["Server"], None] | None
 
 SWITCH_INTERVAL_S = 0.000_5
 # Requests create no reference cycles, so the default (a collection every 700 allocations) only wastes time.
@@ -129,8 +131,6 @@ StartError = (
     StartFailed,
     OSError,
 )
-# The startup errors that are caused by damaged data, so that every later start fails too.
-_DAMAGED_DATA = (BackendCorrupt, MalformedMessage, CorruptMembership, CorruptExtension, CorruptAuth)
 
 
 class Server:
@@ -659,24 +659,33 @@ async def member(config: Config | None = None) -> AsyncIterator[Server]:
 
 
 def run(
-    config: Config, log: Logger, root_password: str = "", on_ready: Callable[[Server], None] | None = None
+    config: Config,
+    log: Logger,
+    root_password: str = "",
+    on_ready: _OnReady = None,
+    on_failure: Callable[[str], None] = lambda _cause: None,
 ) -> int:
     """Run a member until a signal stops it, and return the exit status of the command.
 
     Args:
         on_ready: called when the member has begun to serve clients.
+        on_failure: called with the cause after the last log line, if the member cannot start or go on.
     """
     process.raise_descriptor_limit()
     save_address_space()
     if descriptors_max() <= RESERVED_DESCRIPTORS:
         limits = {"limit": descriptors_max(), "recommended-limit": RESERVED_DESCRIPTORS}
-        log.fatal("file descriptor limit of etcd process is too low; please set higher", **limits)
+        cause = "file descriptor limit of etcd process is too low; please set higher"
+        try:
+            log.fatal(cause, **limits)
+        finally:
+            on_failure(cause)
     # Limits how long a thread that finishes disk I/O waits for the event loop to release the GIL.
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     gc.freeze()
     gc.set_threshold(GC_THRESHOLD)
     gc.enable()
-    result = process.run(_run(config, log, root_password, on_ready))
+    result = process.run(_run(config, log, root_password, on_ready, on_failure))
     return process.end_by(result) if isinstance(result, signal.Signals) else result
 
 
@@ -685,7 +694,7 @@ def _exit_status(error: Exception) -> int:
 
 
 async def _run(
-    config: Config, log: Logger, root_password: str, on_ready: Callable[[Server], None] | None
+    config: Config, log: Logger, root_password: str, on_ready: _OnReady, on_failure: Callable[[str], None]
 ) -> signal.Signals | int:
     loop = asyncio.get_running_loop()
     faults = ExceptionHandler(log)
@@ -706,11 +715,9 @@ async def _run(
     try:
         server = starting.result()
     except StartError as error:
-        text = error_text(error)
-        if isinstance(error, _DAMAGED_DATA):
-            text = with_way_out(text, config.data_dir, config.wal_dir)
-        text = with_archive(text, config.backup_url)
-        log.error("failed to start etcd", error=with_database_reminder(text, where.backend))
+        text = start_error_text(error, config)
+        log.error("failed to start etcd", error=text)
+        on_failure(text)
         return _exit_status(error)
     except Exception as error:
         crash_note.write(error)
@@ -741,6 +748,8 @@ async def _run(
     log.info("closing etcd server", **identity)
     await server.stop()
     log.info("closed etcd server", **identity)
+    if not signalled.done():
+        on_failure(error_text(server.failed.result()))
     return signalled.result() if signalled.done() else _exit_status(server.failed.result())
 
 
