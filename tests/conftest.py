@@ -66,6 +66,7 @@ def patient_handshakes() -> Iterator[None]:
     """Let handshakes in this process wait for a changed file, however late its reader gets a CPU."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(watched_files, "WAIT_S_MAX", watched_files.HUNG_S)
+        patch.setattr(watched_files, "REUSE_S", 0)
         yield
 
 

@@ -186,8 +186,7 @@ class _Generation:
             # after switching to an anchor context, which lacks those CAs.
             chain = complete_chain(self._pair.certificates[0], trusted, now())
             self._pair = replace(self._pair, certificates=chain)
-        # A private API, present since Python 3.8. Without it, a chain must also pass OpenSSL's rules.
-        self.first._msg_callback = _on_message  # type: ignore[attr-defined]
+        openssl.set_message_callback(self.first, _on_message)
 
     def anchored(self, anchor: der.Certificate, *, is_trusted: bool) -> ssl.SSLContext:
         """Return a context that trusts only `anchor`, or explicitly rejects it. Raises `OSError`."""

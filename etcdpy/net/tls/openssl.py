@@ -15,7 +15,7 @@ from etcdpy.net.tls.private_file import as_file
 from etcdpy.net.tls.settings import BadTls
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
     from etcdpy.net.tls.files import KeyPair
 
@@ -66,6 +66,17 @@ def skip_wrappers(connection: ssl.SSLObject) -> None:
     for name in ("read", "write", "pending"):
         if (method := getattr(private, name, None)) is not None:
             setattr(connection, name, method)
+
+
+def set_message_callback(context: ssl.SSLContext, callback: Callable[..., None]) -> None:
+    """Let OpenSSL report each message of a handshake. Without this, a chain must also pass OpenSSL's rules.
+
+    The API is private, and present since Python 3.8. `SSLContext` would wrap the callback to convert its
+    numbers into enums, which adds a tenth to a handshake.
+    """
+    attribute = getattr(ssl.SSLContext.__base__, "_msg_callback", None)
+    if attribute is not None:
+        attribute.__set__(context, callback)
 
 
 def received_chain(connection: ssl.SSLObject | ssl.SSLSocket) -> tuple[bytes, ...]:

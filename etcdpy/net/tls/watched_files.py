@@ -23,6 +23,10 @@ if TYPE_CHECKING:
 
 # Maximum time that handshakes wait for file checks. It limits each wait and also the total per second.
 WAIT_S_MAX = 0.04
+# Waking the thread takes a while on busy CPUs, and an API server opens hundreds of connections at its start.
+# So after this many checks in a second, handshakes reuse the last one for a moment.
+BURST_CHECKS = 20
+REUSE_S = 0.05
 POLL_S = 1.0
 # Files count as unreadable when a check takes longer than this.
 HUNG_S = 5.0
@@ -50,6 +54,8 @@ class WatchedFiles:
         self._version = _Version(None, self._hung)
         self._looking_since: float | None = None
         self._second, self._waited_s = 0, 0.0
+        self._checks = 0  # in that second
+        self._checked_at = 0.0
         self._threads = 0
         if not self._is_direct:
             self._start_thread().wait(HUNG_S)
@@ -67,6 +73,11 @@ class WatchedFiles:
             return self._hung if now - since > HUNG_S else self._version.contents
         if int(now) != self._second:
             self._second, self._waited_s = int(now), 0.0
+            self._checks = 0
+        if self._checks >= BURST_CHECKS and now - self._checked_at < REUSE_S:
+            return self._version.contents
+        self._checks += 1
+        self._checked_at = now
         looked = self._next_look
         self._wanted.set()
         if self._waited_s < WAIT_S_MAX:

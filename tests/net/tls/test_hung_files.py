@@ -3,6 +3,7 @@
 import contextlib
 import os
 import ssl
+from types import SimpleNamespace
 
 import pytest
 
@@ -78,6 +79,22 @@ def test_a_renewed_certificate_is_used_although_no_handshake_waits(tmp_path, mon
     first, renewed = serial(), chain.root.member("renewed")
     chain.join("new", renewed.cert, renewed.key).replace(path)
     eventually(lambda: serial() != first)
+
+
+def test_a_burst_of_handshakes_shares_checks_and_still_sees_a_change(tmp_path, monkeypatch):
+    path = tmp_path / "file"
+    path.write_bytes(b"old")
+    clock = SimpleNamespace(monotonic=lambda: 100.0)
+    monkeypatch.setattr(watched_files, "time", clock)
+    monkeypatch.setattr(watched_files, "WAIT_S_MAX", watched_files.HUNG_S)
+    monkeypatch.setattr(watched_files, "POLL_S", 3600)
+    files = watched_files.WatchedFiles([path])
+    for _ in range(watched_files.BURST_CHECKS):
+        files.read()
+    path.write_bytes(b"renewed")
+    assert files.read()[0].data == b"old"
+    clock.monotonic = lambda: 100 + 2 * watched_files.REUSE_S
+    assert files.read()[0].data == b"renewed"
 
 
 def test_the_proxy_looks_for_renewed_files_without_waiting_for_them(tmp_path):
