@@ -16,7 +16,7 @@ from etcdpy.client.etcdctl_settings import (
 from etcdpy.client.settings import Endpoint, Settings
 from etcdpy.foundation.durations import parse_duration
 from etcdpy.foundation.redaction import hide_in_user
-from etcdpy.foundation.text_input import BOM, parse_bool, split_list
+from etcdpy.foundation.text_input import BOM, as_argument, parse_bool, split_list, text_bytes, typed_text
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -49,6 +49,7 @@ _FLAGS: Final[dict[str, tuple[str, Callable[[str], object]]]] = {
     "max_message_bytes": ("max-recv-bytes", _parse_limit),
     "proxy_from_env": ("proxy-from-env", parse_bool),
 }
+_PATH_FLAGS: Final = ("cert", "key", "cacert")
 
 
 def read_settings(given: Mapping[str, Any]) -> Settings:
@@ -124,4 +125,7 @@ def _text(flag: str) -> str:
     """Return the text of a flag's environment variable, or an empty string if it is not set."""
     name = variable_name(flag)
     # The first variable name in an environment file can begin with a byte order mark.
-    return variable_value(flag, os.environ.get(name) or os.environ.get(BOM + name, ""))
+    given = os.environ.get(name) or os.environ.get(as_argument(BOM + name), "")
+    # The quotes and marks that such a file leaves in a value are UTF-8 in any locale.
+    value = as_argument(variable_value(flag, text_bytes(given).decode("utf-8", "surrogateescape")))
+    return value if flag in _PATH_FLAGS else typed_text(value)

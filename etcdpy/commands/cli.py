@@ -22,6 +22,7 @@ if not is_unix():
     raise SystemExit(NEEDS_UNIX.format("The etcdpy server"))
 
 from etcdpy.commands.commandline.programs import find_program
+from etcdpy.commands.commandline.utf8_mode import restart_in_utf8_mode
 from etcdpy.config import help as config_help
 from etcdpy.config import image_variables
 from etcdpy.config import validation as config_rules
@@ -57,6 +58,8 @@ def main(argv: Sequence[str] | None = None, *, root_password: str = "") -> int:
     Args:
         root_password: if set, a new cluster starts with authentication enabled and this root password.
     """
+    if argv is None:
+        restart_in_utf8_mode()
     try:
         return run_command(list(sys.argv[1:] if argv is None else argv), root_password)
     finally:

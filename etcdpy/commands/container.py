@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcdpy.commands import cli, container_volume
+from etcdpy.commands.commandline.utf8_mode import restart_in_utf8_mode
 from etcdpy.config.flags import variable_of
 from etcdpy.config.image_variables import (
     ALLOW_NONE,
@@ -47,6 +48,8 @@ EXIT_NOT_FOUND = 127
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run the server, or the program named by the first argument."""
+    if argv is None:
+        restart_in_utf8_mode()
     arguments = list(sys.argv[1:] if argv is None else argv)
     if arguments and not arguments[0].startswith("-"):
         program = arguments.pop(0)

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.foundation.text_input import BOM, read_password_file, unwrap
+from etcdpy.foundation.text_input import BOM, as_argument, read_password_file, typed_text, unwrap
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, MutableMapping
@@ -42,9 +42,10 @@ def take_root_password(environment: MutableMapping[str, str]) -> str:
         BadVariable: the password cannot be read, or is required and missing.
     """
     for name in AUTH_VARIABLES:
-        if BOM + name in environment:  # ignoring such a variable would start a cluster without authentication
-            environment.setdefault(name, environment.pop(BOM + name))
-    password = environment.pop(PASSWORD, "").removesuffix("\r").removeprefix(BOM)
+        marked = as_argument(BOM + name)
+        if marked in environment:  # ignoring such a variable would start a cluster without authentication
+            environment.setdefault(name, environment.pop(marked))
+    password = typed_text(environment.pop(PASSWORD, "")).removesuffix("\r").removeprefix(BOM)
     file = unwrap(environment.pop(PASSWORD_FILE, ""))
     allow_none = unwrap(environment.pop(ALLOW_NONE, "")).lower()
     if file:

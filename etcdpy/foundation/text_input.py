@@ -56,6 +56,21 @@ def as_argument(text: str) -> str:
     return text.encode("utf-8", "surrogateescape").decode(sys.getfilesystemencoding(), "surrogateescape")
 
 
+def typed_text(argument: str) -> str:
+    """Return the name or password that an argument or a variable spells.
+
+    Scripts and environment files are UTF-8 in any locale, but a terminal uses the locale's encoding. UTF-8 is
+    tried first, because other text is rarely valid in it. Bytes that fit neither remain surrogates.
+    """
+    data = text_bytes(argument)
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        import locale  # rarely needed, and it would slow every command's start
+
+        return data.decode(locale.getencoding(), "surrogateescape")
+
+
 def unwrap(text: str) -> str:
     """Strip whitespace, a byte order mark and one pair of surrounding quotes from a value.
 

@@ -98,7 +98,7 @@ class ClusterMember:
         """Return the last lines of the log."""
         if not self.log_path.exists():
             return ""
-        return "\n".join(self.log_path.read_text(errors="replace").splitlines()[-lines:])
+        return "\n".join(self.log_path.read_text("utf-8", "replace").splitlines()[-lines:])
 
 
 class Cluster:
@@ -180,9 +180,10 @@ class Cluster:
                 arguments, _environment(), member.log_path, member.working_directory
             )
             return
+        flags = map(_encode_flag, self.flags)
         with member.log_path.open("ab") as log:
             member.process = subprocess.Popen(
-                [*member.command_prefix, *self.command, *self._arguments(member), *self.flags],
+                [*member.command_prefix, *self.command, *self._arguments(member), *flags],
                 cwd=member.working_directory,
                 env=_environment(),
                 stdin=subprocess.DEVNULL,
@@ -317,6 +318,14 @@ def _reports_leadership(member: ClusterMember) -> bool:
             return b"\netcd_server_is_leader 1\n" in response.read()
     except OSError:
         return False
+
+
+def _encode_flag(flag: str) -> bytes:
+    """Encode a flag like a path. Use UTF-8, which members expect, for text that the locale cannot encode."""
+    try:
+        return os.fsencode(flag)
+    except UnicodeEncodeError:
+        return flag.encode("utf-8", "surrogateescape")
 
 
 def _environment() -> dict[str, str]:

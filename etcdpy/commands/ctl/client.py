@@ -38,7 +38,7 @@ from etcdpy.commands.ctl.printer import Printer, write
 from etcdpy.commands.ctl.standard_input import read_line
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_setting, looks_secret
-from etcdpy.foundation.text_input import BOM, as_argument
+from etcdpy.foundation.text_input import BOM, as_argument, typed_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -323,7 +323,7 @@ def read_credentials(
         if options.text(password):
             log_line("warn", f"--{password} has no effect without --{user}")
         return None
-    name, given = split_user(name, options.text(password))
+    name, given = split_user(typed_text(name), typed_text(options.text(password)))
     return name, read_password("Password: ", keep_mark=True) if given is None else given
 
 
@@ -335,12 +335,15 @@ def read_password(prompt: str, *, keep_mark: bool = False) -> str:
 
         try:
             password = getpass.getpass("", stream=sys.stderr)
-        except (EOFError, UnicodeDecodeError):
+        except UnicodeDecodeError as error:  # the terminal does not use UTF-8
+            password = os.fsdecode(error.object).removesuffix("\n")
+            write("\n")
+        except EOFError:
             raise CommandError("failed to ask password: no line of text was entered") from None
     else:
         password = as_argument(read_line(keep_mark=keep_mark)).removesuffix("\n").removesuffix("\r")
         write("\n")
-    return password
+    return typed_text(password)
 
 
 @contextmanager

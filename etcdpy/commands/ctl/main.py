@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 from etcdpy.commands.commandline.errors import EXIT_ERROR, CommandError
 from etcdpy.commands.commandline.help import flag_lines, help_text, report_usage_error
 from etcdpy.commands.commandline.parser import HelpRequested, Invocation, Options, UsageError, parse
+from etcdpy.commands.commandline.utf8_mode import restart_in_utf8_mode
 from etcdpy.commands.ctl.commands import ROOT
 from etcdpy.commands.ctl.connection_log import forget_failures, write_causes
 from etcdpy.foundation.escaping import printable
@@ -62,6 +63,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 def run() -> None:
     """Run the console script. Exit at once instead of waiting for threads and open connections."""
+    restart_in_utf8_mode()
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
             # Like a Go program, write UTF-8 and LF on every platform

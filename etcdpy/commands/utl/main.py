@@ -16,6 +16,7 @@ from google.protobuf.message import DecodeError
 from etcdpy.commands.commandline.errors import EXIT_ERROR, CommandError
 from etcdpy.commands.commandline.help import report_usage_error, usage_text
 from etcdpy.commands.commandline.parser import HelpRequested, UsageError, parse
+from etcdpy.commands.commandline.utf8_mode import restart_in_utf8_mode
 from etcdpy.commands.utl.commands import ROOT
 from etcdpy.commands.utl.output import os_error_text
 from etcdpy.foundation.escaping import printable
@@ -78,4 +79,5 @@ def _report_error(text: str, code: int) -> int:
 
 
 if __name__ == "__main__":
+    restart_in_utf8_mode()
     raise SystemExit(main())

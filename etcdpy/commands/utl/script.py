@@ -3,12 +3,15 @@
 import gc
 from typing import Final
 
+from etcdpy.commands.commandline.utf8_mode import restart_in_utf8_mode
+
 # More than the rows of an import's batch, which are freed without the collector.
 GC_THRESHOLD: Final = 10_000
 
 
 def run() -> int:
     """Run `main`. The collector never visits the loaded modules, not even at the exit."""
+    restart_in_utf8_mode()
     gc.disable()
     from etcdpy.commands.utl.main import main
 

@@ -21,7 +21,7 @@ _UNLIMITED = 2**64 - 1
 def process_families() -> Iterator[Family]:
     """Yield the metrics of the Prometheus process collector, plus etcd's two file descriptor metrics."""
     try:
-        fields = (_PROC / "stat").read_text().rpartition(")")[2].split()
+        fields = (_PROC / "stat").read_text(errors="replace").rpartition(")")[2].split()
         open_descriptors = len(os.listdir(_PROC / "fd"))
         booted_at = _booted_at()
     except OSError:

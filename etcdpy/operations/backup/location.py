@@ -40,7 +40,9 @@ class Location:
 def parse_url(text: str) -> Location:
     """Validate and parse the URL of an archive. A path that begins with `/` or `.` is a directory."""
     url = unwrap(text)
-    if not url.isprintable():
+    # The name of a directory may have bytes that the locale cannot decode. Python keeps them as surrogates.
+    is_directory = url.startswith(("/", ".", "file://"))
+    if not (url.encode(errors="replace").decode() if is_directory else url).isprintable():
         raise SettingError("the backup URL contains a control character or an invisible one")
     if url.startswith(("/", "./", "../")) or url == ".":
         return Location(url, "file", url)

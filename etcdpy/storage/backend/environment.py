@@ -302,7 +302,7 @@ def open_environment(path: Path, map_bytes: int, *, sync: bool) -> lmdb.Environm
     while True:
         try:
             return lmdb.open(
-                str(path),
+                bytes(path),  # lmdb cannot encode a name that is invalid in the locale
                 subdir=False,
                 map_size=map_bytes,
                 max_dbs=len(Bucket) + 1,

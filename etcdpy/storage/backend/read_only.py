@@ -77,7 +77,7 @@ def open_tables(
     """
     try:
         env = lmdb.open(
-            str(path),
+            bytes(path),  # see `open_environment`
             subdir=False,
             readonly=True,
             lock=False,
