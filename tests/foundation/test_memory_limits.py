@@ -8,6 +8,7 @@ import pytest
 
 from etcdpy.foundation import memory
 from etcdpy.storage.backend import Backend, BackendError, Bucket, address_space
+from etcdpy.storage.wal.log import HELD_SEGMENTS_MAX, SEGMENT_BYTES
 
 MIB = 1 << 20
 LIMIT = str(512 * MIB)
@@ -145,3 +146,24 @@ print(memory.address_used_bytes() - before)
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux enforces the limit")
 def test_under_a_limit_a_thread_reserves_only_its_stack():
     assert int(subprocess.check_output([sys.executable, "-c", THREADS])) < 16 * MIB
+
+
+OPERATIONS = """
+import sys
+from etcdpy.foundation import memory
+memory._memory_at_start = lambda: int(sys.argv[1])
+from etcdpy.operations.audit.recorder import ADMIN_CHANGE_QUEUE_BYTES_MAX
+from etcdpy.operations.backup.archiver.environment import ArchiverLimits
+limits = ArchiverLimits()
+print(limits.segment_bytes, limits.memory_bytes_max, ADMIN_CHANGE_QUEUE_BYTES_MAX, limits.notes_max)
+"""
+
+
+@pytest.mark.patches
+@pytest.mark.parametrize(("memory_mib", "sizes_mib"), [(128, [1, 4, 4]), (1024, [4, 32, 8])])
+def test_the_backup_and_the_audit_log_follow_the_memory(memory_mib, sizes_mib):
+    output = subprocess.check_output([sys.executable, "-c", OPERATIONS, str(memory_mib * MIB)])
+    *sizes, notes_max = map(int, output.split())
+    assert sizes == [size * MIB for size in sizes_mib]
+    # A mark is noted after half a segment. Those of all retained files must fit, beside the marks of time.
+    assert notes_max * sizes[0] // 2 >= 4 * HELD_SEGMENTS_MAX * SEGMENT_BYTES

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.errors import GO_NAMES, TABLE
 from etcdpy.foundation.addresses import host_of
+from etcdpy.foundation.memory import scale_to_memory
 from etcdpy.operations.audit.failures import Failures
 from etcdpy.operations.audit.lines import Heads, caller_fields, text_field
 from etcdpy.state import auth
@@ -28,9 +29,9 @@ UNKNOWN: Final = "unknown"
 
 # How full the queue may be for a line to be added. A flood of reads and writes leaves room for the lines of
 # the level `admin`, and a flood of logins and refusals for the changes among them.
-QUEUE_BYTES_MAX: Final = 6 << 20
-ADMIN_QUEUE_BYTES_MAX: Final = 7 << 20
-ADMIN_CHANGE_QUEUE_BYTES_MAX: Final = 8 << 20
+QUEUE_BYTES_MAX: Final = scale_to_memory(3 << 20, 6 << 20)
+ADMIN_QUEUE_BYTES_MAX: Final = QUEUE_BYTES_MAX * 7 // 6
+ADMIN_CHANGE_QUEUE_BYTES_MAX: Final = QUEUE_BYTES_MAX * 8 // 6
 
 # Only these texts are recorded, because others may quote the request.
 _FIXED_TEXTS: Final = frozenset(text for _, text in TABLE.values())

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 from itertools import pairwise
+from unittest import mock
 
 import pytest
 
@@ -12,6 +13,7 @@ from etcdpy.operations.backup.errors import NotRestorableError, StoreError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
 from etcdpy.state.mvcc.errors import Finding
+from etcdpy.storage.wal.committed_reader import CommittedReader
 from etcdpy.storage.wal.log import HELD_SEGMENTS_MAX
 from etcdpy.storage.wal.segment import list_segments
 from etcdpy.testing.simulation import backups
@@ -200,6 +202,64 @@ def test_more_than_the_memory_is_applied_between_two_ticks():
     cluster.write(0.008, value=bytes(1400), pause_s=0.0001)
     cluster.settle()
     assert_complete(cluster)
+
+
+def test_the_backlog_keeps_its_limit_between_two_ticks():
+    cluster = ArchivedCluster(1)
+    cluster.backups.limits = LITTLE_MEMORY
+    cluster.start().settle()
+    backlog = cluster.archiver(cluster.leader()).backlog
+    sizes = []
+    cluster.write(0.03, value=bytes(1000), pause_s=0.001, after_each=lambda: sizes.append(backlog.size_bytes))
+    assert 0 < max(sizes) <= LITTLE_MEMORY.memory_bytes_max
+    cluster.settle()
+    assert_complete(cluster)
+
+
+def test_the_marks_of_a_burst_are_stored_before_the_next_tick():
+    """Otherwise a flush and a crash leave more entries without a mark than one segment may have."""
+    cluster = ArchivedCluster(1)
+    cluster.backups.limits = LITTLE_MEMORY
+    cluster.start().settle()
+    cluster.set_down(True)
+    member = cluster.leader().process.member
+    stored = set()
+    cluster.write(
+        0.03, value=bytes(2000), pause_s=0.001, after_each=lambda: stored.update(Notes(member).marks)
+    )
+    assert len(stored) >= 20
+
+
+def test_a_new_leader_uploads_the_backlog_that_it_has_dropped():
+    cluster = ArchivedCluster(snapshot_count=20)
+    cluster.backups.limits = LITTLE_MEMORY
+    cluster.start().settle()
+    cluster.set_down(True)
+    cluster.write(0.05, value=bytes(1000), pause_s=0.002)
+    cluster.leader().crash()
+    cluster.run_until(lambda: cluster.leader() is not None)
+    cluster.set_down(False)
+    cluster.write(0.05, value=bytes(1000), pause_s=0.002)
+    cluster.settle()
+    assert_complete(cluster)
+
+
+def test_a_growing_backlog_is_not_scanned_for_each_segment(monkeypatch):
+    cluster = ArchivedCluster(1, snapshot_count=20)
+    cluster.backups.limits = LITTLE_MEMORY
+    cluster.start().settle()
+    cluster.set_down(True)
+    cluster.write(0.1, value=bytes(1000), pause_s=0.002)
+    scan = mock.create_autospec(CommittedReader._scan, side_effect=CommittedReader._scan)
+    monkeypatch.setattr(CommittedReader, "_scan", scan)
+    cluster.set_down(False)
+    backlog = cluster.archiver(cluster.leader()).backlog
+    for _ in range(8):
+        cluster.run_until(lambda before=backlog.archived_index: backlog.archived_index > before)
+        cluster.propose("put", pb.PutRequest(key=b"key", value=bytes(1400)))
+    cluster.settle()
+    assert_complete(cluster)
+    assert 0 < scan.call_count <= 3
 
 
 @pytest.mark.sized

@@ -165,18 +165,21 @@ class Backlog:
         self.size_bytes += size
         self.added_bytes += size
         if self._needs_note_for_size:
+            # A member that catches up applies many segments between two ticks. If it crashed after a flush
+            # without their marks, it could not upload them.
             self._note_mark()
+            self.notes.save()
+        while self.size_bytes > self._environment.limits.memory_bytes_max:
+            self._unloaded_since = self.oldest_change() or now
+            self._drop_batch()
         burst_end = now + MARKS_BURST * MARK_S
         self._marks_used_until = min(max(self._marks_used_until, now), burst_end) + MARK_S
         self._next_mark_ns = time_ns + int((self._marks_used_until - burst_end) * NS_PER_S)
 
     def tick(self) -> None:
-        """Add the latest entries, enforce the memory limit, and save the notes."""
+        """Add the latest entries, and save the notes."""
         self.add_applied()
         self._note_mark()
-        while self.size_bytes > self._environment.limits.memory_bytes_max:
-            self._unloaded_since = self.oldest_change() or self._clock()
-            self._drop_batch()
         self.notes.save()
         self._hold_files()
 
@@ -265,15 +268,19 @@ class Backlog:
         bytes_max = UNMARKED_SEGMENTS_MAX * segment_bytes + member.config.max_request_bytes
 
         def read() -> list[Entry]:
-            encoded, size, stops = [], 0, set(ends)
-            for index, data in enumerate(self._reader.read(low, ends[-1], (committed, term)), low):
-                encoded.append(data)
-                size += len(data) + ENTRY_BYTES
-                if size >= segment_bytes and index in stops:
+            entries: list[Entry] = []
+            size = 0
+            # The reader scans the files again for a range that ends after its last scan. Under load the last
+            # mark keeps moving, so asking for all of them would scan the whole backlog for each segment.
+            for end in ends:
+                for data in self._reader.read(low + len(entries), end, (committed, term)):
+                    if size > bytes_max:
+                        raise EntryUnavailable(f"the entries from {low} on were applied without a backup")
+                    entries.append(raft_codec.decode_entry(data))
+                    size += len(data) + ENTRY_BYTES
+                if size >= segment_bytes:
                     break
-                if size > bytes_max:
-                    raise EntryUnavailable(f"the entries from {low} on were applied without a backup")
-            return list(map(raft_codec.decode_entry, encoded))
+            return entries
 
         return await self._environment.in_thread(read)
 

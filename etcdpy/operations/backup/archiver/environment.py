@@ -8,6 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, TypeVar, cast
 
 from etcdpy import __version__
+from etcdpy.foundation.memory import scale_to_memory
 from etcdpy.operations.backup.errors import BackupError
 
 if TYPE_CHECKING:
@@ -34,17 +35,18 @@ class ArchiverLimits:
     """Sizes and intervals that have no flag. The simulator uses smaller values.
 
     Attributes:
-        segment_bytes: a backlog of this size is uploaded immediately.
+        segment_bytes: a backlog of this size is uploaded immediately. An upload holds several copies of it.
         memory_bytes_max: memory limit of the backlog. Older entries are re-read from the write-ahead log.
         notes_max: number of marks that survive a restart; enough for all files that the log retains.
+            Smaller segments need more marks.
         log_bytes_min: the log written since the last base must exceed this size to trigger a new base.
         check_s: the interval between checks of the archive, and between comparisons of all timelines.
         read_requests_max, read_bytes_max: limits on how much file content one check reads.
     """
 
-    segment_bytes: int = 4 * MIB
-    memory_bytes_max: int = 32 * MIB
-    notes_max: int = 2048
+    segment_bytes: int = scale_to_memory(MIB, 4 * MIB)
+    memory_bytes_max: int = scale_to_memory(4 * MIB, 32 * MIB)
+    notes_max: int = scale_to_memory(8192, 2048)
     log_bytes_min: int = 256 * MIB
     check_s: float = 3600.0
     read_requests_max: int = 1000
