@@ -95,6 +95,7 @@ def check(config: Config) -> None:
         )
     if config.discovery_fallback == "proxy":
         raise ConfigError('v2 proxy is deprecated, and --discovery-fallback can\'t be configured as "proxy"')
+    _check_names(config)
     _check_urls(config)
     _check_bootstrap_choice(config)
     _check_join(config)
@@ -190,6 +191,15 @@ def is_harmless(warning: str, config: Config) -> bool:
 def missing_tracing_error() -> str:
     """Return the error text for a member that lacks the packages of the `tracing` extra."""
     return f"--enable-distributed-tracing requires OpenTelemetry: {install_command(*EXTRAS['tracing'])}"
+
+
+def _check_names(config: Config) -> None:
+    """Reject names of members that are not UTF-8. The API sends them as text."""
+    for flag, text in (("name", config.name), ("initial-cluster", config.initial_cluster)):
+        try:
+            text.encode()
+        except UnicodeEncodeError:
+            raise ConfigError(f"--{flag} is not UTF-8; convert it, or use only ASCII") from None
 
 
 def _check_urls(config: Config) -> None:

@@ -1,5 +1,6 @@
 """Every program in a locale that is not UTF-8, with keys, paths and variables that it cannot spell."""
 
+import hashlib
 import json
 import os
 import pty
@@ -13,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from etcdpy.client import Client
+from etcdpy.state.cluster.ids import member_id
 from etcdpy.testing.ports import free_ports
 from tests.support.pki import Authority
 from tests.support.programs import clean_environment, etcdpy_command
@@ -210,6 +212,15 @@ def test_a_client_finds_certificates_and_sockets(environment, directory):
             environment | {"ETCDCTL_ENDPOINTS": url, "ETCDCTL_CACERT": f"\u201c{authority.ca}\u201d"}, source
         )
         python(environment | {"ETCDCTL_ENDPOINTS": f"unix://{directory}/s"}, source)
+
+
+def test_a_name_must_be_utf8_but_a_token_need_not(directory):
+    command = [*etcdpy_command(), "--check-config", f"--data-dir={directory}", b"--name=" + LATIN_WORD]
+    done = subprocess.run(command, env=clean_environment(), capture_output=True, check=False)
+    assert done.returncode == 1
+    assert b"--name is not UTF-8" in done.stdout + done.stderr
+    digest = hashlib.sha1(b"http://a:1" + LATIN_WORD).digest()
+    assert member_id(["http://a:1"], os.fsdecode(LATIN_WORD)) == int.from_bytes(digest[:8])
 
 
 def test_another_program_that_calls_ours_runs_once(environment, tmp_path):

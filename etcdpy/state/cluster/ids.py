@@ -26,7 +26,7 @@ def member_id(peer_urls: Iterable[str], token: str = "", added_at: int | None = 
     text = "".join(sorted(peer_urls)) + token
     if added_at is not None:
         text += str(added_at)
-    return _first_eight_bytes(text.encode())
+    return _first_eight_bytes(text.encode("utf-8", "surrogateescape"))  # a token may have any bytes
 
 
 def cluster_id(member_ids: Iterable[int]) -> int:
