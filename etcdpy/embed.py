@@ -43,7 +43,7 @@ from etcdpy.config.settings import Config
 from etcdpy.config.validation import missing_tracing_error
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.deprecated import add_aliases
-from etcdpy.foundation.memory import save_address_space
+from etcdpy.foundation.memory import free_large_buffers_at_once, save_address_space
 from etcdpy.foundation.metrics.process import process_families
 from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
 from etcdpy.net.http1.listening import check_listen_urls
@@ -668,6 +668,7 @@ def run(
     """
     process.raise_descriptor_limit()
     save_address_space()
+    free_large_buffers_at_once()
     if descriptors_max() <= RESERVED_DESCRIPTORS:
         limits = {"limit": descriptors_max(), "recommended-limit": RESERVED_DESCRIPTORS}
         log.fatal("file descriptor limit of etcd process is too low; please set higher", **limits)

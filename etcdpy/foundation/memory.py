@@ -19,6 +19,11 @@ _LIMIT_FILES = ("memory.max", "memory.high", "memory.limit_in_bytes")
 # A field of `memory.stat` in cgroup v1. It includes the limits of parent cgroups that a container cannot see.
 _INHERITED_LIMIT = "hierarchical_memory_limit "
 _M_ARENA_MAX = -8  # a parameter of glibc's `mallopt`
+_M_TRIM_THRESHOLD = -1
+_M_MMAP_THRESHOLD = -3
+# With this much memory or less, buffers of `_MAPPED_BYTES_MIN` or more get their own pages.
+_TIGHT_BYTES = 256 << 20
+_MAPPED_BYTES_MIN = 512 << 10
 _SMALL_BYTES = 128 << 20
 _FULL_BYTES = 1 << 30
 
@@ -77,6 +82,17 @@ def save_address_space() -> None:
     """Under `ulimit -v`, make all threads share one malloc arena, as glibc reserves 64 MiB per arena."""
     if address_limit_bytes() is not None and (mallopt := getattr(ctypes.CDLL(None), "mallopt", None)):
         mallopt(_M_ARENA_MAX, 1)
+
+
+def free_large_buffers_at_once() -> None:
+    """In a small container, make glibc return each large buffer to the system when it is freed.
+
+    Normally glibc moves such buffers into the heap of each thread, where they leave large holes. Mapping each
+    of them costs page faults, so a process with more memory keeps that default.
+    """
+    if _memory_at_start() <= _TIGHT_BYTES and (mallopt := getattr(ctypes.CDLL(None), "mallopt", None)):
+        mallopt(_M_MMAP_THRESHOLD, _MAPPED_BYTES_MIN)
+        mallopt(_M_TRIM_THRESHOLD, 2 * _MAPPED_BYTES_MIN)  # the ratio that glibc would choose
 
 
 def cgroup_limits(root: Path) -> Iterator[int]:

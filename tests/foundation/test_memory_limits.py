@@ -1,5 +1,6 @@
 """Limits of memory and address space: control groups and `ulimit -v`."""
 
+import platform
 import resource
 import subprocess
 import sys
@@ -167,3 +168,27 @@ def test_the_backup_and_the_audit_log_follow_the_memory(memory_mib, sizes_mib):
     assert sizes == [size * MIB for size in sizes_mib]
     # A mark is noted after half a segment. Those of all retained files must fit, beside the marks of time.
     assert notes_max * sizes[0] // 2 >= 4 * HELD_SEGMENTS_MAX * SEGMENT_BYTES
+
+
+LARGE_BUFFERS = """
+import sys
+from etcdpy.foundation import memory
+memory._memory_at_start = lambda: int(sys.argv[1])
+from etcdpy.api.rpc.grpc.backpressure import RECEIVING_DIVISOR
+memory.free_large_buffers_at_once()
+bytearray(8 << 20)  # freeing it raises glibc's own threshold
+before = memory.own_bytes()
+buffers = [bytearray(b"v") * 1_000_000 for _ in range(40)]
+del buffers[:-1]
+print(memory.own_bytes() - before, RECEIVING_DIVISOR)
+"""
+
+
+@pytest.mark.patches
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs glibc")
+@pytest.mark.parametrize(("memory_mib", "is_small"), [(128, True), (1024, False)])
+def test_only_a_small_container_is_sparing_with_large_requests(memory_mib, is_small):
+    output = subprocess.check_output([sys.executable, "-c", LARGE_BUFFERS, str(memory_mib * MIB)])
+    kept_bytes, divisor = map(int, output.split())
+    assert (kept_bytes < 8 * MIB) == is_small
+    assert divisor == (8 if is_small else 4)

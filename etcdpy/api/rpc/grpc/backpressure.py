@@ -30,6 +30,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError
 from etcdpy.api.rpc.grpc.size_classes import ReadSteps, SpareSlots, class_of
+from etcdpy.foundation.memory import scale_to_memory
 from etcdpy.net.http2 import QueueMemory
 from etcdpy.server.base.scheduler import CALLS, LONG_CALLS, Lane, Scheduler, Work
 from etcdpy.server.repair.damage_guard import Guard
@@ -65,6 +66,9 @@ WRITE_OVERHEAD_BYTES: Final = 4096
 FIRST_REPLY_BYTES: Final = 128 * 1024
 # Per-connection limit on the bytes of large requests that are being received or waiting to be proposed.
 RECEIVING_BYTES_MAX: Final = 8 << 20
+# All connections together get this fraction of the request budget for such requests and for proposals. The
+# budget does not shrink below 64 MiB, so a small container needs a smaller fraction.
+RECEIVING_DIVISOR: Final = scale_to_memory(8, 4)
 # The stream window while requests are backlogged. Requests up to this size need no admission, and do not
 # count towards `receiving_bytes`. Otherwise a flood of small requests would lock out all larger requests.
 NARROW_WINDOW_BYTES: Final = 4096
@@ -172,7 +176,8 @@ class Client(Lane):
         if need is Need.WRITE:
             return shared.allows_write(self.write_bytes) and self._has_memory(0)
         if need is Need.REQUEST:
-            own, free = self.receiving_bytes, shared.request_bytes_max // 4 - shared.write_bytes
+            own = self.receiving_bytes
+            free = shared.request_bytes_max // RECEIVING_DIVISOR - shared.write_bytes
             if not shared.receiving_bytes:
                 return free > 0  # admit one request even if it exceeds the whole budget
             return own < RECEIVING_BYTES_MAX and shared.receiving_bytes + own + size <= free
@@ -493,7 +498,7 @@ class Backpressure:
         """Return the RPCs whose requests arrive too slowly while other clients wait. Call every second."""
         since = self._receiving_since
         overdue = [call for call in self._receiving if now >= since.setdefault(call, now) + STALL_S]
-        if self.receiving_bytes < self.request_bytes_max // 8:
+        if self.receiving_bytes < self.request_bytes_max // RECEIVING_DIVISOR // 2:
             return []
         waiting = self.waiting[Need.REQUEST]
         return [call for call in overdue if any(client is not call.client for client in waiting)]
