@@ -89,7 +89,7 @@ type operation func(ctx context.Context, client *clientv3.Client, n int) error
 func main() {
 	s := settings{}
 	flag.StringVar(&s.endpoint, "endpoint", "127.0.0.1:2379", "host:port of the server, or https://host:port, whose certificate is not verified")
-	flag.StringVar(&s.operation, "op", "put", "put, get, sget, txn, list, relist, keepalive, fill, mixed or watch; of Kubernetes: stream, pages, update, replace, fresh, apiserver, populate or replay; for overload: bare-list, bare-put, rewatch, gateway-list, busy or large-events; for storms: login, dial or visit; for incidents: batch, grant, role, user, standby, sessions or probe-watches")
+	flag.StringVar(&s.operation, "op", "put", "put, noise, get, sget, txn, list, relist, keepalive, fill, mixed or watch; of Kubernetes: stream, pages, update, replace, fresh, apiserver, populate or replay; for overload: bare-list, bare-put, rewatch, gateway-list, busy or large-events; for storms: login, dial or visit; for incidents: batch, grant, role, user, standby, sessions or probe-watches")
 	flag.IntVar(&s.connections, "connections", 10, "client connections")
 	flag.IntVar(&s.callers, "callers", 100, "concurrent calls")
 	flag.IntVar(&s.count, "count", 10000, "total number of calls; for watch: of puts")
@@ -248,6 +248,9 @@ func (s settings) key(n int) string {
 	return fmt.Sprintf("%s%08d", prefix, n%s.keys*s.stride+s.offset)
 }
 
+// noiseBytes is more than a compressor's window, so that it finds no repetition.
+const noiseBytes = 16 << 20
+
 // randomKey returns the key for each call. The random order is the same in every run.
 func (s settings) randomKey() func(n int) string {
 	order := rand.New(rand.NewSource(1)).Perm(s.keys)
@@ -265,6 +268,15 @@ func prepare(s settings, first *clientv3.Client) operation {
 	value := strings.Repeat("v", s.valueBytes)
 	drawn := s.randomKey()
 	switch s.operation {
+	case "noise": // like put, but no value can be compressed or resembles its neighbours
+		noise := make([]byte, s.valueBytes+noiseBytes)
+		rand.New(rand.NewSource(1)).Read(noise)
+		text := string(noise)
+		return func(ctx context.Context, c *clientv3.Client, n int) error {
+			start := n * s.valueBytes % noiseBytes
+			_, err := c.Put(ctx, drawn(n), text[start:start+s.valueBytes])
+			return err
+		}
 	case "put":
 		return func(ctx context.Context, c *clientv3.Client, n int) error {
 			_, err := c.Put(ctx, drawn(n), value)
