@@ -1,5 +1,6 @@
 """Limits of memory and address space: control groups and `ulimit -v`."""
 
+import platform
 import resource
 import subprocess
 import sys
@@ -8,6 +9,7 @@ import pytest
 
 from etcdpy.foundation import memory
 from etcdpy.storage.backend import Backend, BackendError, Bucket, address_space
+from etcdpy.storage.wal.log import HELD_SEGMENTS_MAX, SEGMENT_BYTES
 
 MIB = 1 << 20
 LIMIT = str(512 * MIB)
@@ -145,3 +147,48 @@ print(memory.address_used_bytes() - before)
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux enforces the limit")
 def test_under_a_limit_a_thread_reserves_only_its_stack():
     assert int(subprocess.check_output([sys.executable, "-c", THREADS])) < 16 * MIB
+
+
+OPERATIONS = """
+import sys
+from etcdpy.foundation import memory
+memory._memory_at_start = lambda: int(sys.argv[1])
+from etcdpy.operations.audit.recorder import ADMIN_CHANGE_QUEUE_BYTES_MAX
+from etcdpy.operations.backup.archiver.environment import ArchiverLimits
+limits = ArchiverLimits()
+print(limits.segment_bytes, limits.memory_bytes_max, ADMIN_CHANGE_QUEUE_BYTES_MAX, limits.notes_max)
+"""
+
+
+@pytest.mark.patches
+@pytest.mark.parametrize(("memory_mib", "sizes_mib"), [(128, [1, 4, 4]), (1024, [4, 32, 8])])
+def test_the_backup_and_the_audit_log_follow_the_memory(memory_mib, sizes_mib):
+    output = subprocess.check_output([sys.executable, "-c", OPERATIONS, str(memory_mib * MIB)])
+    *sizes, notes_max = map(int, output.split())
+    assert sizes == [size * MIB for size in sizes_mib]
+    # A mark is noted after half a segment. Those of all retained files must fit, beside the marks of time.
+    assert notes_max * sizes[0] // 2 >= 4 * HELD_SEGMENTS_MAX * SEGMENT_BYTES
+
+
+LARGE_BUFFERS = """
+import sys
+from etcdpy.foundation import memory
+memory._memory_at_start = lambda: int(sys.argv[1])
+from etcdpy.api.rpc.grpc.backpressure import RECEIVING_DIVISOR
+memory.free_large_buffers_at_once()
+bytearray(8 << 20)  # freeing it raises glibc's own threshold
+before = memory.own_bytes()
+buffers = [bytearray(b"v") * 1_000_000 for _ in range(40)]
+del buffers[:-1]
+print(memory.own_bytes() - before, RECEIVING_DIVISOR)
+"""
+
+
+@pytest.mark.patches
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs glibc")
+@pytest.mark.parametrize(("memory_mib", "is_small"), [(128, True), (1024, False)])
+def test_only_a_small_container_is_sparing_with_large_requests(memory_mib, is_small):
+    output = subprocess.check_output([sys.executable, "-c", LARGE_BUFFERS, str(memory_mib * MIB)])
+    kept_bytes, divisor = map(int, output.split())
+    assert (kept_bytes < 8 * MIB) == is_small
+    assert divisor == (8 if is_small else 4)
