@@ -16,12 +16,12 @@ import pytest
 from etcdpy.client import Client, rpcs
 from etcdpy.client.errors import Code, DeadlineExceeded
 from etcdpy.client.keys import prefix
-from etcdpy.commands.ctl import listing
+from etcdpy.commands.ctl import listing, scan
 from etcdpy.commands.ctl.changes import steps, writer
 from etcdpy.commands.ctl.changes.history import History
 from etcdpy.commands.ctl.changes.limits import Limits
 from etcdpy.commands.ctl.client import CommandClient
-from etcdpy.commands.ctl.files import apply, dump, key_file
+from etcdpy.commands.ctl.files import apply, key_file
 from etcdpy.commands.ctl.streams import RETRY_SECONDS
 from etcdpy.proto import rpc_pb2 as pb
 from tests.commands.ctl.odd_keys import odd_pairs
@@ -169,9 +169,9 @@ def test_a_compaction_during_a_dump(scene, monkeypatch):
             yield pair
 
     monkeypatch.setattr(History, "pairs", compact_while_reading)
-    monkeypatch.setattr(dump, "MEMORY_BYTES_MAX", 10)
+    monkeypatch.setattr(scan, "MEMORY_BYTES_MAX", 10)
     assert json.loads(scene.ctl("dump", scene.prefix, "-wjson"))["keys"] == TWENTY | {"k00": "left 1"}
-    compactions += range(dump.ATTEMPTS_MAX)
+    compactions += range(scan.ATTEMPTS_MAX)
     assert scene.ctl("dump", scene.prefix, code=1) == ""
     assert "has compacted the revision" in scene.errors
     compactions.append(1)
@@ -181,7 +181,7 @@ def test_a_compaction_during_a_dump(scene, monkeypatch):
 
 def test_a_dump_without_temporary_space(scene, monkeypatch):
     scene.put(TWENTY)
-    monkeypatch.setattr(dump, "MEMORY_BYTES_MAX", 10)
+    monkeypatch.setattr(scan, "MEMORY_BYTES_MAX", 10)
     with monkeypatch.context() as patch:
         patch.setattr("tempfile.tempdir", str(scene.file))
         assert scene.ctl("dump", scene.prefix, code=1) == ""

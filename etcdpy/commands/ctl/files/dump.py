@@ -5,20 +5,18 @@ from __future__ import annotations
 import sys
 from contextlib import closing
 from dataclasses import replace
-from tempfile import SpooledTemporaryFile
-from typing import IO, TYPE_CHECKING, Final
+from typing import IO, TYPE_CHECKING
 
-from etcdpy.client.errors import CompactedError
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.report import count_text
-from etcdpy.commands.ctl.client import command_errors, open_quiet_client
+from etcdpy.commands.ctl.client import open_quiet_client
 from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX
 from etcdpy.commands.ctl.files.json_output import escape_for_terminal, json_parts
 from etcdpy.commands.ctl.files.output import as_base64, as_text
 from etcdpy.commands.ctl.files.prefixes import warn_about_open_end
 from etcdpy.commands.ctl.files.yaml_output import yaml_parts
-from etcdpy.commands.ctl.printer import write
+from etcdpy.commands.ctl.scan import print_scan, temporary_file
 from etcdpy.commands.ctl.usage import ScanProgress
 from etcdpy.foundation.text_input import text_bytes
 
@@ -28,12 +26,6 @@ if TYPE_CHECKING:
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.ctl.files.output import Fields
     from etcdpy.proto.kv_pb2 import KeyValue
-
-# Maximum number of revisions to try if compactions keep removing the one that is being read.
-ATTEMPTS_MAX: Final = 3
-# A larger dump is kept in a private temporary file.
-MEMORY_BYTES_MAX: Final = 16 << 20
-_WRITE_BYTES: Final = 1 << 20
 
 
 def dump(arguments: Sequence[str], options: Options) -> None:
@@ -45,51 +37,19 @@ def dump(arguments: Sequence[str], options: Options) -> None:
     if options.text("write-out") == "yaml":
         options = replace(options, values={**options.values, "write-out": "simple"})
     client = open_quiet_client(options)
-    try:
-        with closing(client), command_errors(), _temporary_file() as text:
-            client.printer.require_format("simple", "json")
-            warn_about_open_end(prefix)
-            leased = _read(History(client, Selection(prefix, is_prefix=True)), options.number("rev"), text)
-            size = text.tell()
-            text.seek(0)
-            while part := text.read(_WRITE_BYTES):
-                write(part)
-    except OSError as error:
-        problem = f"cannot keep the dump in a temporary file: {error.strerror}"
-        raise CommandError(f"{problem}; set TMPDIR to a directory with space") from error
+    with closing(client):
+        client.printer.require_format("simple", "json")
+        warn_about_open_end(prefix)
+        leased, size = print_scan(History(client, Selection(prefix, is_prefix=True)), "dump", _store)
     if leased:
         sys.stderr.write(f"Left out, because of a lease: {count_text(leased, 'key')}.\n")
     if size > FILE_BYTES_MAX:
         sys.stderr.write(f"Warning: `apply` reads at most {FILE_BYTES_MAX >> 20} MiB; dump longer prefixes\n")
 
 
-def _temporary_file() -> IO[bytes]:
-    return SpooledTemporaryFile(MEMORY_BYTES_MAX)
-
-
-def _read(history: History, chosen: int, text: IO[bytes]) -> int:
-    """Store the dump of the revision `chosen`, or of the newest for 0. Return the number of leased keys."""
-    for _ in range(ATTEMPTS_MAX):
-        current = history.header().revision
-        if chosen > current:
-            raise CommandError(f"--rev={chosen} is a future revision; the cluster is at {current}")
-        try:
-            return _store(history, chosen or current, text)
-        except CompactedError:
-            if chosen:
-                oldest = f"the oldest available revision is {history.oldest_revision()}"
-                raise CommandError(f"revision {chosen} has been compacted; {oldest}") from None
-            text.seek(0)
-            text.truncate()
-    raise CommandError(
-        f"the cluster has compacted the revision that was being read, {ATTEMPTS_MAX} times; "
-        "dump longer prefixes, or let the cluster keep more history"
-    )
-
-
 def _store(history: History, revision: int, text: IO[bytes]) -> int:
     prefix = history.selection.key
-    with ScanProgress("keys read") as progress, _temporary_file() as deferred:
+    with ScanProgress("keys read") as progress, temporary_file() as deferred:
         entries = _Entries(prefix, deferred, progress.advance)
         fields = entries.fields(history.pairs(revision))
         if history.client.printer.format != "json":
