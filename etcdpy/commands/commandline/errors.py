@@ -26,6 +26,10 @@ class CommandError(Exception):
         self.code = code
 
 
+class NothingFound(Exception):
+    """A search has ended without a match. The program exits with 1 and prints no error, like grep."""
+
+
 def check_argument_count(arguments: Sequence[str], count: int, text: str) -> None:
     """Raise CommandError with `text` unless there are exactly `count` arguments."""
     if len(arguments) != count:

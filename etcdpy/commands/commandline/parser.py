@@ -145,6 +145,7 @@ class Command:
         has_hidden_flags: whether help pages omit the command's flags.
         is_addition: whether only etcdpy has the command. An abbreviation prefers etcd's commands. Such a
             group fails on an unknown subcommand, where etcd's groups print their help and succeed.
+        error_code: if not 0, the exit code of every error, for a command whose other codes are results.
     """
 
     name: str
@@ -160,6 +161,7 @@ class Command:
     titles: tuple[str, ...] = ()
     has_hidden_flags: bool = False
     is_addition: bool = False
+    error_code: int = 0
 
     @property
     def path(self) -> str:

@@ -12,8 +12,8 @@ if TYPE_CHECKING:
 
 OWN_COMMANDS: Final = {
     "etcdpyctl": (
-        *("apply", "backup now", "doctor", "dump", "edit", "history"),
-        *("kube deleted", "kube undelete", "ls", "rollback", "usage"),
+        *("apply", "backup now", "cp", "doctor", "dump", "edit", "find", "history"),
+        *("kube deleted", "kube undelete", "ls", "mv", "rollback", "usage"),
     ),
     "etcdpyutl": (
         *("backup export", "backup list", "backup restore", "backup verify"),

@@ -14,8 +14,10 @@ alarm, check, snapshot  the commands of the same names
 usage, doctor           etcdpy's reports; `usage_text` and `doctor_text` format them
 backup, rollback/       etcdpy's `backup now` and `rollback`
 files/, listing         etcdpy's `dump` and `apply`; `ls`
-changes/                previews and writes the changes of `rollback` and `apply`
+changes/                previews and writes the changes of `rollback`, `apply`, `cp` and `mv`
 history/, edit/         etcdpy's `history` and `edit`
+find, transfer/         etcdpy's `find`; `cp` and `mv`
+scan                    prints what `dump` and `find` read at one revision
 kube/                   etcdpy's `kube deleted` and `kube undelete`
 deprecated              commands that have moved to `etcdpyutl`
 """

@@ -360,6 +360,37 @@ APPLY: Final = _command(
     title=KEYS,
     is_addition=True,
 )
+FIND: Final = _command(
+    "find <pattern> [prefix]",
+    "Searches keys or values for a regular expression",
+    "find.find",
+    flags.FIND,
+    long=help_texts.FIND,
+    example=help_texts.FIND_EXAMPLES,
+    title=KEYS,
+    is_addition=True,
+    error_code=2,  # as in grep
+)
+COPY: Final = _command(
+    "cp <source> <destination> [--prefix]",
+    "Copies a key or prefix",
+    "transfer.command.copy",
+    flags.TRANSFER,
+    long=help_texts.COPY,
+    example=help_texts.COPY_EXAMPLES,
+    title=KEYS,
+    is_addition=True,
+)
+MOVE: Final = _command(
+    "mv <source> <destination> [--prefix]",
+    "Renames a key or prefix",
+    "transfer.command.move",
+    flags.TRANSFER,
+    long=help_texts.MOVE,
+    example=help_texts.MOVE_EXAMPLES,
+    title=KEYS,
+    is_addition=True,
+)
 
 # The commands are in etcdctl's order, which determines the order of suggestions for a mistyped name.
 ROOT: Final = Command(
@@ -380,7 +411,7 @@ ROOT: Final = Command(
             "put [options] <key> <value> (<value> can also be given from stdin)",
             "Puts the given key into the store",
             "kv.put",
-            flags.PUT,
+            (*flags.PUT, flags.PUT_TTL),
             long=help_texts.PUT,
             title=KEYS,
         ),
@@ -413,6 +444,9 @@ ROOT: Final = Command(
         DUMP,
         APPLY,
         EDIT,
+        FIND,
+        COPY,
+        MOVE,
         ALARM,
         _command(
             "defrag",

@@ -81,6 +81,8 @@ PUT: Final = (
     Flag("ignore-value", False, "updates the key using its current value"),
     Flag("ignore-lease", False, "updates the key using its current lease"),
 )
+# The puts of `txn` lack this flag, because a transaction cannot grant a lease.
+PUT_TTL: Final = Flag("ttl", "", "attach the key to a new lease that expires after this time (30s, 5m)")
 DELETE: Final = (
     Flag("prefix", False, "delete keys with matching prefix"),
     Flag("prev-kv", False, "return deleted key-value pairs"),
@@ -272,6 +274,19 @@ APPLY: Final = (
     Flag("max-deletes", 0, "Write nothing if more keys would be deleted (default: no limit)"),
     Flag("unchanged-since", 0, "Write nothing if that would overwrite a change after this revision"),
     Flag("check", False, "Write nothing, and exit with 6 if the keys differ from the file"),
+    *CONFIRMATION,
+)
+FIND: Final = (
+    Flag("values", False, "Search the values instead of the keys"),
+    Flag("ignore-case", False, "Ignore the difference between upper and lower case", short="i"),
+    Flag("fixed-strings", False, "Search for the pattern as plain text", short="F"),
+    *DUMP,
+)
+TRANSFER: Final = (
+    Flag("prefix", False, "Treat the source and the destination as prefixes"),
+    Flag("overwrite", False, "Replace destination keys that have another value or lease"),
+    Flag("skip-existing", False, "Leave such keys and their sources alone, and write the others"),
+    Flag("revert", "", "Undo the run that has printed these revisions (17 or 17-20)"),
     *CONFIRMATION,
 )
 USAGE: Final = (

@@ -203,6 +203,53 @@ key meanwhile, nothing is written, and the error names the file with your text."
 EDIT_EXAMPLES: Final = f"""  # Use an editor that has its own window
   VISUAL="code --wait" {NAME} edit /app/config.json"""
 
+FIND: Final = r"""Prints the keys that match a regular expression, or whose values do with --values.
+
+The syntax is Python's, which is close to that of grep -E. The pattern can match anywhere, and ^ and $ match
+at each line. A pattern with a byte from \x80 to \xff is compared with bytes instead of UTF-8 characters.
+
+All keys are read at one revision, and the matches are printed at the end. After a compaction, the search
+begins again. With -w json, the output has the fields revision and keys, the latter in base64.
+
+The exit code is 0 if a key was found, 1 if none was found, and 2 after an error."""
+
+FIND_EXAMPLES: Final = f"""  # List the keys under /app/ that end with /port
+  {NAME} find '/port$' /app/
+
+  # List all keys whose values contain an address
+  {NAME} find --values -F 10.0.0.7"""
+
+_TRANSFER: Final = """The command lists the changes and asks for confirmation. Keys keep their leases.
+It writes nothing if the prefixes overlap, a permission is missing, or a key belongs to Kubernetes.
+If a destination key has another value or lease, it needs --overwrite or --skip-existing.
+
+A large prefix needs several transactions; if the command is interrupted, run it again. It ends with the
+command that undoes this run, which works until the cluster compacts its history, and keeps later writes.
+
+With -w json, the output has source, destination, and the lists of keys and the outcome as rollback does."""
+
+COPY: Final = f"""Copies a key, or all keys with a prefix, as they are at one revision.
+
+A destination key that another client changes meanwhile is skipped, and the exit code is then 1.
+
+{_TRANSFER}"""
+
+COPY_EXAMPLES: Final = f"""  # Copy /staging/color to /production/color, and so on
+  {NAME} cp /staging/ /production/ --prefix"""
+
+MOVE: Final = f"""Renames a key, or all keys with a prefix.
+
+Each key is written and deleted in one transaction. If another client changes its source or its destination
+meanwhile, both are left alone. The exit code is then 1, as it is if new keys have appeared in the source.
+
+{_TRANSFER}"""
+
+MOVE_EXAMPLES: Final = f"""  # Rename a key
+  {NAME} mv /app/colour /app/color
+
+  # Preview the move of a prefix
+  {NAME} mv /app/ /archive/app/ --prefix --dry-run"""
+
 CHECK_DATASCALE: Final = """Writes keys and prints how much memory the server needs for them.
 
 Memory use is measured at the first endpoint."""

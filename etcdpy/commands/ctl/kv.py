@@ -5,11 +5,14 @@ The functions `range_request`, `put_request` and `delete_request` also parse the
 
 from __future__ import annotations
 
+import math
 import sys
 import time
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
+from etcdpy.client.errors import EtcdError
 from etcdpy.client.keys import UNBOUNDED, prefix_end
 from etcdpy.commands.commandline.errors import (
     EXIT_BAD_ARGUMENTS,
@@ -23,7 +26,8 @@ from etcdpy.commands.commandline.go_text import parse_int, quote
 from etcdpy.commands.ctl import responses
 from etcdpy.commands.ctl.client import CommandClient, command_errors, open_client
 from etcdpy.commands.ctl.printer import Printer, write
-from etcdpy.foundation.text_input import text_bytes
+from etcdpy.foundation.durations import parse_duration
+from etcdpy.foundation.text_input import text_bytes, unwrap
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -146,9 +150,45 @@ def key_range(arguments: Sequence[str], options: Options) -> tuple[bytes, bytes]
 
 def put(arguments: Sequence[str], options: Options) -> None:
     """Store a value under a key."""
+    ttl_s = _parse_ttl(options)
     request = put_request(arguments, options)
     client = open_client(options)
-    client.printer.show(responses.put(client.call(rpcs.PUT, request), client.printer))
+    response = _put_with_ttl(client, request, ttl_s) if ttl_s else client.call(rpcs.PUT, request)
+    client.printer.show(responses.put(response, client.printer))
+
+
+def _parse_ttl(options: Options) -> int:
+    """Return `--ttl` rounded up to whole seconds, or 0 if it is not given. Raises CommandError."""
+    if "ttl" not in options.given:
+        return 0
+    if "lease" in options.given or options.is_set("ignore-lease"):
+        text = "--ttl grants a new lease, so it cannot be set with --lease or --ignore-lease"
+        raise CommandError(text, EXIT_BAD_ARGUMENTS)
+    text = unwrap(options.text("ttl"))
+    # A bare number means seconds, as in `lease grant` and `lock --ttl`.
+    with value_errors("bad --ttl ({}), expecting a duration such as 30s, 5m or 24h"):
+        seconds = parse_duration(f"{text}s" if text.isdigit() else text)
+    if seconds <= 0:
+        raise CommandError("--ttl must be positive; leave it out for a key that stays", EXIT_BAD_ARGUMENTS)
+    return math.ceil(seconds)
+
+
+def _put_with_ttl(client: CommandClient, request: pb.PutRequest, ttl_s: int) -> pb.PutResponse:
+    """Grant a lease, and put the key with it. Raises CommandError."""
+    with command_errors(template="failed to grant lease ({})"):
+        lease = client.try_call(rpcs.LEASE_GRANT, pb.LeaseGrantRequest(TTL=ttl_s))
+    if ttl_s < lease.TTL:
+        sys.stderr.write(f"Warning: the cluster has raised --ttl to its minimum of {lease.TTL}s\n")
+    request.lease = lease.ID
+    with command_errors():
+        try:
+            return client.try_call(rpcs.PUT, request)
+        except EtcdError as error:
+            # If the put has taken effect after all, revoking the lease would delete the key.
+            if not error.maybe_applied:
+                with suppress(EtcdError):
+                    client.try_call(rpcs.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=lease.ID))
+            raise
 
 
 def put_request(arguments: Sequence[str], options: Options) -> pb.PutRequest:

@@ -12,7 +12,7 @@ import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from etcdpy.commands.commandline.errors import EXIT_ERROR, CommandError
+from etcdpy.commands.commandline.errors import EXIT_ERROR, CommandError, NothingFound
 from etcdpy.commands.commandline.help import flag_lines, help_text, report_usage_error
 from etcdpy.commands.commandline.parser import HelpRequested, Invocation, Options, UsageError, parse
 from etcdpy.commands.ctl.commands import ROOT
@@ -33,8 +33,10 @@ def main(argv: Sequence[str] | None = None) -> int:
     if hasattr(signal, "SIGPIPE"):  # not on Windows
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     forget_failures()
+    error_code = 0
     try:
         invocation = _parse(sys.argv[1:] if argv is None else argv)
+        error_code = invocation.command.error_code
         if invocation.command.is_addition and hasattr(signal, "SIGPIPE"):
             # A closed socket or standard error must not end these halfway. `write` handles standard output.
             signal.signal(signal.SIGPIPE, signal.SIG_IGN)
@@ -47,16 +49,19 @@ def main(argv: Sequence[str] | None = None) -> int:
         )
         sys.stdout.write(f"{help_text(ROOT, request.command)}{hint}\n")
     except UsageError as error:
-        return report_usage_error(ROOT, error)
+        code = report_usage_error(ROOT, error)
+        return (error.command or ROOT).error_code or code
+    except NothingFound:
+        return EXIT_ERROR
     except CommandError as error:
         write_causes()
         if str(error):
             sys.stderr.write("Error: " + printable(str(error), keep="\n\t") + "\n")
-        return error.code
+        return error_code or error.code
     except UnicodeEncodeError:
         # Do not print the exception, because its text could contain a password.
         sys.stderr.write("Error: names, passwords and URLs must be UTF-8; convert the input to it\n")
-        return EXIT_ERROR
+        return error_code or EXIT_ERROR
     return 0
 
 

@@ -1,4 +1,4 @@
-"""Brings keys into a wanted state with new writes, for `rollback`, `apply` and `kube undelete`.
+"""Brings keys into a wanted state with new writes, for `rollback`, `apply`, `cp`, `mv` and `kube undelete`.
 
 The *target* is the wanted state: an earlier revision, or a file. The *baseline* is the cluster's revision
 that the target is compared with; keys modified after the baseline are skipped.

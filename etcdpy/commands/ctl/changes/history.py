@@ -14,6 +14,7 @@ from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.range_pages import read_pages
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import Event, KeyValue
+from etcdpy.state.usage.labels import key_label
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -23,6 +24,8 @@ if TYPE_CHECKING:
 
 # Maximum keys per page. This bounds the response size when large values follow small ones.
 PAGE_KEYS_MAX: Final = 64
+# The same for pages without values.
+PAGE_NAMES_MAX: Final = 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +45,12 @@ class Selection:
         """The `range_end` field of a request for this selection."""
         return prefix_end(self.key) if self.is_prefix else b""
 
+    @property
+    def label(self) -> str:
+        """The words that name this selection in a message."""
+        quoted = f'"{key_label(self.key)}"'
+        return f"all keys with the prefix {quoted}" if self.is_prefix else quoted
+
     def contains(self, key: bytes) -> bool:
         """Return whether a key is selected."""
         return key.startswith(self.key) if self.is_prefix else key == self.key
@@ -54,10 +63,10 @@ class Selection:
             "This covers only the key with exactly that name. For all keys that begin with it, add --prefix."
         ]
 
-    def read(self, read: Read) -> Iterator[KeyValue]:
-        """Yield the keys in order."""
+    def read(self, read: Read, page_keys_max: int = 0) -> Iterator[KeyValue]:
+        """Yield the keys in order. `page_keys_max` overrides `PAGE_KEYS_MAX`."""
         if self.is_prefix:
-            yield from chain.from_iterable(read_pages(read, self.key, PAGE_KEYS_MAX))
+            yield from chain.from_iterable(read_pages(read, self.key, page_keys_max or PAGE_KEYS_MAX))
         else:
             yield from read(pb.RangeRequest(key=self.key)).kvs
 
@@ -73,14 +82,15 @@ class History:
         """Return the cluster's id and its current revision, confirmed by a quorum."""
         return self._count(0).header
 
-    def pairs(self, revision: int) -> Iterator[KeyValue]:
+    def pairs(self, revision: int, *, keys_only: bool = False) -> Iterator[KeyValue]:
         """Yield the keys at a revision, in order."""
 
         def read(request: pb.RangeRequest) -> pb.RangeResponse:
             request.revision = revision
+            request.keys_only = keys_only
             return self.client.try_call(rpcs.RANGE, request)
 
-        return self.selection.read(read)
+        return self.selection.read(read, PAGE_NAMES_MAX if keys_only else 0)
 
     def has(self, revision: int) -> bool:
         """Return whether a past revision can be read."""

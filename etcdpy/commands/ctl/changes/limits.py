@@ -15,7 +15,7 @@ from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError, PermissionDenied
 from etcdpy.client.sync_async import run_sync
 from etcdpy.client.transport.retry import exceeds_limit
-from etcdpy.commands.ctl.changes.plan import transaction
+from etcdpy.commands.ctl.changes.plan import Change, WriteKind, transaction
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from etcdpy.client.settings import Settings
     from etcdpy.commands.ctl.changes.history import History
-    from etcdpy.commands.ctl.changes.plan import Change, Plan
+    from etcdpy.commands.ctl.changes.plan import Plan
 
 # Largest plan (operations and bytes) that is attempted as a single transaction.
 OPERATIONS_MAX: Final = 4096
@@ -65,7 +65,7 @@ def find_limits(history: History, plan: Plan) -> Limits:
         count, total, largest = count + 1, total + size, max(largest, size)
 
     def is_too_many(operations: int) -> bool:
-        return not _fits(history, pb.TxnRequest(compare=[_never(key)] * operations))
+        return not _fits(history, pb.TxnRequest(compare=[_never(key)] * operations * plan.writes_per_change))
 
     def is_too_large(size: int) -> bool:
         # The server checks a request's size only if it contains a write. Use a delete, because a put could
@@ -100,11 +100,12 @@ def find_oversized_change(history: History, plan: Plan, limits: Limits) -> Chang
     return None if _fits(history, probe) else change
 
 
-def find_forbidden_key(history: History, plan: Plan, limits: Limits) -> bytes | None:
-    """Return a pending key that the user is not allowed to write, or None. Raises EtcdError."""
+def find_forbidden_write(history: History, plan: Plan, limits: Limits) -> Change | None:
+    """Return a pending write that the user is not allowed to make, or None. Raises EtcdError."""
 
-    def may_write(keys: list[bytes], end: bytes = b"") -> bool:
-        request = pb.TxnRequest(compare=[_never(keys[0])], success=[_deletion(key, end) for key in keys])
+    def may_write(writes: list[Change], end: bytes = b"") -> bool:
+        operations = [_permission_probe(write, end) for write in writes]
+        request = pb.TxnRequest(compare=[_never(writes[0].key)], success=operations)
         try:
             _send(history, request)
         except PermissionDenied:
@@ -117,18 +118,25 @@ def find_forbidden_key(history: History, plan: Plan, limits: Limits) -> bytes | 
     first, last = plan.pending_bounds()
     # One range is quicker, but covers other keys too. Its refusal would set off an alert in an audit log.
     if not _may_be_restricted(history.client.settings) and may_write(
-        [first], b"" if first == last else last + b"\0"
+        [Change(0, first, WriteKind.DELETE, 0, 0, b"")], b"" if first == last else last + b"\0"
     ):
         return None
     changes = plan.pending()
     for count in limits.divide(plan.pending_sizes()):
-        keys = [change.key for change in islice(changes, count)]
-        if not may_write(keys):
-            while len(keys) > 1:
-                half = len(keys) // 2
-                keys = keys[half:] if may_write(keys[:half]) else keys[:half]
-            return keys[0]
+        writes = [write for change in islice(changes, count) for write in change.writes]
+        if not may_write(writes):
+            while len(writes) > 1:
+                half = len(writes) // 2
+                writes = writes[half:] if may_write(writes[:half]) else writes[:half]
+            return writes[0]
     return None
+
+
+def _permission_probe(write: Change, end: bytes) -> pb.RequestOp:
+    # A put with a lease also needs the permission to write all other keys of that lease.
+    if write.lease:
+        return pb.RequestOp(request_put=pb.PutRequest(key=write.key, lease=write.lease))
+    return _deletion(write.key, end)
 
 
 def _may_be_restricted(settings: Settings) -> bool:

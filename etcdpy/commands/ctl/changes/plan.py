@@ -52,7 +52,10 @@ class KeyState(IntEnum):
 
 
 class Change(NamedTuple):
-    """A planned write. `mod_revision` comes from the baseline, and is 0 if the key did not exist then."""
+    """A planned write. `mod_revision` comes from the baseline, and is 0 if the key did not exist then.
+
+    `partner` is a write to another key that must be in the same transaction, such as the deletion of a move.
+    """
 
     id: int
     key: bytes
@@ -60,6 +63,13 @@ class Change(NamedTuple):
     mod_revision: int
     size: int
     value: bytes
+    lease: int = 0
+    partner: Change | None = None
+
+    @property
+    def writes(self) -> tuple[Change, ...]:
+        """This write, followed by its partner if it has one."""
+        return (self,) if self.partner is None else (self, self.partner)
 
 
 class Plan:
@@ -67,7 +77,10 @@ class Plan:
 
     Attributes:
         keeps_replaced_values: whether the plan also stores the baseline's values, for `values`.
+        writes_per_change: 2 if the changes have partners.
     """
+
+    writes_per_change = 1
 
     def __init__(self, *, keeps_replaced_values: bool = False) -> None:
         self.keeps_replaced_values = keeps_replaced_values
@@ -104,8 +117,9 @@ class Plan:
         mod_revision: int = 0,
         value: bytes = b"",
         replaced: bytes | None = None,
+        extra_bytes: int = 0,
     ) -> None:
-        size = OVERHEAD_BYTES + 2 * len(key) + len(value)
+        size = OVERHEAD_BYTES + 2 * len(key) + len(value) + extra_bytes
         row = (int(action), int(state), mod_revision, size, key)
         added = self._database.execute("INSERT INTO changes VALUES (NULL, ?, ?, ?, ?, ?)", row)
         self._database.execute("INSERT INTO old_values VALUES (?, ?, ?)", (added.lastrowid, value, replaced))
@@ -185,13 +199,21 @@ class Plan:
 
 
 def transaction(changes: Sequence[Change]) -> pb.TxnRequest:
-    """Return a transaction that makes the changes, unless one of their keys has been written since."""
+    """Return a transaction that makes the changes, unless one of their keys has been written since.
+
+    In that case, it reads both keys of each change that has a partner, without their values.
+    """
     request = pb.TxnRequest()
     for change in changes:
-        request.compare.add(key=change.key, target=pb.Compare.MOD, mod_revision=change.mod_revision)
-        operation = request.success.add()
-        if change.action is WriteKind.DELETE:
-            operation.request_delete_range.key = change.key
-        else:
-            operation.request_put.key, operation.request_put.value = change.key, change.value
+        for write in change.writes:
+            request.compare.add(key=write.key, target=pb.Compare.MOD, mod_revision=write.mod_revision)
+            operation = request.success.add()
+            if write.action is WriteKind.DELETE:
+                operation.request_delete_range.key = write.key
+            else:
+                operation.request_put.key = write.key
+                operation.request_put.value = write.value
+                operation.request_put.lease = write.lease
+            if change.partner is not None:
+                request.failure.add(request_range=pb.RangeRequest(key=write.key, keys_only=True))
     return request

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
-from etcdpy.commands.ctl.changes.limits import find_forbidden_key
+from etcdpy.commands.ctl.changes.limits import find_forbidden_write
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.state.usage.labels import key_label
@@ -35,8 +35,11 @@ class Problem(NamedTuple):
 
 def find_problems(history: History, plan: Plan, limits: Limits) -> Iterator[Problem]:
     """Yield the problems of a plan that has a pending change. Raises EtcdError."""
-    if (key := find_forbidden_key(history, plan, limits)) is not None:
-        yield Problem(PERMISSION, f"permission denied: this user may not write {key_label(key)}")
+    if (write := find_forbidden_write(history, plan, limits)) is not None:
+        others = f", or another key of the lease {write.lease:016x}" if write.lease else ""
+        yield Problem(
+            PERMISSION, f"permission denied: this user may not write {key_label(write.key)}{others}"
+        )
     if text := _find_lack_of_space(history.client, plan, limits):
         yield Problem("space", f"{text}; {SPACE_ADVICE}")
 

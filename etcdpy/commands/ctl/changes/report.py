@@ -56,8 +56,8 @@ class PlanReport(ABC):
     """
 
     skips: ClassVar[Mapping[KeyState, tuple[str, str, str]]] = SKIPS
-    done: ClassVar[str]
-    incomplete: ClassVar[str]
+    done: str
+    incomplete: str
     restart_advice: ClassVar[str]
     is_revertible: ClassVar[bool] = True
 

@@ -12,19 +12,21 @@ from etcdpy.client.errors import CompactedError, EtcdError, NoSpace
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, EXIT_INTERRUPTED, CommandError
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.changes.history import Selection
-from etcdpy.commands.ctl.changes.limits import ONE_BY_ONE, Limits, find_limits
+from etcdpy.commands.ctl.changes.limits import ONE_BY_ONE, Limits, find_limits, find_oversized_change
 from etcdpy.commands.ctl.changes.plan import KeyState
 from etcdpy.commands.ctl.changes.problems import PERMISSION, SPACE_ADVICE, find_problems
 from etcdpy.commands.ctl.changes.signals import stopping_on_signals
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.client import RESPONSE_BYTES_MAX, CommandClient, go_error_text, open_quiet_client
 from etcdpy.commands.ctl.standard_input import read_line
+from etcdpy.state.usage.labels import key_label
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator
 
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.ctl.changes.history import History
+    from etcdpy.commands.ctl.changes.plan import Plan
     from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
     from etcdpy.commands.ctl.changes.report import PlanReport
     from etcdpy.commands.ctl.changes.writer import PlanWriter
@@ -77,6 +79,15 @@ def preview(
         with before_writing():
             report.show_preview(transactions, is_asking=is_asking)
     return limits, transactions
+
+
+def check_sizes(history: History, plan: Plan, limits: Limits) -> None:
+    """Raise CommandError if the server would refuse a pending change even alone."""
+    if change := find_oversized_change(history, plan, limits):
+        raise CommandError(
+            f"{key_label(change.key)} is too large for a request, with a value of {len(change.value):,} "
+            f"bytes; raise --max-request-bytes of the members. {UNCHANGED}"
+        )
 
 
 @contextmanager

@@ -22,17 +22,21 @@ def revert_command(history: History, first: int, last: int, *flags: str) -> str:
     return cluster_command(history.client.options, "rollback", history.selection, f"--revert={span}", *flags)
 
 
-def cluster_command(options: Options, command: str, selection: Selection, *flags: str) -> str:
+def cluster_command(
+    options: Options, command: str, selection: Selection, *flags: str, destination: bytes = b""
+) -> str:
     """Return a command that names its cluster, even the default one. `options` must be those of a client."""
     variables = cluster_variables(options)
     words = [*(f"{name}={_quote(text)}" for name, text in variables.items()), NAME]
     is_named = "endpoints" in options.given or variable_name("endpoints") in variables
     if not (is_named or options.text("discovery-srv")):
         words.append(_quote(f"--endpoints={flag_text(options, 'endpoints')}"))
-    return " ".join([*words, arguments_text(options, command, selection, *flags)])
+    return " ".join([*words, arguments_text(options, command, selection, *flags, destination=destination)])
 
 
-def arguments_text(options: Options, command: str, selection: Selection, *flags: str) -> str:
+def arguments_text(
+    options: Options, command: str, selection: Selection, *flags: str, destination: bytes = b""
+) -> str:
     """Return what follows the program's name. A key with the byte 0 becomes the prefix before that byte."""
     words = list(connection_flags(options))
     if "command-timeout" in options.given:
@@ -42,7 +46,9 @@ def arguments_text(options: Options, command: str, selection: Selection, *flags:
     key, zero, _ = selection.key.decode("utf-8", "surrogateescape").partition("\0")
     if selection.is_prefix or zero:
         flags = ("--prefix", *flags)
-    words += (command, *flags, "--", key) if key.startswith("-") else (command, key, *flags)
+    keys = [key, destination.decode("utf-8", "surrogateescape")] if destination else [key]
+    has_dash = any(word.startswith("-") for word in keys)
+    words += (command, *flags, "--", *keys) if has_dash else (command, *keys, *flags)
     return " ".join(map(_quote, words))
 
 

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from etcdpy.commands.ctl.changes.plan import Plan
     from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
     from etcdpy.commands.ctl.client import CommandClient
+    from etcdpy.proto import rpc_pb2 as pb
 
 # Maximum number of consecutive failures. Together, the pauses between them outlast a leader election.
 FAILURES_MAX: Final = 8
@@ -87,7 +88,7 @@ class PlanWriter:
         if response.succeeded:
             self._settle(attempt, response.header.revision)
             return len(changes)
-        self._watch.wait_for(lambda: attempt.first_writes)
+        self._record_conflict(attempt, changes, response)
         self._forget(attempt)
         return 0
 
@@ -114,6 +115,10 @@ class PlanWriter:
         if changes:
             self._first_id = changes[0].id
         return changes
+
+    def _record_conflict(self, attempt: Attempt, changes: Sequence[Change], response: pb.TxnResponse) -> None:
+        """Return when the plan knows of a write that has made the transaction's comparisons fail."""
+        self._watch.wait_for(lambda: attempt.first_writes)
 
     def _handle_error(self, error: EtcdError, attempt: Attempt, changes: Sequence[Change]) -> None:
         attempt.is_lost = error.maybe_applied

@@ -11,12 +11,12 @@ from etcdpy.client.errors import CompactedError, EtcdError, PermissionDenied
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.changes.history import History, Selection
-from etcdpy.commands.ctl.changes.limits import find_oversized_change
 from etcdpy.commands.ctl.changes.plan import KeyState
 from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
 from etcdpy.commands.ctl.changes.steps import (
     UNCHANGED,
     ask,
+    check_sizes,
     error_text,
     open_writing_client,
     preview,
@@ -29,7 +29,6 @@ from etcdpy.commands.ctl.files.prefixes import warn_about_old_items, warn_about_
 from etcdpy.commands.ctl.files.report import ApplyReport
 from etcdpy.commands.ctl.files.request import read_target
 from etcdpy.commands.ctl.range_pages import shared_length
-from etcdpy.state.usage.labels import key_label
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -96,9 +95,9 @@ def _compare(history: History, plan: FilePlan, options: Options) -> tuple[ApplyR
             f"review a new dry run. {UNCHANGED}"
         ) from None
     except PermissionDenied:
-        label = f'"{key_label(selection.key)}"'
-        keys = f"all keys with the prefix {label}" if selection.is_prefix else label
-        raise CommandError(f"permission denied: this user may not read {keys}. {UNCHANGED}") from None
+        raise CommandError(
+            f"permission denied: this user may not read {selection.label}. {UNCHANGED}"
+        ) from None
     warn_about_replacing_all(plan)
     warn_about_old_items(plan)
     return ApplyReport(history, plan, baseline), current
@@ -149,11 +148,7 @@ def _refuse_unfit_plan(
     history: History, plan: FilePlan, is_atomic: bool, limits: Limits, transactions: int
 ) -> None:
     """Raise CommandError if the server's limits would stop the plan halfway."""
-    if change := find_oversized_change(history, plan, limits):
-        raise CommandError(
-            f"{key_label(change.key)} is too large for a request, with a value of {len(change.value):,} "
-            f"bytes; raise --max-request-bytes of the members. {UNCHANGED}"
-        )
+    check_sizes(history, plan, limits)
     if is_atomic and transactions > 1:
         raise CommandError(
             f"--atomic allows one transaction, and these changes need {transactions:,}; raise --max-txn-ops "

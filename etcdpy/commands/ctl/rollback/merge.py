@@ -20,18 +20,19 @@ def merge(
     """Add the keys that the revisions have changed to the plan. Each state is sorted by key."""
     upcoming = next(nows, None)
     for key, before, after in side_by_side(befores, afters):
-        old, new = _content(before), _content(after)
+        old, new = content(before), content(after)
         if old == new:
             continue
         while upcoming is not None and upcoming.key < key:
             upcoming = next(nows, None)
         now = upcoming if upcoming is not None and upcoming.key == key else None
         # `add` skips a key if one of the two versions has a lease.
-        if _content(now) == new or (now is not None and now.lease):
+        if content(now) == new or (now is not None and now.lease):
             plan.add(key, before, now)
         else:
-            plan.add(key, before, after, KeyState.RESTORED if _content(now) == old else KeyState.MODIFIED)
+            plan.add(key, before, after, KeyState.RESTORED if content(now) == old else KeyState.MODIFIED)
 
 
-def _content(pair: KeyValue | None) -> tuple[bytes, int] | None:
+def content(pair: KeyValue | None) -> tuple[bytes, int] | None:
+    """Return a key's value and lease, or None if the key does not exist."""
     return None if pair is None else (pair.value, pair.lease)

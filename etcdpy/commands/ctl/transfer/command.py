@@ -1,0 +1,151 @@
+"""Runs `cp` and `mv`: compares, previews, confirms, writes and reports."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from typing import TYPE_CHECKING
+
+from etcdpy.client.errors import CompactedError, EtcdError, PermissionDenied
+from etcdpy.commands.commandline.errors import CommandError, check_argument_count
+from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.ctl.changes.history import History, Selection
+from etcdpy.commands.ctl.changes.plan import KeyState
+from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
+from etcdpy.commands.ctl.changes.report import count_text
+from etcdpy.commands.ctl.changes.steps import (
+    UNCHANGED,
+    ask,
+    before_writing,
+    check_sizes,
+    end_dry_run,
+    error_text,
+    open_writing_client,
+    preview,
+    write_plan,
+)
+from etcdpy.commands.ctl.files.prefixes import warn, warn_about_open_end
+from etcdpy.commands.ctl.rollback.request import check_problems, parse_span
+from etcdpy.commands.ctl.transfer.comparison import plan_transfer, plan_undo
+from etcdpy.commands.ctl.transfer.plan import Transfer, TransferPlan
+from etcdpy.commands.ctl.transfer.report import TransferReport
+from etcdpy.commands.ctl.transfer.writer import TransferWriter
+from etcdpy.foundation.text_input import text_bytes
+from etcdpy.state.usage.labels import key_label
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from etcdpy.commands.commandline.parser import Options
+
+
+def copy(arguments: Sequence[str], options: Options) -> None:
+    """Copy a key, or all keys with a prefix."""
+    _run(_parse(arguments, options, is_move=False), options)
+
+
+def move(arguments: Sequence[str], options: Options) -> None:
+    """Rename a key, or all keys with a prefix."""
+    _run(_parse(arguments, options, is_move=True), options)
+
+
+def _parse(arguments: Sequence[str], options: Options, *, is_move: bool) -> Transfer:
+    check_argument_count(arguments, 2, "this command needs two arguments: a source and a destination")
+    source, destination = (Selection(text_bytes(word), options.is_set("prefix")) for word in arguments)
+    route = f"{key_label(source.key)} and {key_label(destination.key)}"
+    problems = (
+        (not all(arguments), "the source or the destination is empty"),
+        (source == destination, "the source and the destination are the same"),
+        (
+            source.contains(destination.key) or destination.contains(source.key),
+            f"the prefixes {route} overlap; end both with /, or go through a third prefix",
+        ),
+        (
+            options.is_set("overwrite") + options.is_set("skip-existing") + ("revert" in options.given) > 1,
+            "only one of --overwrite, --skip-existing and --revert can be set",
+        ),
+    )
+    check_problems(problems)
+    return Transfer(source, destination, is_move, parse_span(options))
+
+
+def _run(transfer: Transfer, options: Options) -> None:
+    with closing(open_writing_client(options)) as client:
+        history = History(client, transfer.direction[1])
+        try:
+            with closing(TransferPlan(transfer)) as plan:
+                with before_writing():
+                    baseline = _compare(history, plan)
+                _write(TransferReport(history, plan, baseline), options)
+        except (EtcdError, sqlite3.Error) as error:
+            raise CommandError(f"{error_text(error, TransferReport.restart_advice)}. {UNCHANGED}") from error
+
+
+def _compare(history: History, plan: TransferPlan) -> int:
+    """Fill the plan, and return its baseline. Raises CommandError if the plan must not be written."""
+    span = plan.transfer.reverted
+    try:
+        baseline = history.header().revision
+    except PermissionDenied:
+        raise CommandError(f"permission denied: this user may not read {history.selection.label}") from None
+    if span is None:
+        with Progress("Comparing", in_bytes=False):
+            plan_transfer(history.client, plan, baseline)
+        _check_plan(plan, history.client.options)
+        return baseline
+    history.check_past("revert", span.last)
+    try:
+        with Progress("Comparing", in_bytes=False):
+            plan_undo(history.client, plan, span, baseline)
+    except CompactedError:
+        raise CommandError(
+            f"revision {span.before}, which has the old values, has been compacted; "
+            "use `mv` or `del` instead, or `rollback --from-backup` if there is an archive"
+        ) from None
+    return baseline
+
+
+def _check_plan(plan: TransferPlan, options: Options) -> None:
+    """Warn about probable slips. Raise CommandError for a missing source or an unwanted overwrite."""
+    source, destination = plan.transfer.direction
+    if plan.is_empty():
+        label = key_label(source.key)
+        problem = f"no key begins with {label}" if source.is_prefix else f"{label} does not exist"
+        # A move can be killed after its last transaction, and repeating it must succeed.
+        if not (plan.transfer.is_move and plan.bystanders):
+            raise CommandError(problem if source.is_prefix else f"{problem}; for a prefix, add --prefix")
+        warn(f"{problem}; if it was moved before, the move is complete")
+        return
+    if source.is_prefix:
+        warn_about_open_end(source.key)
+    if source.key.endswith(b"/") != destination.key.endswith(b"/"):
+        name = b"NAME" if source.is_prefix else b""
+        result = f"{key_label(source.key + name)} becomes {key_label(destination.key + name)}"
+        warn(f"only one of the two arguments ends with /, so {result}")
+    if (existing := plan.count(KeyState.KEPT)) and not options.is_set("skip-existing"):
+        raise CommandError(
+            f"this would overwrite {count_text(existing, 'key')} with another value or lease, such as "
+            f"{key_label(next(plan.keys(KeyState.KEPT)))}; pass --overwrite or --skip-existing"
+        )
+
+
+def _write(report: TransferReport, options: Options) -> None:
+    history = report.history
+    plan = report.plan
+    with PlanWatch(history, plan, report.baseline) as watch:
+        watch.catch_up()
+        limits, transactions = preview(
+            history, watch, report, options, lambda limits, _: check_sizes(history, plan, limits)
+        )
+        if options.is_set("dry-run"):
+            end_dry_run(watch, report, transactions, "Without --dry-run, the command makes these changes.")
+            return
+        if transactions and not options.is_set("yes"):
+            ask()
+        try:
+            write_plan(TransferWriter(history.client, plan, watch, limits), watch, report, transactions)
+        except CommandError as error:
+            if report.outcome != "unknown" or plan.transfer.reverted:
+                raise
+            advice = f"To undo this run, insert the cluster's revision:\n  {report.undo_command('REVISION')}"
+            raise CommandError(f"{error}\n{advice}", error.code) from error

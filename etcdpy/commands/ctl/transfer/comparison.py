@@ -1,0 +1,127 @@
+"""Fills the plan of `cp` or `mv`, or of their undo. A *name* is what follows the prefix in a key."""
+
+from __future__ import annotations
+
+import heapq
+from contextlib import suppress
+from functools import cache, partial
+from itertools import groupby
+from operator import itemgetter
+from typing import TYPE_CHECKING
+
+from etcdpy.client import rpcs
+from etcdpy.client.errors import PermissionDenied
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.ctl.changes.history import History
+from etcdpy.commands.ctl.changes.plan import KeyState
+from etcdpy.commands.ctl.kube.kinds import BUILT_IN
+from etcdpy.commands.ctl.kube.layout import DEFAULT_PREFIX, KUBE_SYSTEM, Layout
+from etcdpy.commands.ctl.kube.objects import recognize
+from etcdpy.commands.ctl.rollback.merge import content
+from etcdpy.commands.ctl.transfer.plan import plan_write
+from etcdpy.commands.ctl.transfer.writer import has_lease_ended
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.kv_pb2 import KeyValue
+from etcdpy.state.usage.labels import key_label
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from etcdpy.commands.ctl.changes.history import Selection
+    from etcdpy.commands.ctl.client import CommandClient
+    from etcdpy.commands.ctl.rollback.request import Span
+    from etcdpy.commands.ctl.transfer.plan import TransferPlan
+
+
+def plan_transfer(client: CommandClient, plan: TransferPlan, baseline: int) -> None:
+    """Plan a write for each source key at the baseline. Raises CommandError or EtcdError."""
+    transfer = plan.transfer
+    has_kubernetes = cache(partial(_has_kubernetes, client))
+    states = [(transfer.source, baseline), (transfer.destination, baseline)]
+    for name, (source, existing) in _by_name(client, states):
+        if source is None:
+            plan.bystanders += 1
+            continue
+        key = transfer.destination.key + name
+        for pair in (source, existing, KeyValue(key=key, value=source.value)):
+            if pair is not None:
+                _check_not_kubernetes(pair, has_kubernetes)
+        if content(existing) == content(source):
+            state = KeyState.PENDING if transfer.is_move else KeyState.RESTORED
+        else:
+            state = (
+                KeyState.PENDING if existing is None or client.options.is_set("overwrite") else KeyState.KEPT
+            )
+        deletion = plan_write(source.key, None, source) if transfer.is_move else None
+        plan.add_write(plan_write(key, source, existing), deletion, state)
+
+
+def plan_undo(client: CommandClient, plan: TransferPlan, span: Span, baseline: int) -> None:
+    """Plan the writes that undo a run. Keys that have changed again are conflicts. Raises EtcdError."""
+    transfer = plan.transfer
+    has_ended = cache(partial(has_lease_ended, client))
+    has_kubernetes = cache(partial(_has_kubernetes, client))
+    states = [(transfer.source, span.before), (transfer.source, baseline)]
+    states += [(transfer.destination, revision) for revision in (span.before, span.last, baseline)]
+    for name, (source, source_now, replaced, written, now) in _by_name(client, states):
+        if source is None or written == replaced or (transfer.is_move and source_now == source):
+            continue  # the run has not touched this name
+        key = transfer.destination.key + name
+        for pair in (source, KeyValue(key=key, value=source.value)):
+            _check_not_kubernetes(pair, has_kubernetes)
+        # Without the run, a replaced key would have expired with its lease.
+        target = None if replaced is None or (replaced.lease and has_ended(replaced.lease)) else replaced
+        restoration = plan_write(key, target, now)
+        is_restored = content(now) == content(target)
+        is_intact = content(now) == content(written) == content(source)
+        if not transfer.is_move:
+            plan.add_write(restoration, None, _undo_state(is_restored, is_intact))
+            continue
+        if is_restored and source.lease and has_ended(source.lease):
+            state = KeyState.LEASED
+        else:
+            is_back = content(source_now) == content(source)
+            state = _undo_state(is_restored and is_back, is_intact and source_now is None)
+        plan.add_write(plan_write(source.key, source, None), restoration, state)
+
+
+def _undo_state(is_undone: bool, is_intact: bool) -> KeyState:
+    if is_undone:
+        return KeyState.RESTORED
+    return KeyState.PENDING if is_intact else KeyState.MODIFIED
+
+
+def _by_name(
+    client: CommandClient, states: list[tuple[Selection, int]]
+) -> Iterator[tuple[bytes, list[KeyValue | None]]]:
+    """Read selections at their revisions. Yield each name in order, with its pair or None from each state."""
+
+    def read(position: int, selection: Selection, revision: int) -> Iterator[tuple[bytes, int, KeyValue]]:
+        try:
+            for pair in History(client, selection).pairs(revision):
+                yield pair.key.removeprefix(selection.key), position, pair
+        except PermissionDenied:
+            raise CommandError(f"permission denied: this user may not read {selection.label}") from None
+
+    rows = heapq.merge(*(read(position, *state) for position, state in enumerate(states)))
+    for name, group in groupby(rows, itemgetter(0)):
+        pairs = {position: pair for _, position, pair in group}
+        yield name, [pairs.get(position) for position in range(len(states))]
+
+
+def _check_not_kubernetes(pair: KeyValue, has_kubernetes: Callable[[], bool]) -> None:
+    """Raise CommandError for a key of Kubernetes. Other programs use the prefix /registry/ too."""
+    place = Layout().place(pair.key)
+    is_built_in = place is not None and place.resource in BUILT_IN
+    if is_built_in or recognize(pair) or (pair.key.startswith(DEFAULT_PREFIX) and has_kubernetes()):
+        raise CommandError(
+            f"{key_label(pair.key)} belongs to Kubernetes, whose objects are valid only under their own "
+            "keys; use kubectl"
+        )
+
+
+def _has_kubernetes(client: CommandClient) -> bool:
+    request = pb.RangeRequest(key=Layout().key(KUBE_SYSTEM), count_only=True)
+    with suppress(PermissionDenied):
+        return client.try_call(rpcs.RANGE, request).count > 0
+    return False

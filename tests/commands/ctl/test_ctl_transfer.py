@@ -1,0 +1,395 @@
+"""`etcdpyctl cp` and `mv`, on etcdpy and on etcd with low limits."""
+
+import json
+import random
+import shlex
+import signal
+import subprocess
+from contextlib import ExitStack
+from itertools import groupby
+
+import pytest
+
+from etcdpy.client import Client, rpcs
+from etcdpy.client.errors import Code, DeadlineExceeded
+from etcdpy.client.keys import prefix
+from etcdpy.commands.ctl.changes import writer
+from etcdpy.commands.ctl.streams import RETRY_SECONDS
+from etcdpy.proto import rpc_pb2 as pb
+from tests.commands.ctl.odd_keys import odd_pairs
+from tests.commands.ctl.test_ctl_files import OPERATIONS, REQUEST_BYTES, FileScene, served  # noqa: F401
+from tests.operations.backup.rolling_back import PATIENT
+from tests.support.console import PASSWORD, enable_auth
+from tests.support.groups import sized
+from tests.support.programs import clean_environment
+from tests.support.quorum import MixedCluster
+from tests.support.waiting import eventually
+from tests.support.writers import Writer
+
+pytestmark = pytest.mark.cluster
+both_commands = pytest.mark.parametrize("command", ["cp", "mv"])
+
+TEN = {f"a/{number}": f"value {number}" for number in range(10)}
+MOVED = {f"b/{number}": f"value {number}" for number in range(10)}
+LOST = DeadlineExceeded("lost", Code.DEADLINE_EXCEEDED, maybe_applied=True)
+
+
+class TransferScene(FileScene):
+    """A scene whose commands go from the folder a/ to the folder b/."""
+
+    def arguments(self, command):
+        return (command, f"{self.prefix}a/", f"{self.prefix}b/", "--prefix", "--yes")
+
+    def transfer(self, command, *flags, code=0):
+        return self.ctl(*self.arguments(command), *flags, code=code)
+
+    def undo(self, output, code=0):
+        """Run the command on the last line of an output."""
+        return self.run(*PATIENT, "--yes=true", *shlex.split(output.splitlines()[-1])[1:], code=code)
+
+    def refuse(self, error, *arguments, code=1):
+        before = self.revision
+        self.ctl(*arguments, code=code)
+        assert error in self.errors
+        assert self.revision == before
+
+    @property
+    def contents(self):
+        pairs = self.client.get(prefix(self.root))
+        return {pair.key.removeprefix(self.root): (pair.value, pair.lease) for pair in pairs}
+
+    def revoke(self, name):
+        self.client.call(rpcs.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=self.contents[name][1]))
+
+
+@pytest.fixture
+def scene(served, tmp_path, capfd, monkeypatch):  # noqa: F811
+    return TransferScene(*served, tmp_path, capfd, monkeypatch)
+
+
+def lose_response(send):
+    send()
+    raise LOST
+
+
+def lose_request(send):
+    raise LOST
+
+
+@both_commands
+def test_odd_keys_and_leases_arrive_and_the_undo_restores_everything(scene, command):
+    scene.put({b"a/" + name: value for name, value in odd_pairs().items()})
+    scene.put(
+        {"b/other": "stays", "a/old": "new", "b/old": "old", "a/same": "1", "b/same": "1", "a/lock": ""}
+    )
+    scene.put_leased("a/session")
+    scene.put_leased("b/lock")
+    before = scene.contents
+    output = scene.transfer(command, "--overwrite")
+    assert not set(output) & set("\0\r\x1b\x7f\x85\x9b\u2028\u202e")
+    sources = {name: content for name, content in before.items() if name.startswith(b"a/")}
+    copies = {b"b" + name[1:]: content for name, content in sources.items()}
+    assert scene.contents == {b"b/other": (b"stays", 0), **copies, **(sources if command == "cp" else {})}
+    revision = scene.revision
+    scene.transfer(command)
+    assert scene.revision == revision
+    for _ in range(2):
+        scene.undo(output)
+        assert scene.contents == before
+
+
+def test_one_key_with_a_preview_and_json(scene):
+    scene.put(a="1", a2="2")
+    arguments = ("mv", f"{scene.prefix}a", f"{scene.prefix}ab")
+    scene.refuse("no terminal", *arguments, code=128)
+    assert f"create    {scene.prefix}a -> {scene.prefix}ab\n" in scene.ctl(*arguments, "--dry-run")
+    assert scene.keys == {"a": "1", "a2": "2"}
+    report = json.loads(scene.ctl(*arguments, "-y", "-wjson"))
+    assert (report["status"], report["transactions"], len(report["created"])) == ("done", 1, 1)
+    assert scene.keys == {"ab": "1", "a2": "2"}
+    output = scene.ctl("mv", "-y", "--", f"{scene.prefix}ab", "-dash")
+    scene.undo(output)
+    scene.undo(report["revert_command"])
+    assert scene.keys == {"a": "1", "a2": "2"}
+
+
+@both_commands
+def test_an_overwrite_needs_a_flag(scene, command):
+    scene.put({**TEN, "b/7": "theirs"})
+    scene.refuse("b/7; pass --overwrite or --skip-existing. Nothing was changed", *scene.arguments(command))
+    output = scene.transfer(command, "--skip-existing")
+    assert scene.keys == {**(TEN if command == "cp" else {"a/7": "value 7"}), **MOVED, "b/7": "theirs"}
+    scene.undo(output)
+    assert scene.keys == {**TEN, "b/7": "theirs"}
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "error"),
+    [
+        ("mv Pa/ Pa/b/ --prefix", 128, "overlap"),
+        ("cp Pa/b/ Pa/ --prefix", 128, "overlap"),
+        ("mv Pa Pa2 --prefix", 128, "overlap"),
+        ("mv Pa/1 Pa/1", 128, "the same"),
+        ("mv Pa/ '' --prefix", 128, "is empty"),
+        ("mv Pa/1", 128, "two arguments"),
+        ("mv Pa/1 Pb --overwrite --skip-existing", 128, "only one of"),
+        ("mv Pa/ Pb/", 1, "add --prefix"),
+        ("mv Pc/ Pb/ --prefix", 1, "no key begins with"),
+        ("cp Pc Pa/1", 1, "does not exist"),
+        ("mv Pa/1 Pb --revert=999999999", 1, "future revision"),
+        ("cp Pa/ /registry/pods/default/ --prefix", 1, "belongs to Kubernetes"),
+    ],
+)
+def test_slips_are_refused(scene, line, code, error):
+    scene.put({"a/1": ""})
+    scene.refuse(error, *shlex.split(line.replace("P", scene.prefix)), "-y", code=code)
+
+
+def test_keys_of_kubernetes_are_refused(scene):
+    pod = json.dumps({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web", "uid": "1"}})
+    scene.put({**TEN, "a/pods/default/web": pod, "saved": pod})
+    scene.refuse("a/pods/default/web belongs to Kubernetes", *scene.arguments("mv"))
+    scene.refuse("Kubernetes", "cp", f"{scene.prefix}saved", f"{scene.prefix}b/pods/default/web", "-y")
+    scene.ctl("cp", f"{scene.prefix}a/1", "/registry/shop/host", "-y")
+    scene.client.put("/registry/namespaces/kube-system", "")
+    scene.refuse("belongs to Kubernetes", "mv", "/registry/shop/host", f"{scene.prefix}host", "-y")
+    scene.client.delete(prefix("/registry/"))
+
+
+def test_missing_permissions_are_found_before_any_write(scene):
+    scene.put(TEN)
+    scene.put_leased("a/z", "foreign")
+    enable_auth(scene.client)
+    with ExitStack() as stack:
+        admin = stack.enter_context(Client(scene.endpoint, user="root", password=PASSWORD, timeout=30))
+        stack.callback(admin.auth_disable)
+        alice = f"--user=alice:{PASSWORD}"
+        before = admin.get(prefix(scene.root)).kvs
+        scene.ctl(alice, "find", "a", scene.prefix, code=2)
+        assert f'may not read all keys with the prefix "{scene.prefix}"' in scene.errors
+        steps = (
+            (f'may not read all keys with the prefix "{scene.prefix}b/"', "read", "b/"),
+            (f'may not read all keys with the prefix "{scene.prefix}a/"', "read", "a/"),
+            (f"may not write {scene.prefix}b/0", "readwrite", "b/"),
+            (f"may not write {scene.prefix}a/0", "readwrite", "a/"),
+            ("b/z, or another key of the lease", "write", "foreign"),
+        )
+        for error, permission, folder in steps:
+            scene.transfer("mv", alice, code=1)
+            assert error in scene.errors
+            assert admin.get(prefix(scene.root)).kvs == before
+            admin.role_grant_permission("reader", permission, prefix(scene.prefix + folder))
+        assert PASSWORD not in scene.transfer("mv", alice)
+    assert scene.keys == {**MOVED, "b/z": "leased", "foreign": "leased"}
+
+
+def test_large_values_fit_the_limits_or_are_refused_first(scene):
+    large = {f"a/{number}": "v" * (REQUEST_BYTES * number // 10) for number in range(10)}
+    scene.put(large)
+    scene.refuse("too large", "mv", f"{scene.prefix}a/", scene.prefix + "b" * 900, "--prefix", "-y")
+    scene.undo(scene.transfer("mv"))
+    assert scene.keys == large
+
+
+def test_the_preview_counts_both_writes_of_a_move(scene):
+    scene.put(TEN)
+    report = json.loads(scene.transfer("mv", "-wjson"))
+    assert report["planned_transactions"] == report["transactions"] == 3
+
+
+def test_a_move_keeps_the_writes_of_other_clients(scene):
+    scene.put(TEN)
+    theirs = {"a/1": "changed", "b/3": "taken", "a/new": "added"}
+    scene.before_write(lambda: scene.put({**theirs, "a/2": None}))
+    output = scene.transfer("mv", code=1)
+    assert "has changed 3 keys meanwhile" in scene.errors
+    moved = {name: value for name, value in MOVED.items() if name[-1] not in "123"}
+    assert scene.keys == {**moved, **theirs, "a/3": "value 3"}
+    scene.put({"b/8": "later", "a/9": "later"})
+    scene.undo(output, code=1)
+    restored = {name: value for name, value in TEN.items() if name[-1] not in "28"}
+    assert scene.keys == {**restored, **theirs, "b/8": "later", "a/9": "later", "b/9": "value 9"}
+
+
+def test_a_new_source_key_makes_a_move_incomplete(scene):
+    scene.put(TEN)
+    scene.on_write.append(lambda send: (send(), scene.put({"a/new": "", "b/0": "later"}))[0])
+    assert "Moved: 10 keys" in scene.transfer("mv", code=1)
+    assert "the source still has 1 key" in scene.errors
+    assert "not the 10 keys" in scene.transfer("mv")
+    assert scene.keys == {**MOVED, "b/new": "", "b/0": "later"}
+
+
+def test_a_destination_that_came_and_went_loses_no_key(scene):
+    scene.put(TEN)
+    scene.before_write(lambda: (scene.put({"b/0": "brief"}), scene.put({"b/0": None})))
+    scene.transfer("mv")
+    assert scene.keys == MOVED
+
+
+@both_commands
+def test_leases_that_end_meanwhile(scene, command):
+    scene.put(TEN)
+    scene.put_leased("a/0")
+    scene.put_leased("a/5")
+    scene.put_leased("b/6")
+    replaced = scene.contents[b"b/6"][1]
+    scene.before_write(lambda: scene.revoke(b"a/0"))
+    output = scene.transfer(command, "--overwrite")
+    assert "the lease has ended: 1 key" in output
+    scene.revoke(b"b/5")
+    scene.client.call(rpcs.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=replaced))
+    scene.undo(output)
+    assert scene.keys == {name: value for name, value in TEN.items() if name[-1] not in "05"}
+
+
+def test_an_undo_names_the_remedy_for_a_key_that_an_expired_one_has_replaced(scene):
+    scene.put({"b/0": "old"})
+    scene.put_leased("a/0")
+    before = scene.revision
+    output = scene.transfer("mv", "--overwrite")
+    scene.revoke(b"b/0")
+    scene.undo(output, code=1)
+    assert f"`rollback KEY --to-rev={before}`" in scene.errors
+    scene.ctl("rollback", f"{scene.prefix}b/0", f"--to-rev={before}", "-y")
+    assert scene.keys == {"b/0": "old"}
+
+
+@both_commands
+@pytest.mark.parametrize("fault", [lose_request, lose_response])
+def test_a_retry_after_an_unknown_outcome_writes_once(scene, command, fault):
+    scene.put(TEN)
+    scene.on_write += [fault, lambda send: send(), fault]
+    output = scene.transfer(command)
+    assert ": 10 keys, in" in output
+    assert [pair.version for pair in scene.client.get(prefix(f"{scene.prefix}b/"))] == [1] * 10
+    scene.undo(output)
+    assert scene.keys == TEN
+
+
+def test_a_delayed_transaction_overwrites_nothing(scene):
+    scene.put(TEN)
+    delayed = []
+    scene.on_write.append(lambda send: lose_request(delayed.append(send)))
+    scene.on_write.append(lambda send: send())
+    later = {"a/0": "value 0", "b/0": None, "b/1": None, "b/2": None, "b/3": None}
+    scene.before_write(lambda: (scene.put(later), delayed[0]()))
+    scene.transfer("mv", code=1)
+    assert scene.keys == {"a/0": "value 0", **dict(list(MOVED.items())[4:])}
+
+
+def test_an_outcome_that_stays_unknown_can_be_undone(scene):
+    scene.put(TEN)
+    scene.on_write += [lambda send: send(), *[lose_request] * writer.FAILURES_MAX]
+    scene.transfer("mv", code=1)
+    assert "The outcome is unknown" in scene.errors
+    scene.undo(scene.errors.replace("REVISION", str(scene.revision)))
+    assert scene.keys == TEN
+
+
+@both_commands
+def test_an_interrupted_run_can_be_repeated_and_undone(scene, command):
+    scene.put(TEN)
+    scene.before_write(lambda: scene.handlers[signal.SIGINT](signal.SIGINT, None))
+    first = scene.transfer(command, code=5)
+    second = scene.transfer(command)
+    assert "Undoing covers only this run" in second
+    assert scene.keys == {**MOVED, **(TEN if command == "cp" else {})}
+    scene.undo(second)
+    scene.undo(first)
+    assert scene.keys == TEN
+
+
+def test_an_undo_after_a_compaction_is_refused(scene):
+    scene.put(TEN)
+    output = scene.transfer("mv")
+    scene.client.compact(scene.revision)
+    scene.undo(output, code=1)
+    assert "has been compacted" in scene.errors
+    assert scene.keys == MOVED
+
+
+@pytest.mark.sized
+@pytest.mark.parametrize("kind", ["candidate", "reference"])
+def test_a_move_under_writers_kills_and_new_leaders(request, kind, tmp_path, capfd, monkeypatch):
+    rounds = sized(1, 6)
+    names = [f"{number:05}" for number in range(sized(400, 6000))]
+    flags = ("--unsafe-no-fsync", f"--max-txn-ops={OPERATIONS}")
+    with MixedCluster(tmp_path, [request.getfixturevalue(kind)] * 3, flags) as cluster:
+        endpoints = [member.endpoint for member in cluster.members]
+        with Client(endpoints, timeout=30) as client:
+            scene = TransferScene(",".join(endpoints), client, tmp_path, capfd, monkeypatch)
+            monkeypatch.setattr(writer, "RETRY_SECONDS", RETRY_SECONDS)
+            scene.put({f"a/{name}": f"first {name}" for name in names})
+            targets = random.Random(1).sample(names, len(names) // 2)
+
+            def write(number):
+                """Give a key its only later write, in the source or in the destination."""
+                name = targets[number] if number < len(targets) else f"new{number}"
+                client.put(f"{scene.prefix}{'ab'[number % 2]}/{name}", f"later {name}")
+                return name
+
+            with Writer(write, pause_s=0.02) as others:
+                for _ in range(rounds):
+                    kill_leader_and_command(scene, cluster, others)
+            scene.transfer("mv", "--skip-existing")
+            check_history(scene)
+            keys = scene.keys
+            for name in others.acknowledged.values():
+                assert f"later {name}" in (keys.get(f"a/{name}"), keys[f"b/{name}"])
+            for name in set(names) - set(targets):
+                assert (keys.get(f"a/{name}"), keys[f"b/{name}"]) == (None, f"first {name}")
+            assert {f"b/{name}" for name in names} <= set(keys)
+
+
+def kill_leader_and_command(scene, cluster, others):
+    """Start a move and kill the leader. Kill the command once it has gone on under the next leader."""
+
+    def sources():
+        request = pb.RangeRequest(key=scene.root + b"a/", range_end=scene.root + b"a/:", count_only=True)
+        return scene.client.call(rpcs.RANGE, request).count
+
+    def wait_for_moves():
+        goal = max(sources() - 2 * OPERATIONS, 0)
+        eventually(lambda: sources() <= goal or process.poll() is not None)
+
+    leader = cluster.leader()
+    command = scene.process(*scene.arguments("mv"), "--skip-existing", "--command-timeout=3s")
+    log = scene.file.with_name("errors")
+    with (
+        log.open("w") as errors,
+        subprocess.Popen(
+            command, stdout=subprocess.DEVNULL, stderr=errors, env=clean_environment()
+        ) as process,
+    ):
+        try:
+            wait_for_moves()
+            cluster.kill(leader)
+            cluster.leader()
+            wait_for_moves()
+        finally:
+            process.kill()
+    assert process.returncode != 1 or "another client" in log.read_text(), log.read_text()
+    cluster.start_member(leader)
+    others.wait_for_progress()
+
+
+def check_history(scene):
+    """Check that each deletion of a source has put its last value into the destination, over no other."""
+    last = scene.put(end="")
+    events = []
+    with scene.client.watch(prefix(scene.root), start_revision=1) as watch:
+        for event in watch:
+            if event.kv.mod_revision == last:
+                break
+            events.append(event.kv)
+    values = {}
+    for _, group in groupby(events, lambda pair: pair.mod_revision):
+        writes = {pair.key.removeprefix(scene.root): pair.value for pair in group}
+        for name, value in writes.items():
+            if not value:
+                destination = b"b" + name[1:]
+                assert name.startswith(b"a/")
+                assert writes[destination] == values[name]
+                assert values.get(destination, values[name]) == values[name]
+        values |= writes
