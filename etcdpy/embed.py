@@ -176,7 +176,8 @@ class Server:
         appended_at = read_append_time(bootstrap.layout(config).wal_dir)
         with explained(databases.path):
             runtime = Runtime(config, log, cluster, platform, self._fail)
-        self._runtime, self._platform = runtime, platform
+        self._runtime = runtime
+        self._platform = platform
         self.member = runtime.member
         try:
             self._disk = self._open_log_writer(loop)
@@ -599,7 +600,8 @@ async def _check_force(config: Config, log: Logger, tls: PeerTls | None) -> None
     """Raise BootstrapError if a leftover `--force-new-cluster` flag would remove a running voter."""
     from etcdpy.operations.join.force_check import check_force
 
-    where, files = bootstrap.layout(config), wal.RealFiles(unsafe_no_fsync=config.unsafe_no_fsync)
+    where = bootstrap.layout(config)
+    files = wal.RealFiles(unsafe_no_fsync=config.unsafe_no_fsync)
     Fence(config, files, where.wal_dir).check()  # before the wait for the other voters
     if force_flag.is_repeated(config, files, where.wal_dir):
         with explained(where.backend):

@@ -250,7 +250,9 @@ class ClusterCalls(Calls):
         blocking = self._caller.transport.run_blocking
         file = await blocking(lambda: open(part, "wb", opener=open_private))  # noqa: SIM115
         try:
-            digest, tail, total = hashlib.sha256(), b"", 0
+            digest = hashlib.sha256()
+            tail = b""
+            total = 0
             async for response in self._receive(rpcs.SNAPSHOT, pb.SnapshotRequest()):
                 file.write(response.blob)
                 total += len(response.blob)

@@ -74,7 +74,8 @@ def _read_credentials(given: Mapping[str, Any]) -> dict[str, Any]:
     if token and not given.keys() & {"user", "password", "token"}:
         return {"token": token}
     if "user" in given:
-        user, password = given["user"], _text("password") or None
+        user = given["user"]
+        password = _text("password") or None
     else:
         user, password = split_user(_text("user"), _text("password"))
     if not user:

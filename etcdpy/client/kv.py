@@ -67,7 +67,8 @@ class KvCalls(Calls):
         grant = pb.LeaseGrantRequest(TTL=checked_ttl(ttl, is_positive=True))
         deadline = self._caller.deadline(self._timeout)
         # The grant is safe to retry, because a duplicate lease has no keys and expires harmlessly.
-        granted = operation.request.lease = (await self._send(rpcs.LEASE_GRANT, grant, repeatable=True)).ID
+        granted = (await self._send(rpcs.LEASE_GRANT, grant, repeatable=True)).ID
+        operation.request.lease = (await self._send(rpcs.LEASE_GRANT, grant, repeatable=True)).ID
 
         def left() -> float | None:
             return None if deadline is None else deadline - time.monotonic()
@@ -137,7 +138,8 @@ class KvCalls(Calls):
         except EtcdError as error:
             if error.code is not grpc.StatusCode.UNIMPLEMENTED:
                 raise
-            request.limit, request.sort_order = PAGE_KEYS, pb.RangeRequest.ASCEND
+            request.limit = PAGE_KEYS
+            request.sort_order = pb.RangeRequest.ASCEND
             async for kv in self._pages(request):
                 yield kv
 

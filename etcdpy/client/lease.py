@@ -102,7 +102,8 @@ class BaseLease:
     @sync_or_async
     async def wait_lost(self, timeout: float | None = None) -> bool:
         """Wait up to `timeout` seconds for renewals to stop. Return True if the lease was lost."""
-        handle, timeout = self._handle, checked_timeout(timeout)
+        handle = self._handle
+        timeout = checked_timeout(timeout)
         end = math.inf if timeout is None else lease_stream.clock() + timeout
         while handle.is_renewed and self.is_held and (now := lease_stream.clock()) < end:
             wait_s = min(end - now, handle.lease.deadline - now, WAIT_S_MAX)
@@ -186,7 +187,8 @@ class LeaseCalls(Calls):
 
     async def _receipt_lease(self) -> int:
         """Return the id of a lease for one receipt key. The lease lasts for at least another 90 s."""
-        receipts, now = self._lease_stream.receipts, lease_stream.clock()
+        receipts = self._lease_stream.receipts
+        now = lease_stream.clock()
         receipts.uses += 1
         if now >= receipts.usable_until or receipts.uses % RECEIPTS_PER_LEASE == 0:
             receipts.id = (await self._grant(RECEIPT_TTL_S, 0, repeatable=True)).ID

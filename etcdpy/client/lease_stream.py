@@ -131,7 +131,8 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         """Start renewing a lease. `granted_at` is when its last grant or renewal was sent. Raises Closed."""
         with self.lock:
             self.ensure_running()
-            lease = self._leases[lease_id] = self._find_held(lease_id) or LeaseState(lease_id)
+            lease = self._find_held(lease_id) or LeaseState(lease_id)
+            self._leases[lease_id] = lease
             self._released.pop(lease_id, None)
             lease.confirm(granted_at, ttl_s)
             handle = LeaseHandle(lease, self.caller.transport.new_condition(self.lock))

@@ -97,7 +97,8 @@ class Namespace:
         length = len(self.prefix)
         for event in events:
             pair = event.kv
-            key = pair.key = pair.key[length:]
+            key = pair.key[length:]
+            pair.key = key
             if event.HasField("prev_kv"):
                 event.prev_kv.key = key
 

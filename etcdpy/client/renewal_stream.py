@@ -105,7 +105,8 @@ class RenewalStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAlive
 
     def _send_renewal(self, renewal: _Renewal) -> None:
         if self._stream is not None:
-            renewal.sent_at, renewal.responses_before = time.monotonic(), self._responses
+            renewal.sent_at = time.monotonic()
+            renewal.responses_before = self._responses
             self._sent.setdefault(renewal.lease_id, deque()).append(renewal)
             self.send(pb.LeaseKeepAliveRequest(ID=renewal.lease_id))
 
@@ -141,7 +142,9 @@ class RenewalStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAlive
     def after_fork(self) -> None:
         """Forget the renewals of the parent's threads."""
         super().after_fork()
-        self._own_rpcs, self._waiting, self._sent = set(), {}, {}
+        self._own_rpcs = set()
+        self._waiting = {}
+        self._sent = {}
 
 
 def _left(deadline: float | None) -> float | None:

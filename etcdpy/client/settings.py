@@ -248,9 +248,11 @@ class Endpoint:
             raise BadEndpoint(f"{shown} is not of the form host:port; give user and password separately")
         try:
             parts = urlsplit(f"//{rest}")
-            host, port = parts.hostname or "", parts.port
+            host = parts.hostname or ""
+            port = parts.port
         except ValueError:
-            host, port = "", None
+            host = ""
+            port = None
         else:
             # As in etcd's client, an empty host means localhost, and the path of a URL is ignored.
             host = "localhost" if port is not None and not host else host

@@ -47,7 +47,9 @@ if TYPE_CHECKING:
 
     from etcdpy.config.settings import Config
 
-EXIT_OK, EXIT_BAD_SETTINGS, EXIT_USAGE = 0, 1, 2
+EXIT_OK = 0
+EXIT_BAD_SETTINGS = 1
+EXIT_USAGE = 2
 SUBCOMMANDS = ("gateway", "grpc-proxy")
 
 
@@ -130,7 +132,8 @@ def run_member(arguments: list[str], root_password: str) -> int:
 def load_settings(arguments: Sequence[str], messages: list[DeferredLog]) -> Config:
     """Load the settings like `load`, and add the `image_variables`."""
     warnings = image_variables.empty_password_warnings(os.environ)
-    password = problem = ""
+    password = ""
+    problem = ""
     try:
         password = image_variables.take_root_password(os.environ)
     except image_variables.BadVariable as error:
@@ -138,7 +141,8 @@ def load_settings(arguments: Sequence[str], messages: list[DeferredLog]) -> Conf
     if unwrap(password) != password:
         warnings.append(image_variables.WRAPPED_PASSWORD)
     config = load(arguments, os.environ, messages, default_host)
-    config.initial_root_password, config.root_password_error = password, problem
+    config.initial_root_password = password
+    config.root_password_error = problem
     if image_variables.wants_debug(os.environ):
         if not config.is_set("log-level"):
             config.log_level = "debug"

@@ -34,7 +34,8 @@ from etcdpy.foundation.text_input import split_list
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-CA_FILE, CA_KEY_FILE = "ca.pem", "ca-key.pem"
+CA_FILE = "ca.pem"
+CA_KEY_FILE = "ca-key.pem"
 CA_LIFETIME: Final = datetime.timedelta(days=3650)
 LIFETIME: Final = datetime.timedelta(days=365)
 # Certificates are backdated, because a client's clock may be behind.

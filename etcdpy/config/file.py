@@ -101,7 +101,8 @@ def _read_bytes(path: str) -> bytes:
 
 
 def _read_document(document: Document) -> ConfigFile:
-    found, content = ConfigFile(), document.content
+    found = ConfigFile()
+    content = document.content
     if isinstance(content, dict):
         _read_block(content, "", document, found)
     elif content is not None:

@@ -114,7 +114,8 @@ class Config(
     @classmethod
     def for_test(cls, data_dir: Path) -> Config:
         """Create settings for a single-member cluster on free local ports, with short election timeouts."""
-        client, peer = Url("http://127.0.0.1:0"), PEER_URL_DEFAULT
+        client = Url("http://127.0.0.1:0")
+        peer = PEER_URL_DEFAULT
         return cls(
             data_dir=data_dir,
             listen_client_urls=(client,),

@@ -31,7 +31,9 @@ if TYPE_CHECKING:
 
     from etcdpy.state.cluster.urls import Url
 
-CONFIG_FILE, CHECK_CONFIG, VERSION = "config-file", "check-config", "version"
+CONFIG_FILE = "config-file"
+CHECK_CONFIG = "check-config"
+VERSION = "version"
 COMMAND_FLAGS = (CONFIG_FILE, CHECK_CONFIG, VERSION)
 VERSION_VARIABLE = "ETCD_VERSION"
 PREFIX = "ETCD_"

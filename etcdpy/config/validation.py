@@ -200,7 +200,8 @@ def _check_urls(config: Config) -> None:
         check_bind_urls(config.listen_metrics_urls)
     except BadUrl as error:
         raise ConfigError(str(error)) from error
-    peers, clients = config.initial_advertise_peer_urls, config.advertise_client_urls
+    peers = config.initial_advertise_peer_urls
+    clients = config.advertise_client_urls
     try:
         check_host_urls(peers)
     except BadUrl as error:
@@ -255,7 +256,8 @@ def check_replica(config: Config) -> None:
 
 
 def _check_timing(config: Config) -> None:
-    heartbeat, election = config.heartbeat_interval_ms, config.election_timeout_ms
+    heartbeat = config.heartbeat_interval_ms
+    election = config.election_timeout_ms
     if heartbeat == 0:
         raise ConfigError(f"--heartbeat-interval must be >0 (set to {heartbeat}ms)")
     if election == 0:
@@ -289,7 +291,8 @@ def _check_audit(config: Config) -> None:
 def _check_backup(config: Config) -> None:
     """Check the backup interval and retention. The `backup` package checks the URL and the recipients."""
     if config.backup_interval_s < BACKUP_INTERVAL_MIN_S:
-        shown, least = duration_text(config.backup_interval_s), duration_text(BACKUP_INTERVAL_MIN_S)
+        shown = duration_text(config.backup_interval_s)
+        least = duration_text(BACKUP_INTERVAL_MIN_S)
         raise ConfigError(f"--backup-interval must be at least {least} (set to {shown})")
     if config.backup_retention_s <= 0:
         raise ConfigError(
@@ -320,7 +323,8 @@ def _check_features(config: Config) -> None:
 
 
 def _check_tls_versions(config: Config) -> None:
-    lowest, highest = config.tls_min_version, config.tls_max_version
+    lowest = config.tls_min_version
+    highest = config.tls_max_version
     for version in (lowest, highest):
         if version and version not in TLS_VERSIONS:
             raise ConfigError(f'unexpected TLS version "{version}" (must be one of: TLS1.2, TLS1.3)')
@@ -338,7 +342,8 @@ def _check_tls_files(config: Config) -> None:
     _check_pair("ClientKeyFile", config.client_key_file, "ClientCertFile", config.client_cert_file)
     _check_pair("KeyFile", config.peer_key_file, "CertFile", config.peer_cert_file)
     _check_pair("ClientKeyFile", config.peer_client_key_file, "ClientCertFile", config.peer_client_cert_file)
-    common, names = config.peer_cert_allowed_cn, config.peer_cert_allowed_hostname
+    common = config.peer_cert_allowed_cn
+    names = config.peer_cert_allowed_hostname
     if common and names:
         raise ConfigError(
             "AllowedCNs and AllowedHostnames are mutually exclusive "

@@ -64,7 +64,8 @@ def add_aliases(module_name: str) -> None:
         path, has_arguments, _ = old.partition("(")
         class_name, _, name = path.rpartition(".")
         if class_name:
-            owner, alias = namespace[class_name], _Alias(f"{module_name}.{old}", new)
+            owner = namespace[class_name]
+            alias = _Alias(f"{module_name}.{old}", new)
             setattr(owner, name, _with_old_arguments(getattr(owner, name), alias) if has_arguments else alias)
 
 

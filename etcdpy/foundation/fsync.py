@@ -100,7 +100,8 @@ class BackgroundSync:
             self._error = error
 
     def _follow(self, descriptor: int) -> None:
-        start, is_complete = 0, False
+        start = 0
+        is_complete = False
         while not self._is_abandoned:
             if start + PIECE_BYTES <= os.fstat(descriptor).st_size:
                 if not _write_piece(descriptor, start):

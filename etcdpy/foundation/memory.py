@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-_V1, _V2 = "cgroup", "cgroup2"
+_V1 = "cgroup"
+_V2 = "cgroup2"
 _USUAL_MOUNT = "/sys/fs/cgroup"
 # `memory.high` counts as a limit because the kernel severely throttles a process that exceeds it.
 _LIMIT_FILES = ("memory.max", "memory.high", "memory.limit_in_bytes")

@@ -128,12 +128,14 @@ class OldPaths:
     @classmethod
     def exec_module(cls, placeholder: ModuleType) -> None:
         """Replace the placeholder with the real module, or make it forward to that module."""
-        old, new = placeholder.__name__, str(new_path(placeholder.__name__))
+        old = placeholder.__name__
+        new = str(new_path(placeholder.__name__))
         if old in WARNS_ON_USE:
             vars(placeholder)["__getattr__"] = partial(_forward_attribute, old, new)
             return
         cls.install()  # pytest, for example, may have put its own finder first in the meantime
-        level, frame = 2, sys._getframe(1)
+        level = 2
+        frame = sys._getframe(1)
         while frame.f_globals.get("__name__", "").partition(".")[0] == "importlib" and frame.f_back:
             level += "_bootstrap" not in frame.f_code.co_filename  # `warn` skips those frames by itself
             frame = frame.f_back

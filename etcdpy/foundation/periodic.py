@@ -79,7 +79,8 @@ class PeriodicActions:
     def _cancel_timer(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        self._timer, self.ready_at = None, inf
+        self._timer = None
+        self.ready_at = inf
 
     def _set_timer(self) -> None:
         self._cancel_timer()

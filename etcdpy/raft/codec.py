@@ -249,7 +249,8 @@ def check_message(message: Message) -> None:
 
 
 def _check_append(message: Message) -> None:
-    index, term = message.index, message.log_term
+    index = message.index
+    term = message.log_term
     for entry in message.entries:
         index += 1
         if entry.index != index or not term <= entry.term <= message.term:

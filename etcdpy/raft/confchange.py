@@ -18,7 +18,8 @@ def change_configuration(tracker: ProgressTracker, change: ConfChange, last_inde
     Raises:
         IllegalConfChange: the change would leave no voter.
     """
-    after, id_ = tracker.copy(), change.node_id
+    after = tracker.copy()
+    id_ = change.node_id
     # The server cancels a rejected change by setting its node ID to 0. UPDATE_NODE only changes addresses,
     # which Raft does not track.
     if id_ == 0 or change.type is ConfChangeType.UPDATE_NODE:

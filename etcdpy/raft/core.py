@@ -250,7 +250,8 @@ class Core:
             self.term = term
             self.vote = 0
         self.leader = 0
-        self.election_elapsed = self.heartbeat_elapsed = 0
+        self.election_elapsed = 0
+        self.heartbeat_elapsed = 0
         self.election_timeout = self.config.election_ticks + self.config.randrange(self.config.election_ticks)
         self.votes = {}
         self.early.reset()

@@ -49,8 +49,10 @@ class EarlyElection:
 
     def leader_found(self) -> None:
         """Withdraw the report that the leader is gone."""
-        self.is_leader_gone = self.is_polling = False
-        self.turn = self.yield_ticks = 0
+        self.is_leader_gone = False
+        self.is_polling = False
+        self.turn = 0
+        self.yield_ticks = 0
 
     def reset(self) -> None:
         """Reset the state for a new term or role. `guard_ticks` keeps counting down."""
@@ -61,7 +63,8 @@ class EarlyElection:
 
 def report(core: Core, is_leader_gone: bool) -> None:
     """Record whether the leader is gone. The report is ignored once the election timeout has passed."""
-    early, ticks_left = core.early, core.config.election_ticks - core.election_elapsed
+    early = core.early
+    ticks_left = core.config.election_ticks - core.election_elapsed
     has_leader = core.role is Role.FOLLOWER and core.leader != 0
     if is_leader_gone and has_leader and core.config.pre_vote and ticks_left > 0:
         early.is_leader_gone = True

@@ -92,7 +92,8 @@ def _handle_early_pre_vote_response(core: Core, message: Message) -> None:
 
 
 def _request_votes(core: Core, type_: MessageType, term: int, context: bytes = b"") -> None:
-    last_index, last_term = core.log.last_index, core.log.last_term
+    last_index = core.log.last_index
+    last_term = core.log.last_term
     for id_ in sorted(core.tracker.voters):
         if id_ == core.id:
             core.own_votes.append(Message(_RESPONSE_TO[type_], to=id_, from_=id_, term=term))

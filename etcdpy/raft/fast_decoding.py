@@ -60,7 +60,8 @@ def fast_decode_message(data: bytes) -> Message | None:
     """Decode a message, or return None if protobuf has to decode it."""
     entries: list[Entry] = []
     message = Message(MessageType.HUP, entries=entries)
-    position, end = 0, len(data)
+    position = 0
+    end = len(data)
     try:
         while position < end:
             tag = data[position]

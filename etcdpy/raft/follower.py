@@ -62,7 +62,8 @@ def _handle_snapshot(core: Core, message: Message) -> None:
 
 def _restore(core: Core, message: Message) -> bool:
     """Replace the log with the snapshot. Return False if the log was kept."""
-    snapshot, log = message.snapshot, core.log
+    snapshot = message.snapshot
+    log = core.log
     assert snapshot is not None, message
     state = snapshot.conf_state
     if snapshot.index <= log.committed:

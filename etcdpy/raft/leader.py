@@ -33,7 +33,8 @@ def propose(core: Core, datas: Sequence[bytes]) -> None:
         ProposalDropped: the leader cannot accept proposals now.
     """
     _check_proposal(core)
-    term, normal = core.term, EntryType.NORMAL
+    term = core.term
+    normal = EntryType.NORMAL
     core.log.append(
         [Entry(term, index, normal, data) for index, data in enumerate(datas, core.log.last_index + 1)]
     )
@@ -52,13 +53,15 @@ def _handle_propose(core: Core, message: Message) -> None:
     for index, (proposed, change) in enumerate(
         zip(message.entries, changes, strict=True), core.log.last_index + 1
     ):
-        type_, data = proposed.type, proposed.data
+        type_ = proposed.type
+        data = proposed.data
         if change is not None:
             refusal = _conf_change_refusal(core, change)
             if refusal:
                 # As in etcd, a rejected configuration change is replaced with a no-op entry.
                 core.trace("refused_conf_change", reason=refusal)
-                type_, data = EntryType.NORMAL, b""
+                type_ = EntryType.NORMAL
+                data = b""
             else:
                 core.pending_conf_index = index
         entries.append(Entry(core.term, index, type_, data))

@@ -46,7 +46,9 @@ class Log:
         self.compacted_term = compacted_term
         self._term_starts: list[tuple[int, int]] = []  # (first index, term) of compacted entries
         self.last_index = compacted_index + len(self._entries)
-        self.committed = self.applying = self.applied = compacted_index
+        self.committed = compacted_index
+        self.applying = compacted_index
+        self.applied = compacted_index
         self.stable = self.last_index  # index of the last saved entry
         self.pending_snapshot: Snapshot | None = None  # received from the leader and not yet saved
         for position, entry in enumerate(self._entries, compacted_index + 1):
@@ -79,8 +81,10 @@ class Log:
     def entries_from(self, low: int, high: int, bytes_max: int) -> list[Entry]:
         """Return entries low..high, up to `bytes_max` encoded bytes but at least one entry."""
         assert self.compacted_index < low, (self.compacted_index, low)
-        entries, start = self._entries, low - self.compacted_index - 1
-        end, end_max = start, min(high - self.compacted_index, len(entries))
+        entries = self._entries
+        start = low - self.compacted_index - 1
+        end = start
+        end_max = min(high - self.compacted_index, len(entries))
         while end < end_max:
             bytes_max -= len(entries[end].encoded)
             if bytes_max < 0 and end > start:
@@ -99,7 +103,8 @@ class Log:
 
         The search visits only the entries to remove, and ends at `index_max`.
         """
-        index, size = self.compacted_index, self.size_bytes
+        index = self.compacted_index
+        size = self.size_bytes
         end = self.last_index if index_max is None else index_max
         for entry in self._entries:
             if size <= bytes_max or index >= end:
@@ -183,7 +188,9 @@ class Log:
         self._remove(0, len(self._entries))
         self._term_starts = []
         self.compacted_index, self.compacted_term = snapshot.index, snapshot.term
-        self.last_index = self.committed = self.stable = snapshot.index
+        self.last_index = snapshot.index
+        self.committed = self.last_index
+        self.stable = self.last_index
         self.pending_snapshot = snapshot
 
     def compact_to(self, index: int) -> None:
@@ -193,7 +200,8 @@ class Log:
         assert term is not None, (index, self.first_index, self.last_index)
         self._note_terms_to(term)
         self._remove(0, index - self.compacted_index)
-        self.compacted_index, self.compacted_term = index, term
+        self.compacted_index = index
+        self.compacted_term = term
 
     def _note_terms_to(self, last_term: int) -> None:
         """Remember where the terms after `compacted_term` start, up to `last_term`."""

@@ -97,7 +97,8 @@ class RawNode:
         self.lagging_followers = self._core.lagging
         """Followers that need compacted entries (see `Config.has_compacted_entries`). Read-only."""
         log = self._core.log
-        log.applied = log.applying = max(min(applied, log.committed), snapshot.index)
+        log.applied = max(min(applied, log.committed), snapshot.index)
+        log.applying = log.applied
         self._outstanding: Ready | None = None
         self._outstanding_votes: list[Message] = []
         self._soft_state = SoftState(self._core.leader, self._core.role)
@@ -184,7 +185,8 @@ class RawNode:
 
     def read_index_alone(self) -> int:
         """Return the read index if this leader is the only voter. If this returns 0, use `read_index`."""
-        core, log = self._core, self._core.log
+        core = self._core
+        log = self._core.log
         if core.role is not Role.LEADER or not core.tracker.is_only_voter(core.id):
             return 0
         return log.committed if log.term_at(log.committed) == core.term else 0
@@ -222,7 +224,9 @@ class RawNode:
         """Whether `ready()` would return anything. False while a `Ready` is outstanding."""
         if self._outstanding is not None:
             return False
-        core, log, hard_state = self._core, self._core.log, self._hard_state
+        core = self._core
+        log = self._core.log
+        hard_state = self._hard_state
         return (
             bool(core.messages or core.own_votes or core.read_states)
             or log.stable < log.last_index
@@ -237,9 +241,11 @@ class RawNode:
     def ready(self) -> Ready:
         """Return everything that has to be saved, sent and applied now."""
         assert self._outstanding is None, "advance() comes before the next ready()"
-        core, log = self._core, self._core.log
+        core = self._core
+        log = self._core.log
         ready = Ready(messages=core.messages, read_states=core.read_states, snapshot=log.pending_snapshot)
-        core.messages, core.read_states = [], []
+        core.messages = []
+        core.read_states = []
         self._outstanding_votes, core.own_votes = core.own_votes, []
         if log.stable < log.last_index:
             ready.entries = log.unstable_entries()
@@ -251,7 +257,8 @@ class RawNode:
             )
             log.applying = ready.committed_entries[-1].index
         if core.leader != self._soft_state.leader or core.role is not self._soft_state.role:
-            ready.soft_state = self._soft_state = SoftState(core.leader, core.role)
+            ready.soft_state = SoftState(core.leader, core.role)
+            self._soft_state = ready.soft_state
         ready.must_sync = bool(ready.entries) or ready.snapshot is not None
         old = self._hard_state
         if log.committed != old.commit or core.term != old.term or core.vote != old.vote:
@@ -265,7 +272,8 @@ class RawNode:
                 or core.vote != old.vote
                 or log.has_conf_change(old.commit + 1, log.committed)
             )
-            ready.hard_state = self._hard_state = HardState(core.term, core.vote, log.committed)
+            ready.hard_state = HardState(core.term, core.vote, log.committed)
+            self._hard_state = ready.hard_state
         self._outstanding = ready
         return ready
 
@@ -278,7 +286,8 @@ class RawNode:
         """
         assert ready is self._outstanding, "advance() takes the Ready that is outstanding"
         self._outstanding = None
-        core, log = self._core, self._core.log
+        core = self._core
+        log = self._core.log
         if ready.snapshot is not None:
             log.snapshot_saved(ready.snapshot)
             log.applied_to(ready.snapshot.index)
@@ -455,7 +464,8 @@ class RawNode:
         return self._core.log.term_at(index)
 
     def status(self) -> Status:
-        core, tracker = self._core, self._core.tracker
+        core = self._core
+        tracker = self._core.tracker
         followers = tracker.progress_by_id.items() if core.role is Role.LEADER else ()
         return Status(
             id=core.id,

@@ -141,7 +141,8 @@ class Progress:
         self.match = 0
         self.next = last_index + 1
         self.is_active = False
-        self.sent_commit = self.echoed_round = 0
+        self.sent_commit = 0
+        self.echoed_round = 0
         self._enter(ProgressState.PROBE)
 
     def become_probe(self) -> None:

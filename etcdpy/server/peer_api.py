@@ -63,7 +63,8 @@ class PeerApi:
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime  # not connected yet, because `Runtime.connect` needs the peer port
-        self.member = member = runtime.member
+        member = runtime.member
+        self.member = member
         self._renews_at_once = member.config.features["FastLeaseKeepAlive"]
         self.member_id = member.member_id
         self.cluster_id = member.cluster_id
@@ -157,7 +158,8 @@ class PeerApi:
             return False
         self._is_repairing[member_id] = True
         # No leader has this term, so Raft would ignore the message if a downgraded member passed it on.
-        kind, term = MessageType.SNAP, BOOTSTRAP_TERM
+        kind = MessageType.SNAP
+        term = BOOTSTRAP_TERM
         send(RaftMessage(kind, to=member_id, from_=self.member_id, term=term, context=REPAIR_CONTEXT))
         return True
 

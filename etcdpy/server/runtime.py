@@ -86,7 +86,7 @@ class Runtime:
         platform = self._platform
         storage = self.storage
         loop = self._platform.loop
-        self.background = tasks = BackgroundTasks(
+        tasks = BackgroundTasks(
             member,
             storage,
             disk,
@@ -97,6 +97,7 @@ class Runtime:
             self._install_repair,
             self._resume_applying,
         )
+        self.background = tasks
         self.raft_loop = self.loop_type(
             member,
             tasks,

@@ -117,7 +117,8 @@ def init_namespace(self: Namespace, name: str, address: str) -> None:
 def _name(self: Namespace) -> str:
     """Return the namespace's `ip netns` name, assigning one on first use."""
     if "_name" not in vars(self):
-        name, network = _new_name(), _connect_network_of(self.command)
+        name = _new_name()
+        network = _connect_network_of(self.command)
         if network is None:
             raise NetworkError("only the namespaces of an open Network have names")
         run("ip", "netns", "attach", name, str(self._process.pid))
@@ -168,7 +169,8 @@ def _connect_machine(network: Network) -> None:
     """Give the host machine an interface in an open network, unless it already has one."""
     if "_interface" in vars(network):
         return
-    name, switch = _new_name(), network._switch
+    name = _new_name()
+    switch = network._switch
     run("ip", "link", "add", name, "type", "veth", "peer", "name", name, "netns", str(switch._process.pid))
     vars(network)["_interface"] = name
     network._opened.callback(lambda: _remove("link", vars(network).pop("_interface")))

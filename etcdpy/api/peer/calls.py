@@ -167,10 +167,8 @@ class PeerCalls(LeaderRequests):
 
     def request_database(self, member_id: int, index: int, refused: Callable[[], None]) -> None:
         """Post to /etcdpy/repair. The caller repeats the request until the database arrives."""
-        source, ask = (
-            self._member.state.membership.get(member_id),
-            self._repair_request("POST", REPAIR_PATH, index),
-        )
+        source = self._member.state.membership.get(member_id)
+        ask = self._repair_request("POST", REPAIR_PATH, index)
 
         async def request(urls: tuple[str, ...]) -> None:
             if await try_urls(self._client, urls, ask, lambda status, _: status) not in (204, None):

@@ -87,7 +87,8 @@ class _Input:
             self._chunks.append(data)
             self._chunk_bytes += len(data)
         else:
-            self._data, self._position = data, 0
+            self._data = data
+            self._position = 0
 
     def has(self, size: int) -> bool:
         """Return whether at least `size` bytes are available."""
@@ -100,8 +101,10 @@ class _Input:
             return False
         if left:
             self._chunks.insert(0, self._data[self._position :])
-        self._data, self._position = b"".join(self._chunks), 0
-        self._chunks, self._chunk_bytes = [], 0
+        self._data = b"".join(self._chunks)
+        self._position = 0
+        self._chunks = []
+        self._chunk_bytes = 0
         return True
 
     def take(self, size: int) -> bytes:
@@ -201,7 +204,8 @@ class AppDecoder:
 
     def _take_entries(self) -> Message | None:
         """Decode a compact frame into an append message. Return None if the frame is incomplete."""
-        count = self._count = self._input.take_number() if self._count is None else self._count
+        count = self._input.take_number() if self._count is None else self._count
+        self._count = count
         if count is None:
             return None
         if count > ENTRIES_MAX:
@@ -215,7 +219,8 @@ class AppDecoder:
         commit = self._input.take_number()
         if commit is None:
             return None
-        self._count, self._entries = None, []
+        self._count = None
+        self._entries = []
         message = Message(
             MessageType.APP,
             to=self._local_id,

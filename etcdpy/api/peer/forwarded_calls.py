@@ -114,7 +114,8 @@ class ForwardedCalls:
         self._sent_singles: dict[_Attempt, None] = {}
         self._sent_batches: dict[_Attempt, None] = {}
         self._slow_singles = 0
-        self._is_scheduled = self._has_timer = False
+        self._is_scheduled = False
+        self._has_timer = False
         self._leader_id = 0
         self._takes_batches = True
         self._round_trip_s: float | None = None
@@ -135,7 +136,9 @@ class ForwardedCalls:
         """Cancel the in-flight requests to the former leader, and requeue them for the new one."""
         if leader_id == self._leader_id:
             return
-        self._leader_id, self._takes_batches, self._round_trip_s = leader_id, True, None
+        self._leader_id = leader_id
+        self._takes_batches = True
+        self._round_trip_s = None
         attempts = [*self._sent_batches, *self._sent_singles]
         self._sent_batches.clear()
         self._sent_singles.clear()
@@ -169,7 +172,8 @@ class ForwardedCalls:
     def _send_queued(self) -> None:
         self.leader_changed(self._member.leader_id)
         now = self._member.clock()
-        singles, renewals = self._singles, self._renewals
+        singles = self._singles
+        renewals = self._renewals
         while self._leader_id and self._takes_batches and len(self._sent_batches) < BATCHES_MAX:
             batch = self._take(renewals, renewal_batches.RENEWALS_MAX, now)
             if not batch:

@@ -159,7 +159,8 @@ async def is_version_reported(client: HttpClient, others: Sequence[MemberRecord]
     local = Version.parse(ETCD_VERSION).without_patch
     lowest = MIN_CLUSTER_VERSION
     if await _is_downgrading(client, others):
-        lowest = local = Version(local.major, local.minor + 1)
+        lowest = Version(local.major, local.minor + 1)
+        local = lowest
     responses = await asyncio.gather(*(fetch_version_fields(client, member.peer_urls) for member in others))
     is_reported = False
     for member, fields in zip(others, responses, strict=True):

@@ -25,7 +25,8 @@ if TYPE_CHECKING:
     from etcdpy.server.base.proposals import Done
     from etcdpy.server.peer_api import PeerApi
 
-TIME_TO_LIVE, PROMOTE = "/leases/internal", "/members/promote/"
+TIME_TO_LIVE = "/leases/internal"
+PROMOTE = "/members/promote/"
 
 
 class LeaderRequests(ForwardedCalls):

@@ -138,7 +138,8 @@ class PeerListener:
             return error_response(refused.status, refused.text, headers)
 
     def _check_history_id(self, request: Request) -> None:
-        history_id, lineage = self._local_member.history_id, self._lineage_of(request)
+        history_id = self._local_member.history_id
+        lineage = self._lineage_of(request)
         if lineage.origin and history_id.is_empty_founder:
             self._local_member.stop_beside_restore(request.headers.get(PEER_URLS, ""))
             raise Refused(412, HISTORY_ID_MISMATCH)
@@ -219,7 +220,8 @@ class PeerListener:
         if message.type is not MessageType.SNAP:
             raise Refused(400, "wrong raft message type")
         transfers = self._transport.metrics.peer(message.from_).received_snapshots
-        now, ok = asyncio.get_running_loop().time, False
+        now = asyncio.get_running_loop().time
+        ok = False
         started = now()
         transfers.under_way += 1
         try:

@@ -78,10 +78,8 @@ class LocalMember(PeerApi, ABC):
         Raises:
             OSError: the snapshot could not be created, or must not be sent.
         """
-        background, recipient = (
-            self._runtime.background,
-            Recipient(message.to, message.context == REPAIR_CONTEXT),
-        )
+        background = self._runtime.background
+        recipient = Recipient(message.to, message.context == REPAIR_CONTEXT)
         background.transfers.running += 1
         await self._check(partial(background.copies.check_records, recipient))
         full, database = await self._create_snapshot(message)
@@ -162,7 +160,8 @@ class LocalMemberAdapter(LocalMember):
         self, message: Message, database: AsyncIterator[bytes], records_page: int | None, lineage: Lineage
     ) -> None:
         """Store the received database in our format before Raft processes the message."""
-        snapshot, member = message.snapshot, self.member
+        snapshot = message.snapshot
+        member = self.member
         if snapshot is None or not self.wants_snapshot(message):
             raise BadSnapshot("not for this member, or not wanted now")
         fields = {"from": f"{message.from_:x}", "snapshot-index": snapshot.index}

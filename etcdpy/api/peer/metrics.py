@@ -70,7 +70,8 @@ class TransportMetrics:
         """Return the counters of one peer."""
         found = self._by_id.get(member_id)
         if found is None:
-            found = self._by_id[member_id] = PeerMetrics()
+            found = PeerMetrics()
+            self._by_id[member_id] = found
         return found
 
     def families(self) -> Iterator[Family]:

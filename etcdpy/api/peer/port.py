@@ -89,7 +89,8 @@ class PeerPort:
         """Apply a membership change: connect to new members, disconnect removed members, update URLs."""
         if not self._is_started:
             return
-        membership, transport = self._member.state.membership, self.transport
+        membership = self._member.state.membership
+        transport = self.transport
         for member_id in transport.ids():
             if membership.is_removed(member_id):
                 transport.remove(member_id)

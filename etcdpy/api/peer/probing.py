@@ -73,7 +73,8 @@ class Prober:
             if not self._is_healthy:
                 self._warn()
         if connected_at is None or connected_at != self._connected_at:
-            self._connected_at, self._successes = connected_at, 0
+            self._connected_at = connected_at
+            self._successes = 0
         interval_s = STEADY_INTERVAL_S if self._successes >= STEADY_PROBES_MIN else PROBE_INTERVAL_S
         if self._running or now < self._probed_at + interval_s:
             return False

@@ -55,7 +55,8 @@ STREAM_KINDS = (MESSAGE_STREAM, APP_STREAM)
 STREAM_NAMES = {MESSAGE_STREAM: "stream Message", APP_STREAM: "stream MsgApp v2"}
 
 # The defaults, and also the minimums, of --raft-read-timeout and --raft-write-timeout.
-READ_TIMEOUT_S = WRITE_TIMEOUT_S = 5.0
+READ_TIMEOUT_S = 5.0
+WRITE_TIMEOUT_S = 5.0
 # A stream gets a link heartbeat if it has carried nothing since the previous check. So it is silent for at
 # most two checks: a third of the read timeout, as with etcd.
 LINK_CHECK_S = READ_TIMEOUT_S / 6
@@ -110,7 +111,8 @@ class RemoteMember:
         self._refusing_urls: set[str] = set()
         self._pipeline: deque[Message] = deque()
         self._pipeline_workers = 0
-        self._next_snapshot_at = self._snapshot_pause_s = 0.0
+        self._next_snapshot_at = 0.0
+        self._snapshot_pause_s = 0.0
         self._tasks: dict[asyncio.Task[None], None] = {}  # an ordered set keeps simulations deterministic
         self._loop = asyncio.get_running_loop()
         self._read_timeout_s = read_timeout_s
@@ -192,7 +194,8 @@ class RemoteMember:
     async def _send_snapshot(self, message: Message) -> None:
         await asyncio.sleep(max(0.0, self._next_snapshot_at - self._loop.time()))
         ok = False
-        transfers, started = self._metrics.sent_snapshots, self._loop.time()
+        transfers = self._metrics.sent_snapshots
+        started = self._loop.time()
         transfers.under_way += 1
         try:
             full, database = await self._local_member.open_snapshot(message)

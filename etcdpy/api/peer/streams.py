@@ -43,7 +43,8 @@ class StreamWriter:
         self._written = 0
         self._written_at_check = 0
         # Total bytes written to the socket, and the time when that total last grew.
-        self._sent, self._sent_at = 0, asyncio.get_running_loop().time()
+        self._sent = 0
+        self._sent_at = asyncio.get_running_loop().time()
         self.closed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     @property
@@ -67,8 +68,10 @@ class StreamWriter:
     def flush(self) -> None:
         """Write the queued messages as one chunk."""
         if self._frames:
-            frames, size = self._frames, self.frame_bytes
-            self._frames, self.frame_bytes = [], 0
+            frames = self._frames
+            size = self.frame_bytes
+            self._frames = []
+            self.frame_bytes = 0
             self._write_chunk(frames, size)
 
     def keep_alive(self) -> None:
@@ -93,7 +96,8 @@ class StreamWriter:
         buffered = self._transport.get_write_buffer_size()
         sent = self._written - buffered
         if sent > self._sent or not buffered:
-            self._sent, self._sent_at = sent, now
+            self._sent = sent
+            self._sent_at = now
         return now - self._sent_at > timeout_s
 
     def abort(self) -> None:

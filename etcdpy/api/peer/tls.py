@@ -63,12 +63,14 @@ class _PeerObserver(LoggingObserver):
     def __init__(self, log: Logger, message: str) -> None:
         super().__init__(log, "peer TLS files")
         self._message = message
-        self._second = self._failures = 0
+        self._second = 0
+        self._failures = 0
 
     def failed(self, remote: str, error: str) -> None:
         second = int(time.monotonic())
         if second != self._second:
-            self._second, self._failures = second, 0
+            self._second = second
+            self._failures = 0
         self._failures += 1
         if self._failures <= FAILURES_LOGGED_PER_S:
             self._log.warn(self._message, remote_addr=remote, error=error)

@@ -28,7 +28,9 @@ if TYPE_CHECKING:
 
 # How often the leader removes expired keys.
 SYNC_S: Final = 0.5
-MEMBERS, REMOVED, VERSION = "/0/members", "/0/removed_members", "/0/version"
+MEMBERS = "/0/members"
+REMOVED = "/0/removed_members"
+VERSION = "/0/version"
 
 
 class V2Result(Result):

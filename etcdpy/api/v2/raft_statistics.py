@@ -91,7 +91,8 @@ class Statistics:
         self._sender = sender
         self._now_ns = now_ns
         self._started_ns = now_ns()
-        self._received, self._sent = Rate(), Rate()
+        self._received = Rate()
+        self._sent = Rate()
         self._followers: dict[int, FollowerLatency] = {}
 
     def received(self, message: Message) -> None:
@@ -118,7 +119,8 @@ class Statistics:
     def server_fields(self) -> dict[str, object]:
         """Return the response of `/v2/stats/self`."""
         member = self._member
-        now, now_ns = member.clock(), self._now_ns()
+        now = member.clock()
+        now_ns = self._now_ns()
         since = member.leader_found_at
         uptime_ns = 0 if since is None else int((now - since) * 1e9)
         leader = {

@@ -205,10 +205,12 @@ class BaseRegistration:
             await self._follower.wait_for_revision(revision, LOOK_INTERVAL_S)
 
     async def _put(self) -> int:
-        client, lease = self._client, self._lease
+        client = self._client
+        lease = self._lease
         if lease is None or not lease.is_held:
             self._follower.check_open()
-            lease = self._lease = await client._lease(self._ttl, 0)
+            lease = await client._lease(self._ttl, 0)
+            self._lease = lease
             if self._follower.has_ended:  # a concurrent `close` missed this lease
                 await lease._revoke()
         self._follower.check_open()

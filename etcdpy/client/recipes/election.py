@@ -38,7 +38,8 @@ class BaseElection(QueueEntry):
         assert claim.lease is not None
         put = op.put(claim.key, value, lease=claim.lease.id)
         if not (await self._client._run(op.txn(self.condition, put))).succeeded:
-            claim.is_owner, self._was_lost = False, True
+            claim.is_owner = False
+            self._was_lost = True
             raise NotHeld(f"the key {claim.key!r} is gone")
 
     @sync_or_async

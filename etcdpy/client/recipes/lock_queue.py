@@ -57,7 +57,8 @@ class QueueEntry(LineEntry):
     def _reserve_key(self, claim: Claim) -> Claim:
         """Reserve the lease's key for `claim` if it is free. Return the claim that has the reservation."""
         assert claim.lease is not None
-        claims, name = _claims_of(claim.lease), self._name_in_client(claim.lease)
+        claims = _claims_of(claim.lease)
+        name = self._name_in_client(claim.lease)
         with claim.lease._stream.lock:
             other = claims.by_key.get(name)
             if other is not None and not other.is_removed:
@@ -77,12 +78,14 @@ class QueueEntry(LineEntry):
     def _record_write(self, claim: Claim, value: bytes) -> None:
         """Record a write of the key. The first write that gets no response starts `_undo_late_writes`."""
         assert claim.lease is not None
-        claims, name = _claims_of(claim.lease), self._name_in_client(claim.lease)
+        claims = _claims_of(claim.lease)
+        name = self._name_in_client(claim.lease)
         with claim.lease._stream.lock:
             writes = claims.late_writes.get(name)
             if claim.is_write_uncertain:
                 if writes is None:
-                    writes = claims.late_writes[name] = LateWrites()
+                    writes = LateWrites()
+                    claims.late_writes[name] = writes
                     self._transport.run_in_background(self._undo_late_writes(claim.key, writes), "late-write")
                 writes.until = time.monotonic() + LATE_WRITE_S_MAX
                 writes.values.add(value)
@@ -95,9 +98,11 @@ class QueueEntry(LineEntry):
         A frozen member can apply a write after the claim has ended. The orphaned key would then block the
         wait queue for as long as its lease is renewed.
         """
-        lease, guard = self._given_lease, self._new_claim(None)
+        lease = self._given_lease
+        guard = self._new_claim(None)
         assert lease is not None
-        claims, name = _claims_of(lease), self._name_in_client(lease)
+        claims = _claims_of(lease)
+        name = self._name_in_client(lease)
         try:
             while True:
                 with lease._stream.lock:
@@ -116,7 +121,9 @@ class QueueEntry(LineEntry):
     async def _undo_if_late(self, found: KeyValue, writes: LateWrites) -> bool:
         """Delete the key if a late write created it. Return False if that cannot be decided yet."""
         late = self._new_claim(None)
-        late.key, late.revision, late.is_withdrawn = found.key, found.create_revision, True
+        late.key = found.key
+        late.revision = found.create_revision
+        late.is_withdrawn = True
         assert late.lease is not None
         with late.lease._stream.lock:
             if found.value not in writes.values or found.create_revision == writes.claimed_revision:

@@ -118,7 +118,8 @@ class BaseQueueItem(UniqueEntry):
     async def _take_turn(self, claim: Claim) -> bool:
         """Take the next item, or wait for one. Return False if the claim's deadline passes."""
         while True:
-            state, now_ns = await self._read_state(claim), time.time_ns()
+            state = await self._read_state(claim)
+            now_ns = time.time_ns()
             delivery = self._keys.find_returned(state, now_ns) or await self._find_new(claim, state)
             if delivery is None:
                 due_ns = min((end for end in state.delayed.values() if end > now_ns), default=math.inf)
@@ -231,7 +232,8 @@ class BaseQueueItem(UniqueEntry):
                 unknown.maybe_applied = True
                 raise unknown from error
             raise
-        self._may_be_done, self._is_done = False, True
+        self._may_be_done = False
+        self._is_done = True
         await self._withdraw_quietly(claim)
 
     async def _finish(
@@ -275,7 +277,8 @@ class BaseQueueItem(UniqueEntry):
         If the write fails, the item returns to the queue at once. The next worker then makes it a dead letter
         if no attempts are left.
         """
-        policy, delivery = self._policy, self._delivery
+        policy = self._policy
+        delivery = self._delivery
         if self._is_done or delivery is None or not delivery.attempt:
             return
         if not (claim.is_owner or self._is_too_large):
@@ -302,7 +305,8 @@ class BaseQueueItem(UniqueEntry):
 
     async def _record_failure(self, claim: Claim) -> None:
         """Delay the item or make it a dead letter. Safe to retry, because the write deletes the owner key."""
-        delivery, is_owner = self._delivery, self._condition_of(claim)
+        delivery = self._delivery
+        is_owner = self._condition_of(claim)
         assert delivery is not None
         if claim.lease is None or not claim.lease.is_held:
             return
@@ -326,7 +330,8 @@ class BaseQueueItem(UniqueEntry):
         Args:
             value: the item's value; None if it is too large for this client to read.
         """
-        keys, disown = self._keys, op.delete(self._keys.owner(delivery))
+        keys = self._keys
+        disown = op.delete(self._keys.owner(delivery))
         send = partial(self._client._send, rpcs.TXN, repeatable=True)
         if value is not None:
             writes = keys.bury(delivery, encode_dead_letter(value, deliveries, error))

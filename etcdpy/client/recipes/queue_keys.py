@@ -210,7 +210,9 @@ class QueueKeys:
         The transaction is safe to retry, because `is_first` is false once `entry` is deleted. Both branches
         read the owner key, the item and `entry`.
         """
-        item, slot, owner = self.items + delivery.id, self._slot(delivery), self.owner(delivery)
+        item = self.items + delivery.id
+        slot = self._slot(delivery)
+        owner = self.owner(delivery)
         conditions = [is_first, *delivery.conditions]
         writes: list[op.KeyOperation[object]] = [
             op.delete(entry),

@@ -24,7 +24,8 @@ class RetryPolicy:
     max_deliveries: int | None = None
 
     def __post_init__(self) -> None:
-        seconds, limit = checked_interval(self.retry_delay, "retry_delay"), self.max_deliveries
+        seconds = checked_interval(self.retry_delay, "retry_delay")
+        limit = self.max_deliveries
         if type(self.retry_delay) is bool or not 0 <= seconds <= _RETRY_DELAY_S_MAX:
             raise ValueError(f"`retry_delay` is a number of seconds from 0 to 9e9, not {self.retry_delay}")
         if limit is not None and (type(limit) is bool or not hasattr(limit, "__index__")):

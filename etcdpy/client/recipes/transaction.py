@@ -67,7 +67,8 @@ class BaseTransaction:
         await self._fetch([name for name in names if name not in self._values and name not in self._fetched])
         for name in names:
             if name not in self._values:
-                kv = self._read[name] = self._fetched[name]
+                kv = self._fetched[name]
+                self._read[name] = kv
                 self._values[name] = None if kv is None else kv.value
         return [self._values[name] for name in names]
 
@@ -75,7 +76,8 @@ class BaseTransaction:
         """Read keys into `_fetched`, at the revision of this attempt."""
         if not names:
             return
-        names, self._expected = list(dict.fromkeys(names + self._expected)), []
+        names = list(dict.fromkeys(names + self._expected))
+        self._expected = []
         revision, found = await read_keys(self._client, names, revision=self._revision)
         self._revision = self._revision or revision
         if revision != self._revision:  # a concurrent read has chosen another revision meanwhile

@@ -84,7 +84,9 @@ class ClaimRegistry:
 
     def after_fork(self) -> None:
         """Forget the parent's claims."""
-        self.by_key, self.late_writes, self.waiting = WeakValueDictionary(), {}, {}
+        self.by_key = WeakValueDictionary()
+        self.late_writes = {}
+        self.waiting = {}
 
 
 class LineCalls(WatchCalls, LeaseCalls):
@@ -325,7 +327,8 @@ class LineEntry(ABC):
                     f"{self._name!r} is held or requested already through this object; release it "
                     "first, and give each thread or task an object of its own"
                 )
-            claim = self._claim = self._new_claim(deadline)
+            claim = self._new_claim(deadline)
+            self._claim = claim
             self._was_lost = False
         try:
             with self._client._lease_stream.lock:
@@ -426,9 +429,8 @@ class LineEntry(ABC):
         if claim.seconds_left == 0:
             return False
         recheck_at = time.monotonic() + min(wait_s, RECHECK_S)
-        watch = claim.watch = await self._repeat(
-            claim, lambda: self._client._watch(keys, start_revision=since, only=only)
-        )
+        watch = await self._repeat(claim, lambda: self._client._watch(keys, start_revision=since, only=only))
+        claim.watch = watch
         on_end = claim.lease._handle.on_end
         on_end.append(claim.interrupt_if_lease_ended)
         try:
@@ -514,7 +516,8 @@ class LineEntry(ABC):
         def is_enough(deletion: Event) -> bool:
             return remaining.pop(deletion.key, None) is not None and not self._must_wait(remaining.values())
 
-        first, last = min(remaining), max(remaining)
+        first = min(remaining)
+        last = max(remaining)
         keys = first if first == last else KeyRange(first, last + b"\0")
         return await self._wait_for_event(claim, keys, ahead.header.revision + 1, is_enough, "delete")
 
@@ -524,10 +527,12 @@ class LineEntry(ABC):
         """End a claim and remove its key. A forked child does not remove its parent's key."""
         with claim.lock:
             if self._claim is claim:
-                self._was_lost, self._claim = self.is_lost, None
+                self._was_lost = self.is_lost
+                self._claim = None
             if claim.is_withdrawn:
                 return
-            claim.is_withdrawn, is_writing = True, claim.is_writing
+            claim.is_withdrawn = True
+            is_writing = claim.is_writing
         if claim.pid != os.getpid():
             return
         claim.interrupt()

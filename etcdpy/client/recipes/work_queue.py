@@ -157,9 +157,11 @@ class BaseWorkQueue:
 
         This does not use `Calls._retry`, because each error changes the next request and `maybe_applied`.
         """
-        client, token = self._client, os.urandom(8).hex().encode()
+        client = self._client
+        token = os.urandom(8).hex().encode()
         attempts_left = len(client.endpoints) + 1
-        txn, maybe_applied = None, False
+        txn = None
+        maybe_applied = False
         while True:
             attempts_left -= 1
             try:
@@ -169,13 +171,13 @@ class BaseWorkQueue:
                     txn = self._keys.add(values, revision, token, lease)
                 await client._send(rpcs.TXN, txn.request, repeatable=True, writes=True)
             except EtcdError as error:
-                error.maybe_applied = maybe_applied = txn is not None and (
-                    maybe_applied or error.maybe_applied
-                )
+                maybe_applied = txn is not None and (maybe_applied or error.maybe_applied)
+                error.maybe_applied = maybe_applied
                 if isinstance(error, LeaseNotFound):
                     client._lease_stream.receipts.usable_until = 0.0
                     # Earlier receipts expired with the lease, so a retry could add duplicates.
-                    txn, can_repeat = None, not maybe_applied
+                    txn = None
+                    can_repeat = not maybe_applied
                 else:
                     can_repeat = is_temporary(error) and not isinstance(error, NotSent)
                 if not (can_repeat and attempts_left):

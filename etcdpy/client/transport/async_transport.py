@@ -134,8 +134,12 @@ class AsyncTransport:
     def after_fork(self) -> None:
         """Abandon the parent's channels and tasks without closing them."""
         forks.abandon(*self._channels.values(), *self._retired, self._routes, *self._tasks, *self._shielded)
-        self._routes, self._retired = Routes(self._settings), []
-        self._channels, self._methods, self._tasks, self._shielded = {}, {}, set(), set()
+        self._routes = Routes(self._settings)
+        self._retired = []
+        self._channels = {}
+        self._methods = {}
+        self._tasks = set()
+        self._shielded = set()
 
     async def send(
         self,
@@ -251,7 +255,8 @@ class AsyncTransport:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         channels = [*self._channels.values(), *self._retired]
-        self._channels, self._retired = {}, []
+        self._channels = {}
+        self._retired = []
         self._methods.clear()
         for channel in channels:
             await channel.close()

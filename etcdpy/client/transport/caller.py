@@ -355,7 +355,8 @@ class Caller:
         return "" if self.settings.user is None else await self._token_cache.get(deadline)
 
     async def _authenticate(self, deadline: float | None) -> str:
-        password, second = self.settings.password, self.settings.second_password
+        password = self.settings.password
+        second = self.settings.second_password
         assert password is not None, "there is no user"
         try:
             return await self._log_in(password, deadline)

@@ -60,7 +60,8 @@ class PersistentStream(ABC, Generic[Request, Response]):
 
     def after_fork(self) -> None:
         """Drop the parent's stream and background coroutine. Subclasses also drop watches or leases."""
-        self._stream, self._is_running = None, False
+        self._stream = None
+        self._is_running = False
 
     # Hooks for subclasses.
 
@@ -171,7 +172,8 @@ class PersistentStream(ABC, Generic[Request, Response]):
             target = self.caller.current_endpoint
             error = await self._run_stream(target, backoff)
             with self.lock:
-                self._stream, self.last_error = None, error
+                self._stream = None
+                self.last_error = error
                 if not self.is_needed():
                     continue
                 if error is not None and not self.can_reopen(error):
@@ -190,14 +192,16 @@ class PersistentStream(ABC, Generic[Request, Response]):
 
     async def _run_stream(self, target: Endpoint, backoff: Backoff) -> EtcdError | None:
         """Handle one stream until it ends. Return its error, or None if the server closed it."""
-        caller, stream = self.caller, None
+        caller = self.caller
+        stream = None
         try:
             self._is_token_confirmed = not caller.has_token
             self._token = await caller.token(caller.deadline(caller.settings.timeout))
             metadata = caller.metadata(token=self._token, require_leader=caller.settings.require_leader)
             stream = await caller.transport.open_stream(target, self._rpc, metadata)
             with self.lock:
-                self._stream, self._target = stream, target
+                self._stream = stream
+                self._target = target
                 self.on_open()
                 self.close_if_idle()
             async for response in stream.responses():

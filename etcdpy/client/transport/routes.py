@@ -141,7 +141,8 @@ class Routes:
                     loaded = self._load()
                     if loaded != self._loaded:
                         self._outdated |= self._direct - self._tunnels.keys()
-                    self._loaded, self._stamps = loaded, stamps
+                    self._loaded = loaded
+                    self._stamps = stamps
             outdated, self._outdated = self._outdated, set()
             return outdated
 

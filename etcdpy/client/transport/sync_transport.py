@@ -117,8 +117,12 @@ class SyncTransport:
     def after_fork(self) -> None:
         """Abandon the parent's channels without closing them. The next RPC opens a new channel."""
         forks.abandon(*self._channels.values(), *self._retired, self._routes)
-        self._routes, self._retired = Routes(self._settings), []
-        self._channels, self._methods, self._callbacks, self._calls = {}, {}, {}, {}
+        self._routes = Routes(self._settings)
+        self._retired = []
+        self._channels = {}
+        self._methods = {}
+        self._callbacks = {}
+        self._calls = {}
         if not self._closing.is_set():
             self._closing = threading.Event()
 
@@ -149,7 +153,9 @@ class SyncTransport:
         timeout: float | None,
         metadata: Metadata,
     ) -> AsyncIterator[Response]:
-        call_id, call, pid = self._begin_call(endpoint), None, os.getpid()
+        call_id = self._begin_call(endpoint)
+        call = None
+        pid = os.getpid()
         try:
             call = self._method(endpoint, rpc, "unary_stream")(request, timeout=timeout, metadata=metadata)
             forks.running_calls.add(call)
@@ -228,7 +234,8 @@ class SyncTransport:
         self._closing.set()
         with self._lock:
             channels = [*self._channels.values(), *self._retired]
-            self._channels, self._retired = {}, []
+            self._channels = {}
+            self._retired = []
             self._methods.clear()
         for channel in channels:
             channel.close()

@@ -83,7 +83,8 @@ class TokenCache:
             raise
         finally:
             with self._lock:
-                fetch.is_over, self._fetch = True, None
+                fetch.is_over = True
+                self._fetch = None
                 self._changed.notify()
         return token
 

@@ -52,7 +52,9 @@ class _CopyableKeys(KeysView[K]):
 
     def __init__(self, snapshot: ViewSnapshot[Any, K], site: object, copies: _Copies) -> None:
         super().__init__(snapshot)
-        self._snapshot, self._site, self._copies = snapshot, site, copies
+        self._snapshot = snapshot
+        self._site = site
+        self._copies = copies
 
     def __iter__(self) -> Iterator[K]:
         if self._snapshot and self._site == _call_site():

@@ -144,16 +144,20 @@ class BaseChanges(Generic[T, K]):
         with self._follower.lock:
             if self._is_closed:
                 raise Closed("the iterator of changes is closed")
-            before, transitions = self._seen, self._backlog
-            after = self._seen = self._follower.snapshot
-            self._backlog, self._backlog_bytes = [], 0
+            before = self._seen
+            transitions = self._backlog
+            after = self._follower.snapshot
+            self._seen = after
+            self._backlog = []
+            self._backlog_bytes = 0
         if transitions is None:
             transitions = differences(before, after)
         return ChangeSet([_change(*one) for one in transitions], after) if transitions else None
 
     def _close(self) -> None:
         with self._follower.lock:
-            self._is_closed, self._backlog = True, []
+            self._is_closed = True
+            self._backlog = []
             self._follower.readers.discard(self)
             self._follower.callbacks.pop(self, None)
             self._follower.changed.notify()

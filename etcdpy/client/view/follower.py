@@ -90,10 +90,12 @@ class Follower:
         self._session: Session | None = None
         self._is_loaded = False
         """Whether the snapshot comes from the current session."""
-        self._is_running = self._is_forked = False
+        self._is_running = False
+        self._is_forked = False
         self._awaited: list[int] = []
         """The revisions that callers are waiting for."""
-        self._load_steps = self._load_steps_max = 0
+        self._load_steps = 0
+        self._load_steps_max = 0
         self._undecodable: list[Entry] = []
         forks.register(self)
 
@@ -179,7 +181,10 @@ class Follower:
 
     def after_fork(self) -> None:
         """Drop the parent's session. Starting threads is unsafe here, so `resume_if_forked` does that."""
-        self._session, self._is_loaded, self._is_running, self._awaited = None, False, False, []
+        self._session = None
+        self._is_loaded = False
+        self._is_running = False
+        self._awaited = []
         for reader in self.readers:
             reader._add(None, 0)  # the fork may have come between updating the snapshot and the backlogs
         if not self._is_async:
@@ -238,7 +243,8 @@ class Follower:
         with self.lock:
             if not self._is_needed():
                 return
-            is_new, self.error = type(error) is not type(self.error), error
+            is_new = type(error) is not type(self.error)
+            self.error = error
         if is_new and self.snapshot.revision:
             _log.warning("the view of %r is not connected: %s", self.keys, error)
         if isinstance(error, ForkError) or not (self.snapshot.revision or _is_temporary(error)):
@@ -266,7 +272,8 @@ class Follower:
     def _begin_session(self) -> Session:
         with self.lock:
             self.check_open()
-            self._session, self._load_steps = Session(ViewStream(self._caller), self.keys), 0
+            self._session = Session(ViewStream(self._caller), self.keys)
+            self._load_steps = 0
             return self._session
 
     async def _load(self, session: Session) -> None:
@@ -318,7 +325,8 @@ class Follower:
 
     async def _catch_up(self, session: Session) -> None:
         """Advance to a later revision, even if no key in the view has changed."""
-        revision, pause_s = self.snapshot.revision, PROGRESS_PAUSE_S_MIN
+        revision = self.snapshot.revision
+        pause_s = PROGRESS_PAUSE_S_MIN
         stalled_at = time.monotonic() + STALL_S
         while (left_s := stalled_at - time.monotonic()) > 0:
             await session.request_progress()
@@ -369,13 +377,15 @@ class Follower:
             entry.error = error.with_traceback(None)
             self._undecodable.append(entry)
             if self._keep_last_good and (previous := find_previous(key)) is not None:
-                entry.value, entry.has_value = previous.value, previous.has_value
+                entry.value = previous.value
+                entry.has_value = previous.has_value
         return entry
 
     def _publish(self, snapshot: ViewSnapshot[Any, Any], transitions: list[Transition] | None) -> None:
         """Publish a snapshot. If `transitions` is None, each reader diffs it against the last one it saw."""
         if self._undecodable:
-            first, others = self._undecodable[0], len(self._undecodable) - 1
+            first = self._undecodable[0]
+            others = len(self._undecodable) - 1
             more = f" (and {others} more)" if others else ""
             kind = type(first.error).__name__
             _log.warning("cannot decode the value of %r%s: %s: %s", first.key, more, kind, first.error)
@@ -383,7 +393,9 @@ class Follower:
         size_bytes = backlog_bytes(transitions) if transitions else 0
         with self.lock:
             self.check_open()
-            self.snapshot, self._is_loaded, self.error = snapshot, True, None
+            self.snapshot = snapshot
+            self._is_loaded = True
+            self.error = None
             for reader in self.readers:
                 reader._add(transitions, size_bytes)
             self.changed.notify()
@@ -392,7 +404,8 @@ class Follower:
         with self.lock:
             if self.has_ended:
                 return
-            self.error, self.has_ended = error, True
+            self.error = error
+            self.has_ended = True
             session, self._session = self._session, None
             self.callbacks.clear()
             self.changed.notify()

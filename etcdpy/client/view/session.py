@@ -146,8 +146,10 @@ class Session:
             self.stream.cancel(probe)
         self._check_alive()
         self._check_revision(pages[0].header.revision)
-        self._due, self._is_before_due = (0, math.inf), False
-        self._changed_revision = self._compared_revision = pages[0].header.revision
+        self._due = (0, math.inf)
+        self._is_before_due = False
+        self._changed_revision = pages[0].header.revision
+        self._compared_revision = self._changed_revision
         self._sorted_keys = None
         return pages
 
@@ -163,7 +165,8 @@ class Session:
                 batches.append(batch)
                 if batch.events:
                     self._changed_revision = max(self._changed_revision, batch.revision)
-                    self._has_new_events, self._sorted_keys = True, None
+                    self._has_new_events = True
+                    self._sorted_keys = None
         if batches:
             self._check_lag(batches[-1])
             self._newest.revision = max(self._newest.revision, batches[-1].revision)
@@ -191,7 +194,8 @@ class Session:
         request = pb.RangeRequest(key=self._key, count_only=True)
         endpoint = self.stream.endpoint.text
         response = await self._caller.call(rpcs.RANGE, request, timeout=self._patience_s, endpoint=endpoint)
-        header, newest = response.header, self._newest
+        header = response.header
+        newest = self._newest
         self._check_revision(header.revision)
         self._check_cluster(header)
         if newest.cluster_id and header.raft_term < newest.raft_term:
@@ -207,7 +211,8 @@ class Session:
         Args:
             list_keys: returns the view's keys, including all batches that `next_batches` has returned.
         """
-        is_silent, self._has_new_events = not self._has_new_events, False
+        is_silent = not self._has_new_events
+        self._has_new_events = False
         began = time.monotonic()
         if not is_silent or self._newest.revision <= self._compared_revision or began < self._compare_at:
             return
@@ -223,7 +228,8 @@ class Session:
             limit=1,
         )
         request.min_mod_revision = self._changed_revision + 1
-        endpoint, watch = self.stream.endpoint.text, self._watch
+        endpoint = self.stream.endpoint.text
+        watch = self._watch
         found = await self._caller.call(
             rpcs.RANGE, request, timeout=COMPARISON_PAUSE_S_MAX, endpoint=endpoint
         )
@@ -269,7 +275,8 @@ class Session:
             except ResourceExhausted:  # the response exceeds `max_message_bytes`
                 if request.limit == 1:
                     raise
-            keys_max = request.limit = request.limit // 2
+            keys_max = request.limit // 2
+            request.limit = keys_max
             return await read(request)
 
         try:

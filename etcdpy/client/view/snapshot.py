@@ -156,7 +156,10 @@ def next_snapshot(
     Args:
         writes: tuples of the key, the new entry or None for a deletion, and the revision.
     """
-    base, older, recent, length = snapshot._base, snapshot._older, snapshot._recent.copy(), snapshot._length
+    base = snapshot._base
+    older = snapshot._older
+    recent = snapshot._recent.copy()
+    length = snapshot._length
     transitions: list[Transition] = []
     for key, new, written_at in writes:
         old = recent[key] if key in recent else snapshot._find(key)
@@ -165,15 +168,18 @@ def next_snapshot(
         if old is not new:
             transitions.append((old, new, written_at))
     if len(recent) > min(RECENT_KEYS_MAX, isqrt(len(base))):
-        older, recent = older | recent, {}
+        older = older | recent
+        recent = {}
     if len(older) > min(isqrt(2 * RECENT_KEYS_MAX * len(base)), len(base)):
-        base, older = _merge(base, older), {}
+        base = _merge(base, older)
+        older = {}
     return ViewSnapshot(revision, base, older, recent, length), transitions
 
 
 def differences(before: ViewSnapshot[T, K], after: ViewSnapshot[T, K]) -> list[Transition]:
     """Return one transition for each key that differs between two snapshots, ordered by revision."""
-    old, new = before._entries(), after._entries()
+    old = before._entries()
+    new = after._entries()
     found: list[Transition] = [
         (previous, entry, entry.revision)
         for key, entry in new.items()

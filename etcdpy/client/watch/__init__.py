@@ -162,7 +162,8 @@ class BaseWatch:
         """Return the rest of a partly consumed batch, or else the next received batch."""
         with self._stream.lock:
             if self._pending_events:
-                events, self._pending_events = list(self._pending_events), deque()
+                events = list(self._pending_events)
+                self._pending_events = deque()
                 self._advance(events[-1].kv.mod_revision)
                 return Batch(events[-1].kv.mod_revision, events)
             received = self._stream.pop_batch(self._state)
@@ -291,7 +292,8 @@ class WatchCalls(Calls):
                 raise ValueError(f'`only` is "put", "delete" or None, not {only!r}')
             request.filters.append(unwanted)
         cls: type[Watch | AsyncWatch] = AsyncWatch if isinstance(self, AsyncMixin) else Watch
-        stream, other = self._watch_stream, self._prev_kv_stream
+        stream = self._watch_stream
+        other = self._prev_kv_stream
         if prev_kv:
             stream, other = other, stream
         watch = cls(stream, keys, request, self._caller.namespace, other)

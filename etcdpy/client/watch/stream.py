@@ -248,7 +248,8 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         watch.watch_id = self._last_id
         request = pb.WatchCreateRequest()
         request.CopyFrom(watch.request)
-        request.start_revision, request.watch_id = watch.next_revision, watch.watch_id
+        request.start_revision = watch.next_revision
+        request.watch_id = watch.watch_id
         request.fragment = watch.needs_fragments
         self._creating.append(watch)
         self.send(pb.WatchRequest(create_request=request))
@@ -319,7 +320,8 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         return True
 
     def _end_watch(self, watch: WatchState, error: EtcdError | None) -> None:
-        watch.stage, watch.error = Stage.ENDED, error
+        watch.stage = Stage.ENDED
+        watch.error = error
         self._watches.pop(watch, None)
         self._unsent.pop(watch, None)
         watch.changed.notify()

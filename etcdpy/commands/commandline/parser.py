@@ -368,7 +368,8 @@ def _parse_flag(flags: Sequence[Flag], word: str, remaining: list[str]) -> tuple
             raise ValueError(f"unknown flag: --{name}")
         label = word
     else:
-        name, value = word[1], word[2:].removeprefix("=")
+        name = word[1]
+        value = word[2:].removeprefix("=")
         equals = value
         flag = next((flag for flag in flags if flag.short == name), None)
         if flag is None:

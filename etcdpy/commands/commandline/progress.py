@@ -79,7 +79,8 @@ class Progress:
 
     def _text(self) -> str:
         parts = [self._label]
-        done, total = self._done, self.total
+        done = self._done
+        total = self.total
         if total:
             done = min(done, total)
             bar = "#" * (BAR_COLUMNS * done // total)

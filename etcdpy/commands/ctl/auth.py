@@ -79,7 +79,8 @@ def auth_status(arguments: Sequence[str], options: Options) -> None:
 def user_add(arguments: Sequence[str], options: Options) -> None:
     """Add a user. The password comes from a flag, from `user:password`, from a prompt or from stdin."""
     check_argument_count(arguments, 1, "user add command requires user name as its argument")
-    name, password = arguments[0], ""
+    name = arguments[0]
+    password = ""
     has_no_password = options.is_set("no-password")
     if has_no_password and options.text("new-user-password"):
         log_line("warn", "--new-user-password has no effect together with --no-password")
@@ -241,7 +242,8 @@ def _key_range(words: Sequence[str], options: Options) -> tuple[bytes, bytes]:
 
     Raises CommandError.
     """
-    prefix, from_key = options.is_set("prefix"), options.is_set("from-key")
+    prefix = options.is_set("prefix")
+    from_key = options.is_set("from-key")
     key = text_bytes(words[0])
     if key and len(words) > 1:
         for name, is_set in (("prefix", prefix), ("from-key", from_key)):

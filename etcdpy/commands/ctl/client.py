@@ -202,7 +202,8 @@ def create_client(
     from etcdpy.net.web_proxy import BadProxy
 
     printer.check_format()
-    sent, received = options.number("max-request-bytes"), options.number("max-recv-bytes")
+    sent = options.number("max-request-bytes")
+    received = options.number("max-recv-bytes")
     if 0 < received < sent:
         text = f"gRPC message recv limit ({received} bytes) must be greater than send limit ({sent} bytes)"
         raise CommandError(text, EXIT_BAD_CONNECTION)

@@ -46,7 +46,8 @@ def member_add(arguments: Sequence[str], options: Options) -> None:
         urls = [word for word in arguments if word.lower().startswith("http")]
         hints = "".join(f", did you mean --peer-urls={url}" for url in urls)
         raise CommandError(f"too many arguments{hints}", EXIT_BAD_ARGUMENTS)
-    name, urls = arguments[0], _parse_peer_urls(options)
+    name = arguments[0]
+    urls = _parse_peer_urls(options)
     client = open_client(options)
     _check_urls(urls)
     learner = options.is_set("learner")
@@ -89,7 +90,8 @@ def member_remove(arguments: Sequence[str], options: Options) -> None:
 
 def member_update(arguments: Sequence[str], options: Options) -> None:
     """Change the peer URLs of a member."""
-    member, urls = _parse_member_id(arguments), _parse_peer_urls(options)
+    member = _parse_member_id(arguments)
+    urls = _parse_peer_urls(options)
     client = open_client(options)
     _check_urls(urls)
     response = client.call(rpcs.MEMBER_UPDATE, pb.MemberUpdateRequest(ID=member, peerURLs=urls))

@@ -46,7 +46,8 @@ def _moved(path: str, flags: tuple[Flag, ...]) -> Command:
 
 def _defrag() -> Command:
     """Return `defrag` with an added `--data-dir` flag. Without that flag, it defragments the endpoints."""
-    online, data_dir = ROOT.child("defrag"), Flag("data-dir", "", _warning("defrag"))
+    online = ROOT.child("defrag")
+    data_dir = Flag("data-dir", "", _warning("defrag"))
     assert online is not None
 
     def run(arguments: Sequence[str], options: Options) -> None:

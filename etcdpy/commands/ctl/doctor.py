@@ -30,7 +30,8 @@ def doctor(arguments: Sequence[str], options: Options) -> None:
     """Examine the cluster and print the findings. The most severe finding determines the exit code."""
     check_argument_count(arguments, 0, "doctor command accepts no arguments; use --endpoints")
     with closing(open_quiet_client(options, authenticate=False)) as client:
-        printer, settings = client.printer, client.settings
+        printer = client.printer
+        settings = client.settings
     printer.require_format("simple", "table", "json")
     if client.command_timeout <= 0 or settings.dial_timeout <= 0:
         raise CommandError("doctor needs a positive --command-timeout and --dial-timeout", EXIT_BAD_ARGUMENTS)

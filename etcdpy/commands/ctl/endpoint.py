@@ -113,7 +113,8 @@ def _call_each(
     client: CommandClient, rpc: UnaryRpc[Request, Response], request: Request, subject: str
 ) -> tuple[list[tuple[str, Response]], str]:
     """Call each endpoint and print the failures. Return the responses by endpoint, and the last failure."""
-    results, failure = [], ""
+    results = []
+    failure = ""
     for endpoint in _select_endpoints(client):
         try:
             results.append((endpoint, client.try_call(rpc, request, endpoint=endpoint)))

@@ -86,13 +86,16 @@ def range_request(arguments: Sequence[str], options: Options) -> pb.RangeRequest
     if consistency not in ("l", "s"):
         raise CommandError(f"unknown consistency flag {quote(consistency)}", EXIT_BAD_FEATURE)
     key, range_end = key_range(arguments, options)
-    order, target = options.text("order"), options.text("sort-by")
+    order = options.text("order")
+    target = options.text("sort-by")
     if order.upper() not in SORT_ORDERS:
         raise CommandError(f"bad sort order {order}", EXIT_BAD_FEATURE)
     if target.upper() not in SORT_TARGETS:
         raise CommandError(f"bad sort target {target}", EXIT_BAD_FEATURE)
-    sort_order, sort_target = SORT_ORDERS[order.upper()], SORT_TARGETS[target.upper()]
-    created, modified = _revision_bounds(options, "create"), _revision_bounds(options, "mod")
+    sort_order = SORT_ORDERS[order.upper()]
+    sort_target = SORT_TARGETS[target.upper()]
+    created = _revision_bounds(options, "create")
+    modified = _revision_bounds(options, "mod")
     if sort_target == pb.RangeRequest.KEY and sort_order == pb.RangeRequest.ASCEND:
         sort_order = pb.RangeRequest.NONE  # the server returns keys in this order anyway
     return pb.RangeRequest(
@@ -114,7 +117,8 @@ def range_request(arguments: Sequence[str], options: Options) -> pb.RangeRequest
 
 def _revision_bounds(options: Options, kind: str) -> tuple[int, int]:
     """Return the values of `--min-KIND-rev` and `--max-KIND-rev`. Raises CommandError."""
-    least, most = options.number(f"min-{kind}-rev"), options.number(f"max-{kind}-rev")
+    least = options.number(f"min-{kind}-rev")
+    most = options.number(f"max-{kind}-rev")
     if 0 < most < least:
         name = f"{kind.capitalize()}Rev"
         raise CommandError(f"getMin{name}(={least}) > getMax{name}(={most})", EXIT_BAD_FEATURE)
@@ -133,7 +137,8 @@ def key_range(arguments: Sequence[str], options: Options) -> tuple[bytes, bytes]
     Raises CommandError.
     """
     key = text_bytes(arguments[0])
-    prefix, from_key = options.is_set("prefix"), options.is_set("from-key")
+    prefix = options.is_set("prefix")
+    from_key = options.is_set("from-key")
     if len(arguments) > 1:
         if prefix or from_key:
             text = "too many arguments, only accept one argument when `--prefix` or `--from-key` is set"
@@ -158,7 +163,8 @@ def put_request(arguments: Sequence[str], options: Options) -> pb.PutRequest:
     """
     if not arguments:
         raise CommandError(MISSING_PUT_ARGUMENTS, EXIT_BAD_ARGUMENTS)
-    ignore_value, ignore_lease = options.is_set("ignore-value"), options.is_set("ignore-lease")
+    ignore_value = options.is_set("ignore-value")
+    ignore_lease = options.is_set("ignore-lease")
     if ignore_value and len(arguments) > 1:
         text = "put command needs only 1 argument when 'ignore-value' is set"
         raise CommandError(text, EXIT_BAD_ARGUMENTS)

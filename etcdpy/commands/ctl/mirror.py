@@ -61,7 +61,8 @@ class Mirror:
     def copy_all(self) -> int:
         """Copy a consistent snapshot of all keys with the prefix, and return its revision."""
         start, end = self._range
-        request, revision = pb.RangeRequest(key=start, range_end=end, limit=PAGE_KEYS), 0
+        request = pb.RangeRequest(key=start, range_end=end, limit=PAGE_KEYS)
+        revision = 0
         read = partial(self._source.caller.call, rpcs.RANGE, timeout=None)
         with command_errors():
             for page in iterate_sync(read_pages(read, request)):
@@ -131,7 +132,8 @@ def make_mirror(arguments: Sequence[str], options: Options) -> None:
     user = read_credentials(options, "dest-user", "dest-password")
     target = create_client(source.options, (arguments[0],), tls, user, source.printer)
     target.authenticate()
-    prefix, new_prefix = options.text("prefix"), options.text("dest-prefix")
+    prefix = options.text("prefix")
+    new_prefix = options.text("dest-prefix")
     if options.is_set("no-dest-prefix"):
         if new_prefix:
             text = "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one"

@@ -33,8 +33,11 @@ def read_pages(read: Read, prefix: bytes, keys_max: int = 0) -> Iterator[Sequenc
     only the keys that share their first `width` bytes with the last key read. This window narrows when it
     contains too many keys and widens when it is exhausted.
     """
-    last, width, limit = prefix, len(prefix), PAGE_KEYS_FIRST
-    start, final_end = prefix or FIRST_KEY, prefix_end(prefix)
+    last = prefix
+    width = len(prefix)
+    limit = PAGE_KEYS_FIRST
+    start = prefix or FIRST_KEY
+    final_end = prefix_end(prefix)
     while True:
         end = prefix_end(last[:width])
         response = read(pb.RangeRequest(key=start, range_end=end, limit=limit))
@@ -51,7 +54,8 @@ def read_pages(read: Read, prefix: bytes, keys_max: int = 0) -> Iterator[Sequenc
         elif end == final_end:
             return
         else:
-            start, width = end, width - 1
+            start = end
+            width = width - 1
 
 
 def shared_length(first: bytes, last: bytes) -> int:

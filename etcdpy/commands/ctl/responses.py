@@ -310,7 +310,8 @@ def _role_text(response: pb.AuthRoleGetResponse, name: str) -> bytes:
 
 
 def _key_range_text(permission: auth.Permission) -> bytes:
-    key, end = permission.key, permission.range_end
+    key = permission.key
+    end = permission.range_end
     if not end:
         return key
     text = b"[%b, <open ended>" % key if end == UNBOUNDED else b"[%b, %b)" % (key, end)

@@ -140,9 +140,11 @@ class ResumingWatch:
 
         The cancellation response is yielded too. Responses that only confirm the watch's creation are not.
         """
-        caller, renewals = self._client.caller, 0
+        caller = self._client.caller
+        renewals = 0
         while not self._closed.is_set():
-            token, may_renew = "", renewals < self._renewals_max
+            token = ""
+            may_renew = renewals < self._renewals_max
             try:
                 if self._renewals_max:
                     token = run_sync(caller.token(caller.deadline(self._client.command_timeout)))

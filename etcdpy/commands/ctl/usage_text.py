@@ -51,7 +51,8 @@ def report_text(
 
 
 def _database_lines(database: DatabaseUsage, endpoint: str) -> Iterator[str]:
-    size, in_use = database.size_bytes, database.in_use_bytes
+    size = database.size_bytes
+    in_use = database.in_use_bytes
     yield f"Member:    {database.member_id:x} at {printable(endpoint)}"
     yield f"Database:  {human_bytes(size)}: {human_bytes(in_use)} in use, {human_bytes(size - in_use)} free"
     if database.quota_bytes > 0:

@@ -56,7 +56,8 @@ class WatchArguments:
         """Build the request that creates the watch. Raises CommandError."""
         if not self.keys:
             raise CommandError(BAD_ARGUMENT_COUNT, EXIT_BAD_ARGUMENTS)
-        key, end = text_bytes(self.keys[0]), b""
+        key = text_bytes(self.keys[0])
+        end = b""
         if len(self.keys) == 2:
             if self.options.is_set("prefix"):
                 raise CommandError("`range_end` and `--prefix` are mutually exclusive", EXIT_BAD_ARGUMENTS)

@@ -93,7 +93,8 @@ async def _select_verified(found: list[Endpoint], domain: str, ca_file: str, log
             Setup(is_server=False, ca=ca_file or None), LoggingObserver(log, "CA file")
         )
     except OSError as error:
-        verified, problems = [], [str(error)]
+        verified = []
+        problems = [str(error)]
     else:
         results = await asyncio.gather(*(_find_problem(one.url, domain, context) for one in found))
         verified = [endpoint for endpoint, problem in zip(found, results, strict=True) if not problem]

@@ -122,7 +122,8 @@ def start(arguments: Sequence[str], options: Options) -> None:
 
 def check(options: Options) -> None:
     """Raise CommandError for settings that contradict each other."""
-    prefix, ttl = options.text("resolver-prefix"), options.number("resolver-ttl")
+    prefix = options.text("resolver-prefix")
+    ttl = options.number("resolver-ttl")
     if prefix and ttl < 1:
         raise CommandError(f"invalid resolver-ttl {ttl}")
     if not prefix and ttl > 0:

@@ -232,7 +232,8 @@ class _TargetConnection(_Connection):
     __slots__ = ("_client",)
 
     def __init__(self, client: _ClientConnection) -> None:
-        self.other = self._client = client
+        self.other = client
+        self._client = client
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)

@@ -202,7 +202,8 @@ def write_database(
             backend.put(Bucket.IDENTITY, key, value)
         backend.put(Bucket.META, CONF_STATE, encode_conf_state(membership.conf_state()))
         backend.flush_sync()
-        digest, records = ContentDigest(backend, bump), contents.items(Bucket.KEY)
+        digest = ContentDigest(backend, bump)
+        records = contents.items(Bucket.KEY)
         on_live_keys = digest.add_keys if needs_origin else None
         with Progress("Writing the database", 2 * contents.records, in_bytes=False) as progress:
             import_records(backend, records, leases, progress.advance, on_live_keys=on_live_keys)

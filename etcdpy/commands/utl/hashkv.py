@@ -40,7 +40,8 @@ FUTURE_REVISION = "mvcc: required revision is a future revision"
 def hashkv(arguments: Sequence[str], options: Options) -> None:
     """Print the hash of a snapshot, or of a stopped etcd or etcdpy member's database."""
     check_format(options.text("write-out"))
-    path, revision = Path(arguments[0]), options.number("rev")
+    path = Path(arguments[0])
+    revision = options.number("rev")
     require_exists(path)
     with lock_database(path, options.seconds("timeout")):
         if _has_usable_index(path):
@@ -48,7 +49,8 @@ def hashkv(arguments: Sequence[str], options: Options) -> None:
         else:
             with open_backup(path) as contents:
                 result = hash_contents(contents, revision)
-    revision, compacted = result.revision, result.compact_revision
+    revision = result.revision
+    compacted = result.compact_revision
     values = (
         ResultValue("hash", str(result.hash), "Hash", "hash", result.hash),
         ResultValue("hash revision", str(revision), "Hash revision", "hashRevision", revision),

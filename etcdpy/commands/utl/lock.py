@@ -40,7 +40,8 @@ def lock_data_directory(layout: Layout, timeout_s: float) -> Iterator[Callable[[
     flags = os.O_RDWR if os.access(path, os.W_OK) else os.O_RDONLY  # a read-only file can still be replaced
     if is_lmdb(path):
         create_for_owner(path, layout.lock)
-        path, flags = layout.lock, os.O_RDWR | os.O_CREAT
+        path = layout.lock
+        flags = os.O_RDWR | os.O_CREAT
     with ExitStack() as stack:
         stack.enter_context(_locked(path, timeout_s, flags, is_shared=False))
         yield stack.close

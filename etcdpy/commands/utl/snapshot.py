@@ -77,7 +77,8 @@ def _read_status(path: Path) -> bolt.Status:
 def restore(arguments: Sequence[str], options: Options) -> None:
     """Create the data directory of a new member from a snapshot or a copy of a member's database."""
     check_argument_count(arguments, 1, "snapshot restore requires exactly one argument")
-    file, bump = Path(arguments[0]), options.number("bump-revision")
+    file = Path(arguments[0])
+    bump = options.number("bump-revision")
     if options.is_set("mark-compacted") != (bump > 0):
         raise CommandError("--mark-compacted required if --revision-bump > 0", EXIT_BAD_ARGUMENTS)
     cluster, layout = read_member_flags(options)

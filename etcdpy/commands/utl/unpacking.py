@@ -44,12 +44,14 @@ BLOCK_BYTES: Final = 1 << 20
 LAYERS_MAX: Final = 6  # limits nesting, because an archive can contain itself
 ZSTD_WINDOW_LOG_MAX: Final = 31  # needed for files written by `zstd --long=31`
 ZIP_MAGICS: Final = (b"PK\x03\x04", b"PK\x05\x06")
-TAR_MAGIC, TAR_MAGIC_OFFSET = b"ustar", 257
+TAR_MAGIC = b"ustar"
+TAR_MAGIC_OFFSET = 257
 TAR_BLOCK_BYTES: Final = 512
 TAR_HEADER_BYTES_MAX: Final = 16 << 20  # `tarfile` keeps long names and pax attributes in memory
 PAGE_STARTS: Final = (0, *(1 << bits for bits in range(9, 17)))
 # Unpacking must leave this many bytes or this fraction of the volume free, whichever is smaller.
-KEPT_BYTES, KEPT_SHARE = 256 << 20, 0.05
+KEPT_BYTES = 256 << 20
+KEPT_SHARE = 0.05
 # Error messages of the external decompressors that indicate truncated input.
 EARLY_END_TEXTS: Final = ("premature end", "unexpected end", "ends unexpectedly", "unfinished stream")
 
@@ -241,7 +243,8 @@ class _TarFile:
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
         self._read_bytes = 0
-        self.tell, self.seekable = file.tell, file.seekable
+        self.tell = file.tell
+        self.seekable = file.seekable
 
     def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
         self._read_bytes = 0

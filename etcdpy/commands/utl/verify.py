@@ -161,7 +161,8 @@ def _check_log(layout: Layout, report: Report) -> None:
     except (CommandError, wal.WalError, DecodeError) as error:
         report.add(str(error).removesuffix(f" {WAY_OUT}"))  # the command's error gives the advice
         return
-    index, snapshot_index = report.applied_index, member.snapshot_index
+    index = report.applied_index
+    snapshot_index = member.snapshot_index
     if index is None:
         return
     if index >= snapshot_index:
@@ -172,7 +173,8 @@ def _check_log(layout: Layout, report: Report) -> None:
 
 def _check_same_member(layout: Layout, member: StoppedMember, applied_index: int, report: Report) -> None:
     """Check that the database belongs to the log, as a start does."""
-    ids, stored = (member.identity.member_id, member.identity.cluster_id), report.identity
+    ids = (member.identity.member_id, member.identity.cluster_id)
+    stored = report.identity
     last_index = member.snapshot_index + len(member.entries)
     if stored is not None and stored != IDENTITY_IDS.pack(*ids):
         other = IDENTITY_IDS.unpack(stored) if len(stored) == IDENTITY_IDS.size else (0, 0)

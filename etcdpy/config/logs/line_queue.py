@@ -49,7 +49,9 @@ class LineQueue:
         self._lines: deque[bytes] = deque()
         self._size_bytes = 0
         self._reported_lines = 0
-        self._is_writing = self._is_closing = self._is_stuck = False
+        self._is_writing = False
+        self._is_closing = False
+        self._is_stuck = False
         _open_queues.add(self)
         threading.Thread(target=self._run, name="etcdpy-log", daemon=True).start()
 
@@ -81,7 +83,8 @@ class LineQueue:
     def _run(self) -> None:
         while True:
             with self._changed:
-                self._is_writing = self._is_stuck = False
+                self._is_writing = False
+                self._is_stuck = False
                 self._changed.notify_all()
                 self._changed.wait_for(lambda: self._lines or self._is_closing)
                 if not self._lines:
@@ -97,7 +100,8 @@ class LineQueue:
     def _write_next(self) -> None:
         """Write a batch of the oldest lines, preceded by a notice if lines were dropped."""
         with self._changed:
-            dropped, lines = self.dropped_lines, [self._lines.popleft()]
+            dropped = self.dropped_lines
+            lines = [self._lines.popleft()]
             size = len(lines[0])
             while self._lines and size + len(self._lines[0]) <= WRITE_BYTES_MAX:
                 lines.append(self._lines.popleft())

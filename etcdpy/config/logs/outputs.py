@@ -22,7 +22,10 @@ from typing import Protocol
 
 from etcdpy.foundation.private_files import open_private
 
-DEFAULT, STDERR, STDOUT, JOURNAL = "default", "stderr", "stdout", "systemd/journal"
+DEFAULT = "default"
+STDERR = "stderr"
+STDOUT = "stdout"
+JOURNAL = "systemd/journal"
 MEGABYTE = 1024 * 1024
 DAY_S = 24 * 3600
 # The limit if `maxsize` is 0, as in etcd.
@@ -176,7 +179,8 @@ class RotatedFile(FileSink):
         descriptor = open_to_append(self._path)
         if self._descriptor is not None:
             os.close(self._descriptor)
-        self._descriptor, self._bytes = descriptor, 0
+        self._descriptor = descriptor
+        self._bytes = 0
         self._remove_old()
         if self._rotation.compress:
             threading.Thread(target=compress, args=(backup,), name="log-compress", daemon=True).start()
@@ -203,7 +207,8 @@ class RotatedFile(FileSink):
     def _remove_old(self) -> None:
         backups = self.backups()
         backups_max = self._rotation.backups_max or len(backups)
-        now, age_s_max = datetime.now(UTC), self._rotation.age_days_max * DAY_S
+        now = datetime.now(UTC)
+        age_s_max = self._rotation.age_days_max * DAY_S
         for index, path in enumerate(backups):
             rotated_at = self._time_of(path)
             is_expired = rotated_at is not None and 0 < age_s_max < (now - rotated_at).total_seconds()

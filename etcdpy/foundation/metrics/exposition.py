@@ -56,7 +56,8 @@ class Family:
 
     def add_histogram(self, histogram: Histogram, labelled: str = "") -> None:
         """Add the series of a histogram."""
-        name, lines = self.name, self._lines
+        name = self.name
+        lines = self._lines
         inner = labelled + "," if labelled else ""
         total = 0
         for bound, count in zip((*histogram.bounds, float("inf")), histogram.counts, strict=True):

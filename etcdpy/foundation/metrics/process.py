@@ -13,7 +13,11 @@ from etcdpy.foundation.metrics.exposition import Family
 
 _PROC = Path("/proc/self")
 # Field indexes in /proc/self/stat, counted after the command name. Index 0 is field 3 in proc(5).
-_USER_TICKS, _SYSTEM_TICKS, _START_TICKS, _VIRTUAL_BYTES, _RESIDENT_PAGES = 11, 12, 19, 20, 21
+_USER_TICKS = 11
+_SYSTEM_TICKS = 12
+_START_TICKS = 19
+_VIRTUAL_BYTES = 20
+_RESIDENT_PAGES = 21
 # The value that Go reports if there is no limit.
 _UNLIMITED = 2**64 - 1
 

@@ -62,13 +62,15 @@ class ServerConnection(FlowControl):
         self._is_half_closed = False
         self._is_reading = True
         # Event loop times at which the last request ended, an incomplete head began, and closing began.
-        self._idle_since = self._received_at = self._server.loop.time()
+        self._idle_since = self._server.loop.time()
+        self._received_at = self._idle_since
         self._head_since: float | None = None
         self._closed_at: float | None = None
         self._progress = WriteProgress(self._idle_since)
         # Timeouts are judged at the time of the tick before the latest. If this process has paused, the event
         # loop thus first reads and writes what has become possible meanwhile.
-        self._judged_at = self._ticked_at = self._idle_since
+        self._judged_at = self._idle_since
+        self._ticked_at = self._judged_at
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Called by the event loop for a new connection."""
@@ -95,7 +97,9 @@ class ServerConnection(FlowControl):
 
     def _parse(self) -> None:
         """Parse received bytes until there is a request to run."""
-        data, position, step = self._unparsed, 0, self.limits.parsed_bytes
+        data = self._unparsed
+        position = 0
+        step = self.limits.parsed_bytes
         while position < len(data) and not self._has_work():
             piece = data[position : position + step] if position or len(data) > step else data
             position += self._feed_parser(piece)
@@ -135,7 +139,8 @@ class ServerConnection(FlowControl):
         while position < len(piece) and self._raw_body is None:
             if self._error_response:
                 return len(piece)
-            request, start = self._receiving, position
+            request = self._receiving
+            start = position
             if request is None:
                 part, position = self._rewriter.take(piece, start)
             else:
@@ -224,7 +229,8 @@ class ServerConnection(FlowControl):
         except BadHead as error:
             self._reject(*error.args)
             return
-        method, target = parser.get_method().decode(), self._head.target.decode("latin-1")
+        method = parser.get_method().decode()
+        target = self._head.target.decode("latin-1")
         # Close the connection if a proxy may disagree about where this request ends. HTTP/1.0 has no chunked
         # encoding (RFC 9112, section 6.1).
         is_ambiguous = self._rewriter.has_mixed_line_ends or (
@@ -234,7 +240,8 @@ class ServerConnection(FlowControl):
         request = Http1Request(self, method, target, headers, keep_alive=keep_alive)
         request.is_http10 = version == "1.0"
         if parser.should_upgrade() and headers.get("upgrade", "").lower() == "websocket":
-            request.is_upgrade, request.keep_alive = True, False
+            request.is_upgrade = True
+            request.keep_alive = False
         self._receiving = request
         self._requests.append(request)
         self._queued_head_bytes += request.head_bytes
@@ -269,14 +276,16 @@ class ServerConnection(FlowControl):
         self._head.size = 0
         request.body.end()
         if request.has_response:
-            self._idle_since, self._head_since = self._server.loop.time(), None
+            self._idle_since = self._server.loop.time()
+            self._head_since = None
 
     # Responding.
 
     def _start_next(self) -> None:
         """Start the next request, or send the error response that ends the connection."""
         if self._requests:
-            request = self.current = self._requests.popleft()
+            request = self._requests.popleft()
+            self.current = request
             self._queued_head_bytes -= request.head_bytes
             self._head_since = None
             self._task = self._server.start(request)
@@ -470,7 +479,8 @@ class ServerConnection(FlowControl):
         This compares a time with `since + limit`, because `time - since` can round to just below the limit.
         """
         limits = self.limits
-        self._judged_at = judged_at = self._ticked_at
+        judged_at = self._ticked_at
+        self._judged_at = judged_at
         self._ticked_at = now
         self._progress.stalled_since(self.unsent_bytes, now)  # records when the last progress was made
         if self._closed_at is not None:

@@ -30,12 +30,14 @@ class WriteProgress:
     """Tracks when a transport last sent data. The caller must add each write to `written_bytes`."""
 
     def __init__(self, now: float) -> None:
-        self.written_bytes = self._sent_bytes = 0
+        self.written_bytes = 0
+        self._sent_bytes = 0
         self._progress_at = now
 
     def stalled_since(self, unsent_bytes: int, now: float) -> float:
         """Return the time of the last progress, which is `now` if the transport's buffer is empty."""
         sent = self.written_bytes - unsent_bytes
         if not unsent_bytes or sent != self._sent_bytes:
-            self._sent_bytes, self._progress_at = sent, now
+            self._sent_bytes = sent
+            self._progress_at = now
         return self._progress_at

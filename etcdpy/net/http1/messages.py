@@ -166,7 +166,8 @@ class Body:
             self.kept_bytes = self.buffered_bytes
             return await self.read_some()
         self.read_since = asyncio.get_running_loop().time()
-        whole, size = BytesIO(), 0
+        whole = BytesIO()
+        size = 0
         while data := await self.read_some():
             whole.write(data)
             if size % BODY_STEP_BYTES + len(data) >= BODY_STEP_BYTES:

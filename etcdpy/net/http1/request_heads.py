@@ -76,7 +76,9 @@ class HeadRewriter:
 
     def __init__(self) -> None:
         self._tail = b""  # the last two bytes of an incomplete head
-        self._has_crlf = self._has_bare_lf = self.has_mixed_line_ends = False
+        self._has_crlf = False
+        self._has_bare_lf = False
+        self.has_mixed_line_ends = False
 
     def take(self, piece: bytes, start: int) -> tuple[bytes, int]:
         """Consume `piece` from `start` until the request head or the piece ends, whichever comes first.
@@ -85,7 +87,8 @@ class HeadRewriter:
         """
         tail = self._tail
         if not tail:
-            self._has_crlf = self._has_bare_lf = False
+            self._has_crlf = False
+            self._has_bare_lf = False
             if piece[start] in b"\r\n" and (empty := _EMPTY_LINES.match(piece, start)):
                 return b"", empty.end()  # empty lines are allowed before a request
         joined = tail + piece[start:]

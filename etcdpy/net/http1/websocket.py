@@ -62,7 +62,8 @@ class WebSocket:
 
     async def messages(self) -> AsyncIterator[bytes]:
         """Yield the client's messages until one side closes. Text is encoded as UTF-8."""
-        message, body = bytearray(), self._request.body
+        message = bytearray()
+        body = self._request.body
         while (data := await self._receive()) is not None:
             body.kept_bytes += len(data)
             try:

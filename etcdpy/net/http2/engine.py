@@ -52,7 +52,8 @@ class Engine:
     def __init__(
         self, handler: Handler, limits: Limits | None = None, *, now: float, memory: QueueMemory | None = None
     ) -> None:
-        self._limits = limits = Limits() if limits is None else limits
+        limits = Limits() if limits is None else limits
+        self._limits = limits
         self._handler = BoundHandler(handler)
         self.sender = Sender(limits, self._handler, QueueMemory() if memory is None else memory)
         self.windows = ReceiveWindows(limits, self.sender)
@@ -236,7 +237,8 @@ class Engine:
         self._queued_bytes_max = -1
 
     def _resume_parsing(self) -> None:
-        self.has_more = self.is_flooded = False
+        self.has_more = False
+        self.is_flooded = False
         self._control_deadline = inf
         if self._pings.is_violated:
             self._fail(ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too_many_pings"))
@@ -297,7 +299,8 @@ class Engine:
     def _check_progress(self, now: float, unread_seconds: float) -> None:
         """Close the connection if the peer keeps all its windows closed or does not read its socket."""
         sender = self.sender
-        queued, dequeued = sender.queued_bytes, sender.dequeued_bytes
+        queued = sender.queued_bytes
+        dequeued = sender.dequeued_bytes
         direct = sender.granted_bytes - sender.send_window - dequeued
         if self._stalls.is_stalled(now, queued, dequeued, direct, unread_seconds) and not sender.has_reader():
             self._stalls.has_ended_connection = True
@@ -362,14 +365,16 @@ class Engine:
             if size - position < 9:
                 break
             length_and_type = read_u32(data, position)
-            length, frame_type = length_and_type >> 8, length_and_type & 0xFF
+            length = length_and_type >> 8
+            frame_type = length_and_type & 0xFF
             if length > frame_bytes_max:
                 raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, f"frame of {length} bytes")
             start = position + 9
             end = start + length
             if end > size:
                 break
-            flags, stream_id = data[position + 4], read_u32(data, position + 5) & STREAM_ID_MAX
+            flags = data[position + 4]
+            stream_id = read_u32(data, position + 5) & STREAM_ID_MAX
             self._next_frame_start = end
             if frame_type == HEADERS and self._table is self._usual_table:
                 self._on_headers(flags, stream_id, data, start, end)  # direct call: faster when compiled
@@ -512,7 +517,8 @@ class Engine:
             self._on_interrupted_block(flags, stream_id, data, start, end)
         block.add(data[start:end])
         if flags & frames.FLAG_END_HEADERS:
-            self._block, self._table = None, self._usual_table
+            self._block = None
+            self._table = self._usual_table
             self._take_block(stream_id, block.ended, b"".join(block.fragments))
 
     def _on_interrupted_block(

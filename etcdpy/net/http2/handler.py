@@ -45,8 +45,12 @@ class BoundHandler:
 
     def detach(self) -> None:
         """Ignore all further events. This breaks the reference cycle between the engine and its handler."""
-        self.on_headers = self.on_request = self.on_data = ignore
-        self.on_trailers = self.on_reset = self.on_writable = ignore
+        self.on_headers = ignore
+        self.on_request = ignore
+        self.on_data = ignore
+        self.on_trailers = ignore
+        self.on_reset = ignore
+        self.on_writable = ignore
 
 
 def ignore(*arguments: object) -> None:

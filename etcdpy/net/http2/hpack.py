@@ -215,7 +215,8 @@ class Decoder:
         # will be rejected anyway.
         literals_max = _BOMB_FACTOR * self._fields_max
         size = len(block)
-        position = literals = 0
+        position = 0
+        literals = 0
         if self._must_shrink or (size and block[0] & 0xE0 == 0x20):
             position = self._decode_size_updates(block)
             literals = 1  # `literal_position` stays None
@@ -249,8 +250,11 @@ class Decoder:
             return None
         table: list[Any] = self._table  # see `_decode`
         fields: list[Any] = []
-        literal_position, name, text = -1, "", b""
-        position, size = 0, len(block)
+        literal_position = -1
+        name = ""
+        text = b""
+        position = 0
+        size = len(block)
         while position < size:
             octet = block[position]
             position += 1
@@ -269,13 +273,15 @@ class Decoder:
                     return None
                 fields.append(table[index])
                 continue
-            length, index = following & 0x7F, octet - 0x40
+            length = following & 0x7F
+            index = octet - 0x40
             if literal_position >= 0 or not 0 < index < min(0x3F, len(table)) or position + length >= size:
                 return None
             name = self._table[index][0]
             if length > LITERAL_OCTETS_MAX or not 0 < len(name) <= LITERAL_OCTETS_MAX:
                 return None
-            literal_position, text = len(fields), block[position : position + 1 + length]
+            literal_position = len(fields)
+            text = block[position : position + 1 + length]
             position += 1 + length
         return fields, literal_position, name, text
 

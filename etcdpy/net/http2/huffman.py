@@ -127,7 +127,9 @@ def _build_steps() -> tuple[list[tuple[int, str]], frozenset[int]]:
     steps: list[tuple[int, str]] = []
     for prefix in prefixes:
         for nibble in range(16):
-            bits, emitted, target = prefix, "", -1
+            bits = prefix
+            emitted = ""
+            target = -1
             for bit in format(nibble, "04b"):
                 bits += bit
                 symbol = symbols.get(bits)

@@ -61,7 +61,8 @@ class RequestCache:
         self._templates: dict[tuple[Field, ...], Template] = {}
         self._latest: Template | None = None
         """The most recently used template. Comparing against it is faster than a dictionary lookup."""
-        self._exact_bytes = self._template_bytes = 0
+        self._exact_bytes = 0
+        self._template_bytes = 0
         # After the dynamic table changes, the same bytes may decode to different headers.
         decoder.on_table_change = self.exact.clear
 

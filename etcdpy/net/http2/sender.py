@@ -340,12 +340,14 @@ class Sender:
     def pause_writing(self) -> None:
         """Stop producing output until `resume_writing`. Call this when the transport's buffer is full."""
         self.is_paused = True
-        self._write_budget_full = self._write_budget = _PAUSED
+        self._write_budget_full = _PAUSED
+        self._write_budget = _PAUSED
 
     def resume_writing(self) -> None:
         """Resume producing output. The caller should then call `data_to_send`."""
         self.is_paused = False
-        self._write_budget_full = self._write_budget = self._limits.write_bytes
+        self._write_budget_full = self._limits.write_bytes
+        self._write_budget = self._write_budget_full
 
     def data_to_send(self, queued_bytes_max: int = BYTES_UNLIMITED) -> bytes:
         """Return the bytes to write now. Call again while `has_output` and the transport is not paused.
@@ -451,7 +453,8 @@ class Sender:
             if start + step >= len(block):
                 flags |= FLAG_END_HEADERS
             self.write_control(frames.encode_frame(frame_type, flags, stream_id, fragment))
-            frame_type, flags = frames.CONTINUATION, 0
+            frame_type = frames.CONTINUATION
+            flags = 0
 
     def _enqueue(
         self,

@@ -34,7 +34,8 @@ class StallCheck:
             or self.progress(dequeued) >= limits.stall_progress_bytes
             or direct > direct_before
         ):
-            self._read_at, self._dequeued_mark = now, dequeued
+            self._read_at = now
+            self._dequeued_mark = dequeued
             return False
         return now >= self._read_at + unread_seconds
 
@@ -50,7 +51,8 @@ class StallCheck:
             if not is_blocked or stream.read_bytes >= self._limits.stall_progress_bytes:
                 stream.unread_since = inf
             if is_blocked and stream.unread_since == inf:
-                stream.unread_since, stream.read_bytes = now, 0
+                stream.unread_since = now
+                stream.read_bytes = 0
             elif now >= stream.unread_since + seconds:
                 unread.append(stream_id)
         return unread

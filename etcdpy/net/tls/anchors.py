@@ -18,7 +18,8 @@ from etcdpy.net.tls.identity import name_key
 if TYPE_CHECKING:
     from etcdpy.net.tls.chains import CertificatePath, Usage
 
-_ISSUER_SERIAL, _REJECTED_USES = 0x82, 0xA0
+_ISSUER_SERIAL = 0x82
+_REJECTED_USES = 0xA0
 _VERSION_3 = (der.VERSION, b"\2\1\2")
 _ONLY_CA_TRUE = (der.EXTENSIONS, bytes.fromhex("300e300c0603551d13040530030101ff"))
 

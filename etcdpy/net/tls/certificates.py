@@ -18,7 +18,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
     from pathlib import Path
 
-CERT_NAME, KEY_NAME = "cert.pem", "key.pem"
+CERT_NAME = "cert.pem"
+KEY_NAME = "key.pem"
 DAYS_PER_YEAR = 365
 
 
@@ -33,7 +34,8 @@ def make_self_signed(directory: Path, hosts: Iterable[str], validity_years: int)
         BadCertificate: `validity_years` is not positive.
         OSError: the directory is not writable.
     """
-    cert_path, key_path = (directory / CERT_NAME).absolute(), (directory / KEY_NAME).absolute()
+    cert_path = (directory / CERT_NAME).absolute()
+    key_path = (directory / KEY_NAME).absolute()
     if cert_path.exists() and key_path.exists():
         return cert_path, key_path
     if validity_years <= 0:

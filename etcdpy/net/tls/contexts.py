@@ -40,7 +40,8 @@ if TYPE_CHECKING:
 ANCHORS_MAX = 256
 # Maximum number of distinct warnings that a context logs. Each is logged once.
 WARNINGS_MAX = 256
-_HANDSHAKE_RECORD, _CERTIFICATE_MESSAGE = 22, 11
+_HANDSHAKE_RECORD = 22
+_CERTIFICATE_MESSAGE = 11
 
 remote_address: contextvars.ContextVar[str] = contextvars.ContextVar("remote_address", default="")
 """The remote address of the connection being accepted. asyncio does not pass it to the SSL context."""
@@ -141,7 +142,8 @@ class ReloadingContext(ssl.SSLContext):
                 self._reload_error = str(error)
                 self.observer.reload_failed(self._reload_error)
         else:
-            self._contents, self._reload_error = contents, ""
+            self._contents = contents
+            self._reload_error = ""
             self.observer.reloaded()
 
     def _warn(self, flaw: str) -> None:
@@ -173,7 +175,8 @@ class _Generation:
         )
         self._anchors: dict[tuple[der.Certificate, bool], ssl.SSLContext] = {}
         self.verifier: Verifier | None = None
-        self.first = self.last = self._create()
+        self.first = self._create()
+        self.last = self.first
         if not setup.verifies:
             return
         use = der.CLIENT_AUTH if setup.is_server else der.SERVER_AUTH
@@ -235,7 +238,8 @@ class Connection(ssl.SSLObject):
         self._host = (self.server_hostname or "") + ("." if host.endswith(".") else "")
         self._chain: Chain = ()
         self._flaws: tuple[str, ...] = ()
-        self._chain_refusal = self._identity_refusal = ""
+        self._chain_refusal = ""
+        self._identity_refusal = ""
         self._failure: ssl.SSLError | None = None
         self.is_address_checked = False
         openssl.skip_wrappers(self)
@@ -292,7 +296,8 @@ class Connection(ssl.SSLObject):
 
     def _finish(self) -> None:
         """Raise `BadCertificate` unless the verifier accepts the certificate that the handshake used."""
-        generation, verifier = self._generation, self._generation.verifier
+        generation = self._generation
+        verifier = self._generation.verifier
         if verifier is None:
             return
         if self.context is generation.first:

@@ -12,10 +12,23 @@ import datetime
 import re
 from dataclasses import dataclass, field
 
-BOOLEAN, INTEGER, OCTET_STRING, OID, SEQUENCE, VERSION, EXTENSIONS = 0x01, 0x02, 0x04, 0x06, 0x30, 0xA0, 0xA3
-BIT_STRING, T61_STRING, UTC_TIME, UNIVERSAL_STRING, BMP_STRING = 0x03, 0x14, 0x17, 0x1C, 0x1E
+BOOLEAN = 0x01
+INTEGER = 0x02
+OCTET_STRING = 0x04
+OID = 0x06
+SEQUENCE = 0x30
+VERSION = 0xA0
+EXTENSIONS = 0xA3
+BIT_STRING = 0x03
+T61_STRING = 0x14
+UTC_TIME = 0x17
+UNIVERSAL_STRING = 0x1C
+BMP_STRING = 0x1E
 # Tags of the subject alternative name types.
-EMAIL_ADDRESS, DNS_NAME, URI, IP_ADDRESS = 0x81, 0x82, 0x86, 0x87
+EMAIL_ADDRESS = 0x81
+DNS_NAME = 0x82
+URI = 0x86
+IP_ADDRESS = 0x87
 # Text encoding by ASN.1 string type. All other string types are UTF-8 or a subset of it.
 ENCODINGS = {T61_STRING: "latin-1", UNIVERSAL_STRING: "utf-32-be", BMP_STRING: "utf-16-be"}
 ALTERNATIVE_NAME_OID = b"\x55\x1d\x11"
@@ -27,7 +40,9 @@ ISSUER_KEY_ID, POLICY_CONSTRAINTS, EXTENDED_KEY_USAGE, INHIBIT_ANY_POLICY = (
 )
 NETSCAPE_TYPE = bytes.fromhex("6086480186f8420101")
 # Key usages.
-DIGITAL_SIGNATURE, CERTIFICATE_SIGNING, LIST_SIGNING = 0x80, 0x04, 0x02
+DIGITAL_SIGNATURE = 0x80
+CERTIFICATE_SIGNING = 0x04
+LIST_SIGNING = 0x02
 # Extended key usages.
 SERVER_AUTH, CLIENT_AUTH, ANY_USAGE = map(bytes.fromhex, ("2b06010505070301", "2b06010505070302", "551d2500"))
 ATTRIBUTE_NAMES = {b"\x55\x04\x03": "CN", b"\x55\x04\x0a": "O", b"\x55\x04\x0b": "OU"}
@@ -153,7 +168,8 @@ def decode_sequence(data: bytes) -> list[Element]:
 
 def decode_elements(data: bytes) -> list[Element]:
     """Split `data` into consecutive DER elements."""
-    elements, position = [], 0
+    elements = []
+    position = 0
     while position < len(data):
         tag, length = data[position : position + 2]
         position += 2

@@ -36,7 +36,8 @@ _BEGIN = re.compile(rb"^-----BEGIN ([^\r\n-]+)-----[ \t]*\r?\n", re.MULTILINE)
 _HEADER = re.compile(rb"^.*:.*$", re.MULTILINE)
 # PEM labels that OpenSSL accepts for certificates but Go does not.
 _OLD_LABELS = ("X509 CERTIFICATE", "TRUSTED CERTIFICATE")
-_TRUSTED_USES, _REJECTED_USES = der.SEQUENCE, 0xA0
+_TRUSTED_USES = der.SEQUENCE
+_REJECTED_USES = 0xA0
 _KEY_LABELS = {
     der.SEQUENCE: "PRIVATE KEY",
     der.OCTET_STRING: "EC PRIVATE KEY",
@@ -178,7 +179,8 @@ class _PemFile:
 
 
 def _blocks(data: bytes) -> list[_Block]:
-    blocks, line = [], 1
+    blocks = []
+    line = 1
     before, *parts = _BEGIN.split(data)
     for label, rest in zip(parts[::2], parts[1::2], strict=True):
         line += before.count(b"\n")
@@ -324,7 +326,8 @@ def _why_missing(file: _PemFile, wanted: str) -> tuple[str, str]:
 
 
 def _why_not_pem(file: _PemFile, wanted: str) -> tuple[str, str]:
-    data, path = file.data.strip(), file.path
+    data = file.data.strip()
+    path = file.path
     if not data:
         return "is empty", _COPY_AGAIN
     if b"-\0-\0-\0-\0-\0B\0E\0G\0I\0N" in data:

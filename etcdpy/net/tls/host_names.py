@@ -18,7 +18,8 @@ def lower_ascii(text: str) -> str:
 
 def matches_host(pattern: str, host: str) -> bool:
     """Return whether a name in a certificate matches `host`. A malformed name needs an exact match."""
-    pattern, host = lower_ascii(pattern), lower_ascii(host)
+    pattern = lower_ascii(pattern)
+    host = lower_ascii(host)
     name = host.removesuffix(".")
     if _HOST.fullmatch(name) and _HOST.fullmatch(pattern.removeprefix("*.")):
         return pattern in (name, "*." + name.partition(".")[2])

@@ -127,7 +127,8 @@ class RevocationLists:
         (content,) = self._files.read()
         if content is not self._content:
             self._serials = _read_lists(content)
-            self._content, self._trusted = content, None
+            self._content = content
+            self._trusted = None
 
     def _sort_authorities(self, trusted: Sequence[der.Certificate]) -> None:
         """Split the trusted CAs into valid and revoked. A CA below a revoked CA also counts as revoked."""
@@ -143,12 +144,15 @@ class RevocationLists:
             revoked += found
             valid = [one for one in valid if one not in found]
             found = [one for one in valid if _revoked_issuer(one, revoked, valid) is not None]
-        self._trusted, self._valid, self._revoked = trusted, valid, revoked
+        self._trusted = trusted
+        self._valid = valid
+        self._revoked = revoked
 
 
 def _read_lists(file: FileContent) -> dict[NameKey, set[int]]:
     """Return the revoked serial numbers by issuer. The file has one list in DER, or any number in PEM."""
-    path, data = file.path, file.data
+    path = file.path
+    data = file.data
     if not isinstance(data, bytes):
         reason = (getattr(data, "strerror", None) or str(data)).lower()
         raise BadCertificate(f"cannot read the revocation list {path}: {reason}") from data

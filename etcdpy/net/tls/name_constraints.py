@@ -20,7 +20,8 @@ if TYPE_CHECKING:
 
 NAME_CONSTRAINTS_OID = b"\x55\x1d\x1e"
 KINDS = (der.DNS_NAME, der.IP_ADDRESS, der.EMAIL_ADDRESS, der.URI)
-_PERMITTED, _EXCLUDED = 0xA0, 0xA1
+_PERMITTED = 0xA0
+_EXCLUDED = 0xA1
 _ADDRESS = re.compile(rb"\d+(\.\d+){3}|.*:.*:.*")
 _USER = re.compile(rb"[\w!#$%&'*+/=?^`{|}~-]+(\.[\w!#$%&'*+/=?^`{|}~-]+)*")
 _DOMAIN = re.compile(rb"[!-\-/-~]+(\.[!-\-/-~]+)*")
@@ -94,11 +95,13 @@ def _is_allowed(kind: int, name: bytes, permitted: list[der.Element], excluded: 
 
 def _is_within(kind: int, name: bytes, constraint: bytes) -> bool:
     if kind == der.IP_ADDRESS:
-        network, mask = int.from_bytes(constraint[: len(name)]), int.from_bytes(constraint[len(name) :])
+        network = int.from_bytes(constraint[: len(name)])
+        mask = int.from_bytes(constraint[len(name) :])
         return len(constraint) == 2 * len(name) and int.from_bytes(name) & mask == network & mask
     if kind == der.EMAIL_ADDRESS and b"@" in constraint:
         return _mailbox(name) == _mailbox(constraint)
-    domain, suffix = _host_of(kind, name), constraint.lower()
+    domain = _host_of(kind, name)
+    suffix = constraint.lower()
     return not suffix or domain == suffix or domain.endswith(b"." + suffix.removeprefix(b"."))
 
 

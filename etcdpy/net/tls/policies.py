@@ -11,7 +11,8 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 _ANY = der.POLICIES + b"\0"
-_REQUIRE_POLICY, _INHIBIT_MAPPING = 0x80, 0x81
+_REQUIRE_POLICY = 0x80
+_INHIBIT_MAPPING = 0x81
 
 
 def lacks_required_policy(path: Sequence[der.Certificate]) -> bool:
@@ -28,7 +29,9 @@ def lacks_required_policy(path: Sequence[der.Certificate]) -> bool:
     # The policies that the next certificate may have. The rest of RFC 5280's policy tree is not needed.
     expected = {_ANY}
     # Each counter holds the number of certificates left before its constraint takes effect.
-    until_required = until_no_mapping = until_no_any = len(path)
+    until_required = len(path)
+    until_no_mapping = until_required
+    until_no_any = until_required
     has_policies = True
     for authority in reversed(intermediates):
         is_self_issued = authority.raw_subject == authority.raw_issuer

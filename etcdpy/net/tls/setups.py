@@ -19,7 +19,8 @@ if TYPE_CHECKING:
 
 def client_port_setup(config: Config, protocols: Sequence[str]) -> Setup:
     """Return the TLS settings of the client port, creating a certificate if none is set (`--auto-tls`)."""
-    cert, key = config.cert_file, config.key_file
+    cert = config.cert_file
+    key = config.key_file
     if not cert:  # the flags for certificate files take precedence over --auto-tls, as in etcd
         cert, key = _self_signed(
             config, "client", (*config.listen_client_urls, *config.listen_client_http_urls)
@@ -36,7 +37,8 @@ def client_port_setup(config: Config, protocols: Sequence[str]) -> Setup:
 
 def peer_setups(config: Config) -> tuple[Setup, Setup]:
     """Return the TLS settings for incoming and for outgoing peer connections."""
-    cert, key = config.peer_cert_file, config.peer_key_file
+    cert = config.peer_cert_file
+    key = config.peer_key_file
     is_self_signed = config.peer_auto_tls and not cert
     if is_self_signed:
         cert, key = _self_signed(config, "peer", config.listen_peer_urls)

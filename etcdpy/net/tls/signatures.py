@@ -15,7 +15,9 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 # Larger RSA keys and exponents would let an unauthenticated client block the event loop for a long time.
-RSA_BITS_MIN, RSA_BITS_MAX, RSA_EXPONENT_MAX = 1024, 8192, 2**31 - 1
+RSA_BITS_MIN = 1024
+RSA_BITS_MAX = 8192
+RSA_EXPONENT_MAX = 2**31 - 1
 CURVES = ("secp256r1", "secp384r1", "secp521r1")
 # Go supports P-224 in certificate signatures, but not in handshakes.
 CA_CURVES = ("secp224r1", *CURVES)
@@ -23,7 +25,9 @@ CA_CURVES = ("secp224r1", *CURVES)
 RSA_BITS_STRONG = 2048
 _PKCS1, _X962, _SHA2 = map(bytes.fromhex, ("2a864886f70d0101", "2a8648ce3d", "6086480165030402"))
 _RSA, _MGF1, _RSA_PSS = (_PKCS1 + bytes([last]) for last in (1, 8, 10))
-_EC, _ED25519, _NULL = _X962 + b"\x02\x01", b"\x2b\x65\x70", (0x05, b"")
+_EC = _X962 + b"\x02\x01"
+_ED25519 = b"\x2b\x65\x70"
+_NULL = (0x05, b"")
 # P-224, P-256, P-384 and P-521.
 _PARSED_CURVES = tuple(map(bytes.fromhex, ("2b81040021", "2a8648ce3d030107", "2b81040022", "2b81040023")))
 _HASHES = (hashes.SHA256(), hashes.SHA384(), hashes.SHA512(), hashes.SHA224(), hashes.SHA1())
@@ -118,7 +122,8 @@ def _has_signed(key: PublicKey, certificate: der.Certificate) -> bool:
         fields, _, (_, bits) = der.decode_sequence(certificate.data)
         if not bits.startswith(b"\0"):
             return False
-        signature, signed = bits[1:], der.encode_element(*fields)
+        signature = bits[1:]
+        signed = der.encode_element(*fields)
         if isinstance(key, rsa.RSAPublicKey) and oid in _RSA_HASHES:
             key.verify(signature, signed, padding.PKCS1v15(), digest)
         elif isinstance(key, rsa.RSAPublicKey) and oid == _RSA_PSS:

@@ -13,7 +13,9 @@ from etcdpy.net.tls.certificates import BadCertificate
 from etcdpy.net.tls.name_constraints import KINDS, NAME_CONSTRAINTS_OID, read_constraints
 from etcdpy.net.tls.signatures import check_key_encoding
 
-_SET, _FIRST, _SECOND = 0x31, 0x80, 0x81
+_SET = 0x31
+_FIRST = 0x80
+_SECOND = 0x81
 # The maximum DER nesting depth that Go parses in a certificate.
 _DEPTH_MAX = 6
 _ISSUER_ACCESS = bytes.fromhex("2b06010505070101")
@@ -168,7 +170,8 @@ def _is_uri(text: str) -> bool:
     parts = _URI.fullmatch(text)
     if parts is None or re.search(r"[\0-\x1f\x7f]", text):
         return False
-    authority, path = parts["authority"], parts["path"]
+    authority = parts["authority"]
+    path = parts["path"]
     if authority is None and not path.startswith("/"):
         if parts["scheme"]:
             path = ""  # opaque, as in urn:x

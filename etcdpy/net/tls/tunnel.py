@@ -68,7 +68,8 @@ class Tunnel:
         self._timeout_s = timeout_s
         self._writers: set[asyncio.StreamWriter] = set()
         self._stop: Future[None] = Future()
-        self.target = self.failure = ""
+        self.target = ""
+        self.failure = ""
         ready: Future[None] = Future()
         self._thread = threading.Thread(
             target=lambda: asyncio.run(self._run(ready)), name="etcd-client-tunnel", daemon=True
@@ -125,7 +126,8 @@ class Tunnel:
         return path
 
     async def _connect(self) -> Streams:
-        address, context = self._address, self._context
+        address = self._address
+        context = self._context
         async with asyncio.timeout(self._timeout_s):
             if isinstance(address, str):
                 return await asyncio.open_unix_connection(address, ssl=context, server_hostname=self._name)

@@ -28,7 +28,8 @@ if TYPE_CHECKING:
 # Maximum number of cached verified chains. The cache saves signature checks when a client reconnects.
 CHAINS_MAX = 1024
 # These limits bound the CPU time for parsing an untrusted chain. Real chains have up to four certificates.
-CHAIN_LENGTH_MAX, CHAIN_BYTES_MAX = 16, 32 * 1024
+CHAIN_LENGTH_MAX = 16
+CHAIN_BYTES_MAX = 32 * 1024
 
 Chain = tuple[bytes, ...]
 

@@ -49,7 +49,8 @@ class WatchedFiles:
         self._hung = tuple(FileContent(path, silence) for path in paths)
         self._version = _Version(None, self._hung)
         self._looking_since: float | None = None
-        self._second, self._waited_s = 0, 0.0
+        self._second = 0
+        self._waited_s = 0.0
         self._threads = 0
         if not self._is_direct:
             self._start_thread().wait(HUNG_S)
@@ -59,14 +60,16 @@ class WatchedFiles:
         if self._is_direct:
             self._version = self._look()
             return self._version.contents
-        now, since = time.monotonic(), self._looking_since
+        now = time.monotonic()
+        since = self._looking_since
         if since is not None and now - since > WAIT_S_MAX:
             # The blocked system call may never return, even if the path has become readable again.
             if now - since > HUNG_S * 2 ** (self._threads - 1):
                 self._start_thread()
             return self._hung if now - since > HUNG_S else self._version.contents
         if int(now) != self._second:
-            self._second, self._waited_s = int(now), 0.0
+            self._second = int(now)
+            self._waited_s = 0.0
         looked = self._next_look
         self._wanted.set()
         if self._waited_s < WAIT_S_MAX:
@@ -78,7 +81,8 @@ class WatchedFiles:
         """Start a new watcher thread. Return an event that is set after the thread's first check."""
         self._threads += 1
         self._wanted = threading.Event()
-        looked = self._next_look = threading.Event()
+        looked = threading.Event()
+        self._next_look = looked
         arguments = (weakref.ref(self), self._wanted)
         threading.Thread(target=_watch, args=arguments, name="etcdpy-tls-files", daemon=True).start()
         return looked
@@ -91,14 +95,16 @@ class WatchedFiles:
         version = self._look()
         if wanted is not self._wanted:
             return False
-        self._version, self._looking_since = version, None
+        self._version = version
+        self._looking_since = None
         self._threads = 1
         looked.set()
         return True
 
     def _look(self) -> _Version:
         """Read the files if they have changed, or could not be read the last time."""
-        stamps, last = file_stamps(self._paths), self._version
+        stamps = file_stamps(self._paths)
+        last = self._version
         if stamps == last.stamps and all(isinstance(one.data, bytes) for one in last.contents):
             return last
         return _Version(stamps, tuple(FileContent.read(path, self._bytes_max) for path in self._paths))

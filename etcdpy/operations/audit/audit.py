@@ -55,7 +55,8 @@ class Audit:
         self._writer = Writer(output, batch_bytes)
         self._recorder = Recorder(config, self._writer)
         self._calls: CallAudit | None = None
-        self._ticks = self._logged_lines = 0
+        self._ticks = 0
+        self._logged_lines = 0
         self.v2 = V2Audit(self._recorder)
         self._timer = asyncio.get_running_loop().call_later(TICK_S, self._tick)
 
@@ -73,7 +74,8 @@ class Audit:
         outcome = CHANGED if result.error is None else outcome_of_failure(result.error)
         if outcome != REFUSED:  # a client has revoked the lease first
             error = None if result.error is None else to_rpc_error(result.error)
-            subject, nobody = id_field("lease", lease_id), self._recorder.caller("", "", "")
+            subject = id_field("lease", lease_id)
+            nobody = self._recorder.caller("", "", "")
             fields = revocation_fields(result.response, result.revision)
             self._recorder.record(
                 WRITES, "lease_expire", subject, nobody, error, outcome, fields, is_proposed=True
@@ -91,7 +93,8 @@ class Audit:
         self._warn_of_lost_lines(self._recorder.dropped_lines)
 
     def _warn_of_lost_lines(self, total: int) -> None:
-        count, self._logged_lines = total - self._logged_lines, total
+        count = total - self._logged_lines
+        self._logged_lines = total
         if count:
             self._warn("dropped audit lines because the output was blocked or failed", dropped_lines=count)
 

@@ -145,7 +145,9 @@ class AuditedCall(Observation):
         return _Proposal(self, _WRITE_KINDS.get(kind, self.operation), data).record
 
     def watching(self, request: pb.WatchCreateRequest, refusal: RpcError | None) -> None:
-        recorder, key, range_end = self.audit.recorder, request.key, request.range_end
+        recorder = self.audit.recorder
+        key = request.key
+        range_end = request.range_end
         if refusal is None and recorder.level < ALL:
             return
         subject = range_fields(key, range_end) + self.via(_WATCH)
@@ -159,7 +161,8 @@ class AuditedCall(Observation):
 
     def ended(self, error: RpcError | None) -> None:
         self.error = error
-        operation, recorder = self.operation, self.audit.recorder
+        operation = self.operation
+        recorder = self.audit.recorder
         if self._has_proposed or operation is _WATCH or (error is None and operation.level > recorder.level):
             return
         request = _decode(operation, self.data)
@@ -197,7 +200,9 @@ class _Proposal:
         self._data = data
 
     def record(self, result: Result) -> None:
-        call, operation, failure = self._call, self._operation, result.error
+        call = self._call
+        operation = self._operation
+        failure = result.error
         recorder = call.audit.recorder
         if failure is None:
             if operation.level > recorder.level:
@@ -225,8 +230,11 @@ class _Proposal:
             self._record_failed(to_rpc_error(failure), outcome_of_failure(failure))
 
     def _record_applied(self, response: Response | None, revision: int, error: RpcError | None) -> None:
-        call, operation = self._call, self._operation
-        recorder, caller, via = call.audit.recorder, call.caller(), call.via(operation)
+        call = self._call
+        operation = self._operation
+        recorder = call.audit.recorder
+        caller = call.caller()
+        via = call.via(operation)
         request = _decode(operation, self._data)
         if operation is operations.TXN:
             answer = _message(response, pb.TxnResponse)
@@ -238,20 +246,25 @@ class _Proposal:
             KeyLines(recorder, via, caller, error).write(request, answer, revision)
         else:
             operation = operations.with_action(operation, request)
-            subject, outcome = operation.subject(request) + via, CHANGED if operation.changes else UNCHANGED
+            subject = operation.subject(request) + via
+            outcome = CHANGED if operation.changes else UNCHANGED
             result = revocation_fields(response, revision)
             recorder.record(operation.level, operation.name, subject, caller, error, outcome, result)
 
     def _record_failed(self, error: RpcError, outcome: str) -> None:
-        call, operation = self._call, self._operation
-        recorder, caller, via = call.audit.recorder, call.caller(), call.via(operation)
+        call = self._call
+        operation = self._operation
+        recorder = call.audit.recorder
+        caller = call.caller()
+        via = call.via(operation)
         request = _decode(operation, self._data)
         _hide_password(request)
         # Anybody can propose a request, but without a user it is refused when it is applied.
         may_apply = bool(caller.user) or not call.audit.member.state.auth.is_enabled
         if operation is not operations.TXN:
             operation = operations.with_action(operation, request)
-            outcome, subject = outcome if operation.changes else REFUSED, operation.subject(request) + via
+            outcome = outcome if operation.changes else REFUSED
+            subject = operation.subject(request) + via
             recorder.record(
                 operation.level, operation.name, subject, caller, error, outcome, is_proposed=may_apply
             )

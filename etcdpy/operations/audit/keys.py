@@ -42,7 +42,8 @@ class KeyLines:
 
     def write(self, request: Any, response: Any, revision: int, *, is_in_txn: bool = False) -> None:
         """Record a put or a delete that was executed."""
-        outcome, result = CHANGED, f',"revision":{revision}'
+        outcome = CHANGED
+        result = f',"revision":{revision}'
         if isinstance(request, pb.DeleteRangeRequest):
             outcome = CHANGED if response.deleted else UNCHANGED
             result = f'{result if response.deleted else ""},"deleted":{response.deleted}'
@@ -75,8 +76,10 @@ class KeyLines:
     def whole_txn(self, request: pb.TxnRequest, outcome: str) -> None:
         """Record one line, which names the first key that a Txn would write, or else read."""
         parts = list(islice(_possible(request), SUMMED_PARTS_MAX))
-        is_cut, writes = len(parts) == SUMMED_PARTS_MAX, list(filter(_is_write, parts))
-        level, named = WRITES if writes or is_cut else ALL, writes or parts
+        is_cut = len(parts) == SUMMED_PARTS_MAX
+        writes = list(filter(_is_write, parts))
+        level = WRITES if writes or is_cut else ALL
+        named = writes or parts
         subject = (range_fields(named[0].key, _range_end(named[0])) if named else "") + self._via
         if _is_probe(request):
             subject += ',"probe":true'

@@ -53,8 +53,10 @@ class Heads:
 
     def __init__(self, member_name: str) -> None:
         self._member = text_field("member", member_name)
-        self._unix_ms = self._unix_s = -1
-        self._second = self._head = ""
+        self._unix_ms = -1
+        self._unix_s = -1
+        self._second = ""
+        self._head = ""
 
     def now(self) -> str:
         unix_ms: int = time.time_ns() // 1_000_000

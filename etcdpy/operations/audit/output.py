@@ -99,7 +99,8 @@ class AuditFile(RotatedFile):
         os.close(replaced)
         if is_new:
             self._inherit_mode(opened)
-        self._bytes, self._is_torn = os.fstat(self._descriptor).st_size, False
+        self._bytes = os.fstat(self._descriptor).st_size
+        self._is_torn = False
 
 
 class _Stream:
@@ -149,7 +150,8 @@ class Writer:
 
     def __init__(self, output: Output, batch_bytes: int) -> None:
         self.queue: deque[str] = deque()
-        self.written_lines = self.written_bytes = 0
+        self.written_lines = 0
+        self.written_bytes = 0
         self.is_idle = True
         self.is_failing = False
         self._output = output
@@ -185,7 +187,8 @@ class Writer:
         self._output.close()
 
     def _write_queued(self) -> None:
-        queue, left = self.queue, len(self.queue)
+        queue = self.queue
+        left = len(self.queue)
         while left:
             lines = [queue.popleft()]
             size = len(lines[0])

@@ -69,21 +69,24 @@ class Recorder:
 
     def __init__(self, config: Config, writer: Writer) -> None:
         self.level: int = LEVELS[config.audit_log_level]
-        self.queued_lines = self.dropped_lines = 0
+        self.queued_lines = 0
+        self.dropped_lines = 0
         self._writer = writer
         self._heads = Heads(config.name)
         self._skipped_users = frozenset(filter(None, config.audit_log_skip_users))
         prefixes = filter(None, config.audit_log_skip_prefixes)
         self._skipped_prefixes = [one.encode("utf-8", "surrogateescape") for one in prefixes]
         self._callers: dict[str, Caller] = {}
-        self._queued_bytes = self._reported_lines = 0
+        self._queued_bytes = 0
+        self._reported_lines = 0
         self._failures = Failures()
 
     def caller(self, user: str, certificate: str, remote: str) -> Caller:
         """Return a caller. They are cached, because a connection makes many requests."""
         known = self._callers.get(remote)
         if known is None or known.user != user or known.certificate != certificate:
-            known = self._callers[remote] = Caller(user, certificate, remote)
+            known = Caller(user, certificate, remote)
+            self._callers[remote] = known
             # Kubernetes' API server has a certificate, but usually no user.
             known.is_skipped = (user or certificate) in self._skipped_users
         return known
@@ -158,7 +161,8 @@ class Recorder:
 
     def report_dropped(self) -> None:
         """Queue the line that counts the lines dropped since the last such line."""
-        count, self._reported_lines = self.dropped_lines - self._reported_lines, self.dropped_lines
+        count = self.dropped_lines - self._reported_lines
+        self._reported_lines = self.dropped_lines
         if count:
             self._queue(f'{self._heads.now()},"op":"dropped","count":{count}}}\n')
 

@@ -36,19 +36,25 @@ class V2Audit:
         self._recorder = recorder
 
     def key_request(self, http: HttpRequest, request: Request, *, is_watch: bool) -> Done:
-        caller, write = self._caller(http), _WRITES.get(request.Method)
+        caller = self._caller(http)
+        write = _WRITES.get(request.Method)
         level, op = (ALL, "watch" if is_watch else "get") if write is None else (WRITES, write)
 
         def record(result: Result) -> None:
-            path, outcome, fields = request.Path, UNCHANGED, ""
+            path = request.Path
+            outcome = UNCHANGED
+            fields = ""
             if result.error is not None:
                 outcome = REFUSED if write is None else _outcome(result.error)
             elif write is not None and isinstance(result, V2Result) and result.event is not None:
                 # The key of a POST is known only now.
-                path, outcome, fields = result.event.node.key, CHANGED, f',"v2_index":{result.event.index}'
+                path = result.event.node.key
+                outcome = CHANGED
+                fields = f',"v2_index":{result.event.index}'
             key = path.removeprefix(KEYS_ROOT) or "/"
             is_skipped = self._recorder.skips_range(key.encode("utf-8", "surrogatepass"), b"")
-            subject, error = text_field("key", key) + _VIA, _status(result.error)
+            subject = text_field("key", key) + _VIA
+            error = _status(result.error)
             self._recorder.record(
                 level, op, subject, caller, error, outcome, fields, is_skipped=is_skipped, is_proposed=True
             )
@@ -56,7 +62,8 @@ class V2Audit:
         return record
 
     def member_change(self, http: HttpRequest, request: Any) -> Done:
-        caller, operation = self._caller(http), _MEMBER_CHANGES[http.method]
+        caller = self._caller(http)
+        operation = _MEMBER_CHANGES[http.method]
 
         def record(result: Result) -> None:
             outcome = CHANGED if result.error is None else _outcome(result.error)

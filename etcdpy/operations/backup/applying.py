@@ -123,8 +123,10 @@ class Replayer:
         Raises:
             UnreadableEntry: this release cannot decode an entry.
         """
-        backend, store = self.state.backend, self.state.store
-        index, term = backend.consistent_index, backend.consistent_term
+        backend = self.state.backend
+        store = self.state.store
+        index = backend.consistent_index
+        term = backend.consistent_term
         for entry in entries:
             if entry.index <= index:
                 continue
@@ -136,7 +138,8 @@ class Replayer:
                     self.state.membership.apply(raft_codec.decode_conf_change(entry.data))
             elif entry.data:
                 self._apply_request(entry)
-            index, term = entry.index, entry.term
+            index = entry.index
+            term = entry.term
             if not index % CHECK_ENTRIES or self._unflushed_bytes > BATCH_BYTES_MAX:
                 self._keep_limits()
         backend.set_consistent(index, term)
@@ -149,7 +152,8 @@ class Replayer:
         self._rows, self._live_bytes = 0, self.state.backend.live_bytes
 
     def _apply_request(self, entry: Entry) -> None:
-        data, applier = entry.data, self.state.applier
+        data = entry.data
+        applier = self.state.applier
         try:
             decoded = decode_entry(data)
         except DecodeError as error:
@@ -177,7 +181,8 @@ class Replayer:
         A member keeps staged writes in memory, because a crash must not leave an entry half applied. A
         replay's database is discarded after a crash, so here they are flushed in batches like other writes.
         """
-        applier, backend = self.state.applier, self.state.backend
+        applier = self.state.applier
+        backend = self.state.backend
         self._flush()
         self._rows += applier.rows
         while (result := applier.resume(self.state.store.rows_max)) is None:
@@ -202,12 +207,14 @@ class Replayer:
 
     def _flush(self) -> None:
         self.state.backend.flush_in_parts()
-        self._unflushed_bytes = self._index_operations = 0
+        self._unflushed_bytes = 0
+        self._index_operations = 0
 
 
 def finish_compactions(state: State) -> None:
     """Remove the records of compacted revisions. The caller must flush the last batch."""
-    backend, compactor = state.backend, state.store.compactor
+    backend = state.backend
+    compactor = state.store.compactor
 
     def flush_if_full() -> None:
         if backend.open_operations > BATCH_OPERATIONS_MAX:

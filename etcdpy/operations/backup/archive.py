@@ -118,7 +118,8 @@ class Archive:
             anchor: used if no entry has data; by default the anchor of `previous`.
             uncertain_times: merged with the periods in `previous` and any periods with raised timestamps.
         """
-        first, last = entries[0], entries[-1]
+        first = entries[0]
+        last = entries[-1]
         assert last.index - first.index + 1 == len(entries), (first.index, last.index, len(entries))
         assert first.index <= marks[0].index <= marks[-1].index == last.index, (
             marks,
@@ -184,7 +185,8 @@ class Archive:
         """Return the header and the stored body of a segment after checking them. This needs no key."""
         name = names.segment_name(timeline_id, first_index)
         header, body_start, data = self._read_start(name, READ_BYTES)
-        pieces, size = [data[body_start:]], len(data)
+        pieces = [data[body_start:]]
+        size = len(data)
         while size % READ_BYTES == 0 and size <= body_start + header.size:
             pieces.append(self.store.read(name, size, READ_BYTES))
             if not pieces[-1]:
@@ -347,8 +349,10 @@ class BaseWriter:
 
         If another member stored a base at this index first, this returns that member's manifest.
         """
-        archive, state = self._archive, self._state
-        snapshot, v2 = self._files[0].finish(), None
+        archive = self._archive
+        state = self._state
+        snapshot = self._files[0].finish()
+        v2 = None
         if v2_data:
             self._files.append(_FileWriter(archive, self._timeline.id, f"{self._name}.v2"))
             self._files[1].write(v2_data)
@@ -381,7 +385,8 @@ class _FileWriter:
         self._name = name
         self._upload = archive.store.upload(f"{names.base_folder(timeline_id)}/{name}")
         self._digest = hashlib.sha256()
-        self._size = self._content_bytes = 0
+        self._size = 0
+        self._content_bytes = 0
         self._packer = Packer(archive.recipients, self._store)
 
     def write(self, data: bytes | memoryview) -> None:
@@ -451,16 +456,20 @@ def _pack_entries(entries: Sequence[Entry], recipients: Recipients) -> tuple[byt
 
 def _encode_entries(entries: Sequence[Entry]) -> bytes:
     """Serialize entries for a segment. Avoids a Python loop, which would add CPU time to each put."""
-    terms, kinds = map(attrgetter("term"), entries), map(attrgetter("type"), entries)
+    terms = map(attrgetter("term"), entries)
+    kinds = map(attrgetter("type"), entries)
     datas = list(map(attrgetter("data"), entries))
     parts = datas * 2
-    parts[::2], parts[1::2] = map(_ENTRY.pack, terms, kinds, map(len, datas)), datas
+    parts[::2] = map(_ENTRY.pack, terms, kinds, map(len, datas))
+    parts[1::2] = datas
     return b"".join(parts)
 
 
 def _decode_entries(content: bytes, header: SegmentHeader) -> list[Entry]:
     entries = []
-    end, head, head_bytes = 0, _ENTRY.unpack_from, _ENTRY.size
+    end = 0
+    head = _ENTRY.unpack_from
+    head_bytes = _ENTRY.size
     for index in range(header.first_index, header.last_index + 1):
         term, kind, length = head(content, end)
         start = end + head_bytes

@@ -63,7 +63,8 @@ def unpacked_base(
     archive: Archive, base: BaseManifest, directory: Path, progress: ShowProgress
 ) -> Iterator[IncomingFile]:
     """Yield a base's snapshot in a temporary file. Raises DamagedError, including if a later read fails."""
-    name, size = base.name_of(base.snapshot), base.snapshot.content_bytes
+    name = base.name_of(base.snapshot)
+    size = base.snapshot.content_bytes
     if (volume := volume_of(directory)) is not None and size > volume.available_bytes:
         raise OSError(errno.ENOSPC, f"no space left for the {human_bytes(size)} that {base.name} declares")
     with IncomingFile(directory, releases_pages=True) as file:

@@ -178,7 +178,8 @@ class TimelineCatalog:
 
     def is_time_uncertain(self, time_ns: int, index: int) -> bool:
         """Return whether a clock was wrong at `time_ns`. `index` is that of the last mark up to that time."""
-        last, following = self.log.last_header(), self.log.covering(index + 1)
+        last = self.log.last_header()
+        following = self.log.covering(index + 1)
         for header in filter(None, (last, following)):
             if any(one.has(time_ns) for one in header.uncertain_times):
                 return True
@@ -387,8 +388,11 @@ class TimelineCatalog:
         return False
 
     def _refusal(self, revision: int | None, time_ns: int | None) -> NotRestorableError:
-        spans, end = self.spans(), self.newest()
-        moment, is_early, is_late = "the newest state", False, False
+        spans = self.spans()
+        end = self.newest()
+        moment = "the newest state"
+        is_early = False
+        is_late = False
         if revision is not None:
             moment = f"revision {revision}"
             is_early = bool(spans) and revision < spans[0].first.revision
@@ -407,7 +411,8 @@ class TimelineCatalog:
     # ---- listing
 
     def _check_newest_headers(self) -> None:
-        base, last = self.bases[-1], self.log.last_header()
+        base = self.bases[-1]
+        last = self.log.last_header()
         last_index = base.index if last is None else last.last_index
         after_index = base.index - 1 if self.log.covering(base.index) else base.index
         try:

@@ -86,7 +86,8 @@ class ChangeReplay:
             self._replayer.on_applied = None
 
     def _report(self, on_change: OnChange, entry: Entry, kind: str, request: Any, user: AuthInfo) -> None:
-        revision, author = self.store.revision, None
+        revision = self.store.revision
+        author = None
         if revision > self._revision and (kind != "put" or self._is_selected(request.key)):
             for event in self.store.events_between(revision, revision):
                 if self._is_selected(event.key):

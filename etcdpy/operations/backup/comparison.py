@@ -36,7 +36,8 @@ class Accounts:
 
     @classmethod
     def of(cls, state: State) -> Accounts:
-        users, roles = state.backend.items(Bucket.AUTH_USERS), state.backend.items(Bucket.AUTH_ROLES)
+        users = state.backend.items(Bucket.AUTH_USERS)
+        roles = state.backend.items(Bucket.AUTH_ROLES)
         return cls(state.auth.is_enabled, dict(users), dict(roles))
 
 
@@ -69,7 +70,8 @@ def _listed(names: list[bytes]) -> str:
 
 def summarize(state: State) -> Summary:
     """Summarize a state by reading all of it. All pending compactions must have finished."""
-    store, backend = state.store, state.backend
+    store = state.store
+    backend = state.backend
     return {
         "revision": store.revision,
         "compacted revision": store.compact_revision,
@@ -84,7 +86,8 @@ def summarize(state: State) -> Summary:
 
 
 def _v2_keys(state: State) -> dict[str, str]:
-    keys, nodes = {}, store_of(state).directories
+    keys = {}
+    nodes = store_of(state).directories
     while nodes:
         node = nodes.pop()
         if node.children is None:

@@ -31,8 +31,10 @@ def decode_document(kind: type[Document], name: str, data: bytes) -> Document:
     """Decode the file or header `name`, ignoring unknown fields. Raises DamagedError or NewerFormatError."""
     try:
         fields = json.loads(decode_text(data))
-        checksum, number = fields.pop("checksum"), fields["format"]
-        is_intact, is_newer = checksum == _checksum(fields), number > FORMAT
+        checksum = fields.pop("checksum")
+        number = fields["format"]
+        is_intact = checksum == _checksum(fields)
+        is_newer = number > FORMAT
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         problem = "is truncated, damaged or not an archive file" if data else "is empty"
         raise DamagedError(name, problem) from None

@@ -99,7 +99,8 @@ class _Streams:
         except BaseException as error:
             self._error = self._error or error
             raise
-        piece, self._rest = self._rest[:size], self._rest[size:]
+        piece = self._rest[:size]
+        self._rest = self._rest[size:]
         return bytes(piece)
 
     def write(self, data: bytes) -> int:

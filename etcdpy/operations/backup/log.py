@@ -169,7 +169,9 @@ class ArchivedLog:
         At an unreadable header, scan and return None.
         """
         firsts = self.first_indexes
-        found, low, high = None, max(bisect_right(firsts, after_index) - 1, 0), len(firsts)
+        found = None
+        low = max(bisect_right(firsts, after_index) - 1, 0)
+        high = len(firsts)
         while low < high:
             middle = high - 1 if high == len(firsts) else (low + high) // 2  # usually the last
             header = None
@@ -179,7 +181,8 @@ class ArchivedLog:
                 self.scan()
                 return None
             if is_reached(segment := Segment.of(header)):
-                found, low = segment, middle + 1
+                found = segment
+                low = middle + 1
             else:
                 high = middle
         return found
@@ -222,7 +225,8 @@ class ArchivedLog:
         """Yield the result of `read` for each segment in a range, checking the links between them."""
         expected = self.listed(after_index, last_index) if self._archive.store.is_remote else ()
         with closing(ReadAhead(read, expected, size_of)) as ahead:
-            previous, index = None, after_index + 1
+            previous = None
+            index = after_index + 1
             while index <= last_index:
                 header, body = ahead.get(self.segment_with(index))
                 segment = Segment.of(self._note_overlap(header))
@@ -234,7 +238,8 @@ class ArchivedLog:
     def _check_link(self, previous: Segment, segment: Segment) -> None:
         if decision.is_same_history(self._bases, previous, segment):
             return
-        log, index = self.scan(), previous.end.index
+        log = self.scan()
+        index = previous.end.index
         if decision.is_same_history(self._bases, previous, segment, log.containing(index)):
             return
         unread = decision.undelivered_overlap(self._bases, log, index)
@@ -269,7 +274,8 @@ class ArchivedLog:
         position = 0
         with suppress(StoreError):
             for start in (firsts[0], *(base.index for base in self._bases)):
-                position, reach = max(position, bisect_right(firsts, start) - 1), start
+                position = max(position, bisect_right(firsts, start) - 1)
+                reach = start
                 while position < len(firsts) and firsts[position] <= reach:
                     with suppress(DamagedError, NewerFormatError):
                         header = self._note_overlap(self._read_header(self._id, firsts[position]))

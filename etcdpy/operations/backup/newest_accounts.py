@@ -32,7 +32,8 @@ def newest_accounts(replay: Replay, progress: ShowProgress) -> Accounts:
         BackupError: a required file cannot be read.
     """
     replay = replace(replay, timeline=replay.timeline.with_exact_end())
-    timeline, end = replay.timeline, replay.timeline.newest()
+    timeline = replay.timeline
+    end = replay.timeline.newest()
     if end is None or end.index <= replay.index:
         return Accounts.of(replay.state)
     header = timeline.log.last_header()
@@ -44,7 +45,8 @@ def newest_accounts(replay: Replay, progress: ShowProgress) -> Accounts:
         return Accounts.of(replay.state)
     with temporary_backend(replay.directory / "accounts.db") as backend:
         _copy_latest(replay, backend, progress)
-        state, first_index = offline_state(backend, 1), backend.consistent_index
+        state = offline_state(backend, 1)
+        first_index = backend.consistent_index
         last_index = max(last_index, first_index)
         with progress("Comparing users", last_index - first_index, in_bytes=False) as shown:
             for header, entries in timeline.log.entries(first_index, last_index):

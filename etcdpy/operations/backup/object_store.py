@@ -176,7 +176,8 @@ class _PartUpload:
             self._start += data
             if len(self._start) <= PART_BYTES:
                 return
-            data, self._start = bytes(self._start), bytearray()
+            data = bytes(self._start)
+            self._start = bytearray()
             self._parts = Feeder(self._put, "backup-upload")
         self._parts.write(data)
 
@@ -241,7 +242,8 @@ def _explained(failure: str, kind: type[BackupError] = StoreError) -> Iterator[N
         # A Rust panic, caused for example by a variable with a line break, is not an `Exception`.
         if not isinstance(error, Exception) and type(error).__name__ != "PanicException":
             raise
-        text, advice = str(error), ""
+        text = str(error)
+        advice = ""
         if certificate := _CERTIFICATE.search(text):
             advice = f"; the certificate of the server is not accepted ({certificate[1]})"
             if certificate[1] == "UnknownIssuer":

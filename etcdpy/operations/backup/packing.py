@@ -69,7 +69,8 @@ def unpack(
         nonlocal written
         while data or not (decompressor.needs_input or decompressor.eof):
             try:
-                block, data = decompressor.decompress(data, BLOCK_BYTES), b""
+                block = decompressor.decompress(data, BLOCK_BYTES)
+                data = b""
             except (zstd.ZstdError, EOFError) as error:
                 raise ValueError(str(error)) from error
             written += len(block)

@@ -95,7 +95,8 @@ def continue_replay(replay: Replay, revision: int, progress: ShowProgress = no_p
 
     Raises BackupError. The state is then unusable.
     """
-    timeline, replayer = replay.timeline, Replayer(replay.state)
+    timeline = replay.timeline
+    replayer = Replayer(replay.state)
     last_index = choose_files(timeline, Moment(revision=revision)).last_index
     with (
         explained_failures(None),
@@ -124,7 +125,8 @@ def apply_segment(
         replayer.apply(entries, revision_max=revision_max)
     except UnreadableEntry as error:
         raise DamagedError(header.name, f"has an entry that this release cannot read. {origin}") from error
-    index, revision = state.backend.consistent_index, state.store.revision
+    index = state.backend.consistent_index
+    revision = state.store.revision
     mark = next(one for one in header.marks if one.index >= index)
     if revision > mark.revision or (revision < mark.revision and mark.index == index):
         problem = f"gives revision {revision} in a replay, but the member had {mark.revision}. {origin}"
@@ -151,7 +153,8 @@ def explained_failures(parent: Path | None) -> Iterator[None]:
 def _attempt(
     timeline: TimelineCatalog, moment: Moment, choice: Choice, directory: Path, progress: ShowProgress
 ) -> Iterator[Replay]:
-    base, mark = choice.base, choice.base.mark
+    base = choice.base
+    mark = choice.base.mark
     revision_max = NO_LIMIT if moment.index or moment.revision is None else moment.revision
     with opened_base(timeline.archive, base, directory, progress) as state:
         with progress("Replaying the log", choice.last_index - base.index, in_bytes=False) as shown:

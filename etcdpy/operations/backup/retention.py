@@ -42,7 +42,8 @@ class Retention:
         """Return the newest base from before the retention period. `bases` must be sorted by index."""
         # Clamp the times, so that they never decrease and none is in the future.
         times = accumulate((min(base.time_ns, self.now_ns) for base in bases), max)
-        age_ns, later_ns = 0, self.now_ns
+        age_ns = 0
+        later_ns = self.now_ns
         for base, time_ns in reversed(list(zip(bases, times, strict=True))):
             age_ns += min(later_ns - time_ns, self.pause_ns_max)
             if age_ns >= self.length_ns:
@@ -98,7 +99,8 @@ def _read_ends(
     catalog: TimelineCatalog, base: BaseManifest, known: KnownEnds, should_stop: Callable[[], bool]
 ) -> dict[int, int]:
     """Return the last index of each undamaged segment that begins up to a base, by first index."""
-    log, archive = catalog.log, catalog.archive
+    log = catalog.log
+    archive = catalog.archive
     keys = {one: (names.segment_name(catalog.id, one), log.size_of(one)) for one in log.listed(0, base.index)}
     if not known.keys() <= set(keys.values()):
         known.clear()  # after pruning, a slow member can upload other entries under the same name
@@ -124,7 +126,8 @@ def _check_replacement(catalog: TimelineCatalog, base: BaseManifest) -> None:
 def _files_before(catalog: TimelineCatalog, base: BaseManifest, first_kept: int) -> Iterator[str]:
     """Yield the files that a base replaces. Manifests come first, so no manifest outlives its files."""
     store = catalog.archive.store
-    bases, log = names.base_folder(catalog.id), names.log_folder(catalog.id)
+    bases = names.base_folder(catalog.id)
+    log = names.log_folder(catalog.id)
     listed = sorted(store.files(bases))
     for pattern in (names.MANIFEST, names.BASE_FILE, names.TEMPORARY):
         for found in filter(None, map(pattern.fullmatch, listed)):

@@ -31,7 +31,8 @@ class RetryingStore:
     """
 
     def __init__(self, store: Store, retry_s: float = RETRY_S) -> None:
-        self.url, self.is_remote = store.url, store.is_remote
+        self.url = store.url
+        self.is_remote = store.is_remote
         self._store = store
         self._retry_s = retry_s
         self._notice_lock = threading.Lock()
@@ -59,7 +60,8 @@ class RetryingStore:
         self._store.delete(name)
 
     def _retry(self, request: Callable[[], T]) -> T:
-        deadline, pause_s = None, PAUSE_S_MIN
+        deadline = None
+        pause_s = PAUSE_S_MIN
         while True:
             try:
                 return request()

@@ -38,12 +38,15 @@ class ReadAhead(Generic[T]):
         self._keys = keys
         self._size_of = size_of
         self._started: deque[tuple[int, int, Future[T]]] = deque()  # key, size and result
-        self._started_bytes = self._next_position = self._threads = 0
+        self._started_bytes = 0
+        self._next_position = 0
+        self._threads = 0
         self._jobs: queue.SimpleQueue[tuple[int, Future[T]] | None] = queue.SimpleQueue()
 
     def get(self, key: int) -> T:
         """Return the result for a key, and start reading ahead from there."""
-        started, keys = self._started, self._keys
+        started = self._started
+        keys = self._keys
         while started and started[0][0] < key:
             self._take()
         self._next_position = max(self._next_position, bisect_left(keys, key))
@@ -95,7 +98,8 @@ class Feeder:
     def __init__(self, consume: Callable[[Iterator[bytes]], object], name: str) -> None:
         self._pieces: queue.Queue[bytes | None] = queue.Queue(maxsize=2)
         self._error: BaseException | None = None
-        self._is_cancelled = self._is_ended = False
+        self._is_cancelled = False
+        self._is_ended = False
         self._worker = threading.Thread(target=self._run, args=(consume,), name=name, daemon=True)
         self._worker.start()
 

@@ -55,7 +55,8 @@ class _Verification:
         self._key_error: WrongKeyError | None = None
 
     def run(self) -> Report:
-        timeline, report = self._timeline, self._report
+        timeline = self._timeline
+        report = self._report
         timeline.log.scan()
         expected: Summary | None = None
         bases = list(timeline.bases)
@@ -96,7 +97,8 @@ class _Verification:
 
     def _replay(self, state: State, following: BaseManifest | None) -> bool:
         """Apply the log up to the next base, or to the end. Return False if the replay stops earlier."""
-        timeline, first_index = self._timeline, state.backend.consistent_index
+        timeline = self._timeline
+        first_index = state.backend.consistent_index
         end = timeline.newest() if following is None else following.mark
         last_index = first_index if end is None else end.index
         try:

@@ -57,10 +57,12 @@ class Activity:
 
     def sample(self) -> None:
         """Record the activity since the last sample. Must be called every `INTERVAL_S` seconds."""
-        before, now = self._before, self._totals()
+        before = self._before
+        now = self._totals()
         self._before = now
         buckets = [new - old for new, old in zip(now.buckets, before.buckets, strict=True)]
-        requests, reads = sum(buckets), now.reads - before.reads
+        requests = sum(buckets)
+        reads = now.reads - before.reads
         taken_ms = 1000 * (now.seconds - before.seconds)
         backend = self._member.state.backend
         self.samples.append(

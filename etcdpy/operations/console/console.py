@@ -225,7 +225,8 @@ def _parse_versions_request(body: bytes) -> tuple[bytes, int]:
     """
     try:
         fields = json.loads(body)
-        key, before = b64decode(fields["key"], validate=True), int(fields.get("before", 0))
+        key = b64decode(fields["key"], validate=True)
+        before = int(fields.get("before", 0))
     except (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError) as error:
         raise RpcError(Code.INVALID_ARGUMENT, f"invalid request: {error}") from None
     return key, before if 0 < before < _NO_REVISION else _NO_REVISION

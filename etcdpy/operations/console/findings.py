@@ -47,7 +47,8 @@ class Findings:
     async def report(self, token: str | None) -> dict[str, object]:
         """Return the report as JSON."""
         if token not in self._running:
-            self._running[token] = task = asyncio.create_task(self._run(token))
+            task = asyncio.create_task(self._run(token))
+            self._running[token] = task
             task.add_done_callback(lambda _: self._running.pop(token))
         return await asyncio.shield(self._running[token])
 

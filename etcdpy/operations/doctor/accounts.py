@@ -75,7 +75,8 @@ def _status_facts(visit: Visit) -> Facts:
 
 def _all_facts(visit: Visit) -> Facts:
     assert visit.source is not None
-    source, token = visit.source, visit.token
+    source = visit.source
+    token = visit.token
     yield from _status_facts(visit)
     for name in filter(_is_exact, source.call(rpcs.USER_LIST, pb.AuthUserListRequest(), token).users):
         user = source.call(rpcs.USER_GET, pb.AuthUserGetRequest(name=name), token)

@@ -27,7 +27,8 @@ if TYPE_CHECKING:
 def unverified_context(tls: Tls | None) -> ssl.SSLContext:
     """Return a context with the client certificate, if any. The caller must `verify`. Raises BadTls."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     if tls is not None and tls.cert is not None:
         openssl.load_key_pair(context, read_key_pair(tls.cert, tls.key or tls.cert))
     return context

@@ -101,7 +101,8 @@ class _Examination:
         if self._access.hash_timeout_s is None or self._access.hashes_only_if_cheap:
             hashes, hash_problem = hash_if_cheap(present, is_allowed=self._access.hashes_only_if_cheap)
         else:
-            hashes, hash_problem = hash_all(present), ""
+            hashes = hash_all(present)
+            hash_problem = ""
         # These come last, because revisions can be compared only while the applied indexes stand still.
         threads.map_at_once(Visit.try_write, present)
         if self._access.hash_timeout_s is not None and not self._access.hashes_only_if_cheap:

@@ -42,14 +42,16 @@ def add_hidden_dials(visits: list[Visit]) -> None:
         if not dials:
             return
         time.sleep(window_s)
-        before, ends = after, list({visit for dial in dials for visit in dial})
+        before = after
+        ends = list({visit for dial in dials for visit in dial})
         fetched = zip(ends, threads.map_at_once(_fetch_metrics, ends), strict=True)
         after = {visit: metrics for visit, metrics in fetched if metrics}
         pending = []
         for one, peer in dials:
             if one not in after or peer not in after:
                 continue
-            own_id, peer_id = one.contact.member_id, peer.contact.member_id
+            own_id = one.contact.member_id
+            peer_id = peer.contact.member_id
             # etcd sets its flag again as soon as it sends a message to the peer.
             if peer_id in after[one].connected_peers:
                 _add_peer(one, peer_id)

@@ -135,7 +135,8 @@ def _backup(value: Callable[[str], float]) -> Backup:
 
 
 def _integrity(value: Callable[[str], float], series: defaultdict[str, Series]) -> Integrity:
-    disagreements, obstacles = series["etcdpy_db_disagreement"], series["etcdpy_db_repair_obstacle_info"]
+    disagreements = series["etcdpy_db_disagreement"]
+    obstacles = series["etcdpy_db_repair_obstacle_info"]
     obstacle = obstacles[0][0] if obstacles else {}
     reason = obstacle.get("reason", "")
     return Integrity(
@@ -173,11 +174,13 @@ def parse_command_line(variables: str) -> dict[str, str]:
 
 def _flags(arguments: Iterable[str]) -> dict[str, str]:
     """Parse `-name`, `--name=value` and `--name value`."""
-    flags, waiting = {}, ""
+    flags = {}
+    waiting = ""
     for argument in arguments:
         if argument.startswith("-"):
             name, equals, text = argument.lstrip("-").partition("=")
             flags[name], waiting = (text, "") if equals else ("true", name)
         elif waiting:
-            flags[waiting], waiting = argument, ""
+            flags[waiting] = argument
+            waiting = ""
     return flags

@@ -211,13 +211,15 @@ class RemoteSource:
 
     def with_exact_clock(self, contact: Contact) -> Contact:
         """Poll the HTTP Date header for one second. Its resolution is 1 s; each sample narrows the offset."""
-        clock, end = contact.clock, time.monotonic() + 1
+        clock = contact.clock
+        end = time.monotonic() + 1
         while clock is not None and time.monotonic() < end:
             try:
                 other = self._dialer.get("/version", self._timeout_s).clock or clock
             except OSError:
                 break
-            least_s, most_s = max(clock.least_s, other.least_s), min(clock.most_s, other.most_s)
+            least_s = max(clock.least_s, other.least_s)
+            most_s = min(clock.most_s, other.most_s)
             if least_s > most_s:  # a clock was adjusted, or the server caches its Date header
                 break
             clock = ClockOffset(least_s, most_s)

@@ -70,7 +70,8 @@ class ClusterApi:
         password = _read_password(config) or (root_password if config.join_user in ("", ROOT) else "")
         if config.join_user and not password:
             raise ConfigError("--join-user needs --join-password-file or ETCD_JOIN_PASSWORD")
-        self._user, self._password = config.join_user or ROOT, password
+        self._user = config.join_user or ROOT
+        self._password = password
         self._tls = _tls(config, log) if any(url.is_secure for url in self.join_urls) else None
         has_login = config.join_user or config.join_password or config.join_password_file
         self._may_use_certificate = bool(self._tls and self._tls.cert and not has_login)

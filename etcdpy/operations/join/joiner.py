@@ -45,7 +45,8 @@ if TYPE_CHECKING:
     from etcdpy.server.core.member import Member
     from etcdpy.state.cluster.bootstrap import Cluster
 
-PAUSE_S_MIN, PAUSE_S_MAX = 0.05, 0.5
+PAUSE_S_MIN = 0.05
+PAUSE_S_MAX = 0.5
 REPEAT_LOG_S = 30.0
 
 
@@ -229,7 +230,8 @@ class _Waiting:
         now = asyncio.get_running_loop().time()
         if reason != self._reason or now - self._logged_at >= REPEAT_LOG_S:
             self._log.warn(self._message, reason=reason)
-            self._reason, self._logged_at = reason, now
+            self._reason = reason
+            self._logged_at = now
         await asyncio.sleep(self._pause_s)
         self._pause_s = min(1.25 * self._pause_s, PAUSE_S_MAX)
 

@@ -157,7 +157,8 @@ class Survey:
 
     def _running_at(self, former: Sequence[MemberRecord]) -> list[str]:
         """Return the client URLs at which the member that we would replace may still be running."""
-        urls, ids = self._api.usable_urls(former), {one.id for one in former}
+        urls = self._api.usable_urls(former)
+        ids = {one.id for one in former}
         # If no member accepts our credentials, nothing can be removed, so report that error instead.
         is_accepted = any(one.view is not None for one in self.listings)
         return [

@@ -62,7 +62,10 @@ class TracedCall(Call):
             self._call.counts = self.counts  # the router swaps the counters for malformed requests
             self.ended(error)
             # Break the reference cycles between the call and the service.
-            self.on_message = self.on_half_close = self.on_cancel = self.on_writable = None
+            self.on_message = None
+            self.on_half_close = None
+            self.on_cancel = None
+            self.on_writable = None
 
     # Callbacks from the wrapped call.
 

@@ -133,7 +133,8 @@ class Tracing:
     def _handle(self, method: Method, call: Call, span: Span, data: bytes) -> None:
         traced = self._trace_operation(call, span, data)
         if traced is not None:
-            call, span = traced, traced.span
+            call = traced
+            span = traced.span
         try:
             self._run(span, method.handler, call, data)
         except AuthError as error:

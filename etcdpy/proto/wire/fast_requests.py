@@ -81,8 +81,10 @@ def single_key(data: bytes) -> tuple[bytes, bool] | None:
 
 def fast_decode_put(data: bytes, position: int = 0, end: int = 0) -> DecodedPut | None:
     """Decode the PutRequest in `data` or `data[position:end]`. Return None if it needs the general path."""
-    key = value = b""
-    lease = last_tag = 0
+    key = b""
+    value = b""
+    lease = 0
+    last_tag = 0
     end = end or len(data)
     try:
         while position < end:
@@ -126,7 +128,8 @@ def fast_decode_txn(data: bytes) -> ShortTxn | None:
     compares: list[DecodedCompare] = []
     success: Operation = None
     failure: Operation = None
-    position, end = 0, len(data)
+    position = 0
+    end = len(data)
     try:
         while position < end:
             tag = data[position]
@@ -175,15 +178,21 @@ def _decode_only_key(data: bytes, start: int, end: int) -> bytes:
 
 def _decode_compare(data: bytes, start: int, end: int) -> DecodedCompare:
     """Decode a single-key Compare. Encoders omit the result and the target if they are 0."""
-    position, result, target = start, 0, 0
+    position = start
+    result = 0
+    target = 0
     if position < end and data[position] == _VARINT_1 and 0 < data[position + 1] <= _RESULT_MAX:
-        result, position = data[position + 1], position + 2
+        result = data[position + 1]
+        position = position + 2
     if position < end and data[position] == _VARINT_2 and 0 < data[position + 1] <= TARGET_LEASE:
-        target, position = data[position + 1], position + 2
+        target = data[position + 1]
+        position = position + 2
     if position >= end or data[position] != _BYTES_3:
         raise _NeedsProtobuf
     key_start, key_end = _shortest_bounds(data, position + 1, end)
-    position, number, value = key_end, 0, b""
+    position = key_end
+    number = 0
+    value = b""
     if position < end and data[position] == _COMPARE_VALUE and target == TARGET_VALUE:
         value_start, position = _shortest_bounds(data, position + 1, end)
         value = data[value_start:position]

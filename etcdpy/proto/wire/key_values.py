@@ -25,7 +25,8 @@ def encode_key_value(
     """Encode the KeyValue of a live key, whose revisions and version are never zero."""
     created = encode_varint(create_revision)
     modified = created if mod_revision == create_revision else encode_varint(mod_revision)
-    key_size, counted = encode_varint(len(key)), encode_varint(version)
+    key_size = encode_varint(len(key))
+    counted = encode_varint(version)
     if value and not lease:  # the usual case, which needs only one copy
         size = encode_varint(len(value))
         return b"\n%b%b\x10%b\x18%b\x20%b*%b%b" % (key_size, key, created, modified, counted, size, value)
@@ -48,7 +49,8 @@ def key_of(data: bytes) -> bytes:
     """
     if not data or data[0] != _KEY_TAG:
         return b""
-    length, start = data[1], 2
+    length = data[1]
+    start = 2
     if length > 127:
         length, start = decode_varint(data, 1)
     return data[start : start + length]
@@ -60,7 +62,10 @@ def decode_numbers(data: bytes) -> tuple[int, int, int]:
     Raises:
         ValueError, IndexError: the data is malformed.
     """
-    create_revision = version = lease = position = 0
+    create_revision = 0
+    version = 0
+    lease = 0
+    position = 0
     while position < len(data):
         tag, start, position = read_field(data, position, len(data))
         if tag == _CREATE_REVISION_TAG:

@@ -42,7 +42,9 @@ class DecodedPut:
         self.key = key
         self.value = value
         self.lease = lease
-        self.prev_kv = self.ignore_value = self.ignore_lease = False
+        self.prev_kv = False
+        self.ignore_value = False
+        self.ignore_lease = False
 
 
 class DecodedDelete:
@@ -188,7 +190,8 @@ def ranges_read(request: Operation) -> tuple[list[KeyRange], list[KeyRange], lis
 
 def convert_put(message: PutRequest) -> DecodedPut:
     put = DecodedPut(message.key, message.value, message.lease)
-    put.prev_kv, put.ignore_value = message.prev_kv, message.ignore_value
+    put.prev_kv = message.prev_kv
+    put.ignore_value = message.ignore_value
     put.ignore_lease = message.ignore_lease
     return put
 
@@ -200,7 +203,8 @@ def convert_delete(message: DeleteRangeRequest) -> DecodedDelete:
 def convert_compare(message: Compare) -> DecodedCompare:
     """Convert a Compare. As in etcd, the operand is 0 if the oneof field does not match the target."""
     target: int = message.target
-    number, value = 0, b""
+    number = 0
+    value = b""
     if target == TARGET_VALUE:
         value = message.value
     elif target in TARGET_FIELDS:

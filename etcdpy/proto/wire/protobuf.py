@@ -87,7 +87,8 @@ def read_varint_field(data: bytes, position: int, tag: int) -> tuple[int, int]:
     """Return the value and end offset of varint field `tag`. If it is absent, the offset is past the data."""
     size = len(data)
     if position < size and data[position] == tag:
-        number = shift = 0
+        number = 0
+        shift = 0
         position += 1
         while position < size and shift < 7 * _NUMBER_BYTES_MAX:
             byte = data[position]

@@ -78,7 +78,8 @@ class Comparison:
 
     def begin_epoch(self) -> Trail:
         """Continue with a new database, before any entry is applied to it. Return its trail."""
-        state, epoch = self._member.state, max(self._platform.unix_ns(), self.trail.epoch + 1)
+        state = self._member.state
+        epoch = max(self._platform.unix_ns(), self.trail.epoch + 1)
         self.trail = Trail(epoch, state.backend.consistent_index, state.store)
         self._peers = {}
         self.standing.state_replaced()
@@ -99,7 +100,8 @@ class Comparison:
             self._is_comparing_whole = True
             self.compare_whole(due, partial(self._pause_whole, due), uses_hashes=is_in_doubt)
         new_entries = self.trail.applied - self._polled_index
-        is_quiet, self._polled_index = new_entries <= QUIET_ENTRIES_MAX, self.trail.applied
+        is_quiet = new_entries <= QUIET_ENTRIES_MAX
+        self._polled_index = self.trail.applied
         is_settled = not is_in_doubt and not self._member.state.damage.opponents
         is_routine = new_entries > 0 and is_quiet and is_settled
         # At a quiet pace, a question in each second would take a twentieth of the members' CPU time.
@@ -128,13 +130,15 @@ class Comparison:
 
     def connected_peers(self) -> list[Peer]:
         """Return the other members that have a connection to this one."""
-        member, connected = self._member, []
+        member = self._member
+        connected = []
         records = member.state.membership.members
         self._peers = {one.id: self._peers.get(one.id) or Peer(one.id) for one in records}
         for peer in self._peers.values():
             since = self._connections.active_since(peer.id)
             if since != peer.connected_at:
-                peer.answer, peer.connected_at = None, since
+                peer.answer = None
+                peer.connected_at = since
             if since is not None:
                 connected.append(peer)
         return connected
@@ -148,7 +152,8 @@ class Comparison:
         return peer.needs_whole and peer.has_sums and self._scans.is_possible
 
     def _pause_whole(self, peers: list[Peer]) -> None:
-        now, reading_s = self._member.clock(), self._member.state.backend.live_bytes / WHOLE_BYTES_PER_S
+        now = self._member.clock()
+        reading_s = self._member.state.backend.live_bytes / WHOLE_BYTES_PER_S
         self._is_comparing_whole = False
         for peer in peers:
             peer.pause_whole(now, reading_s)
@@ -207,7 +212,8 @@ class Comparison:
 
     def _ask_for_mark(self, peer: Peer, done: Done) -> None:
         def answered(answer: Answer | None) -> None:
-            peer.is_asked, peer.answer = False, answer
+            peer.is_asked = False
+            peer.answer = answer
             if answer is not None and self._is_current(peer):
                 self._compare_mark(peer, answer)
             done()
@@ -217,7 +223,9 @@ class Comparison:
 
     def _compare_mark(self, peer: Peer, answer: Answer) -> None:
         if answer.epoch != peer.epoch:
-            peer.epoch, peer.mark, peer.proven_at = answer.epoch, None, -math.inf
+            peer.epoch = answer.epoch
+            peer.mark = None
+            peer.proven_at = -math.inf
             peer.hurry_whole()
         if answer.report is not None:
             self._hear(answer.report)
@@ -234,7 +242,8 @@ class Comparison:
             self.standing.equals(peer.id, ours.applied)
 
     def _differs(self, peer: Peer, difference: Difference, *, is_in_marks: bool = False) -> None:
-        peer.proven_at, peer.needs_whole = -math.inf, False
+        peer.proven_at = -math.inf
+        peer.needs_whole = False
         is_new = not self.standing.knows_difference(peer.id)
         if is_new:
             self._poll_at = 0.0  # tell the peer, and ask the others
@@ -249,7 +258,8 @@ class Comparison:
     def _equals(self, peer: Peer, index: int, revision: int, epoch: int) -> None:
         """Record equal records. Marks go on from there only if they have been compared since before."""
         if self.standing.equals(peer.id, index):
-            peer.needs_whole, peer.stored_revision = False, revision
+            peer.needs_whole = False
+            peer.stored_revision = revision
             if peer.mark is not None and peer.epoch == epoch:
                 peer.proven_at = self._member.clock()
 
@@ -289,7 +299,8 @@ class Comparison:
     def _compare_all_sums(
         self, undecided: list[Peer], suspect: dict[Peer, Difference], peer: Peer, done: Done
     ) -> None:
-        mark, epoch = peer.mark, peer.epoch
+        mark = peer.mark
+        epoch = peer.epoch
         assert mark is not None, "no common revision"
 
         def compared(ours: Sums | None, theirs: Sums | None) -> None:
@@ -312,7 +323,8 @@ class Comparison:
             return None
         compacted = self._member.state.store.compact_revision
         if peer.stored_revision < compacted:  # the records that the compaction has left were not compared
-            peer.stored_revision, peer.needs_whole = compacted, True
+            peer.stored_revision = compacted
+            peer.needs_whole = True
         floor = peer.stored_revision
         if peer.wanted_revision <= floor:
             peer.wanted_revision = peer.mark.revision
@@ -362,7 +374,8 @@ class Comparison:
         if not peers:
             done()
             return
-        index, epochs = self.trail.applied, {peer.id: peer.epoch if peer.mark else 0 for peer in peers}
+        index = self.trail.applied
+        epochs = {peer.id: peer.epoch if peer.mark else 0 for peer in peers}
 
         def ended(hashed: HashRound) -> None:
             for peer in peers:

@@ -61,7 +61,8 @@ class Copies:
 
     def obstacle(self, recipient: Recipient) -> str:
         """Return why the database must not be sent, or "". This starts no new comparison."""
-        damage, standing = self._member.state.damage, self._comparison.standing
+        damage = self._member.state.damage
+        standing = self._comparison.standing
         copy = Copy(
             recipient_id=recipient.id,
             is_repair=recipient.is_repair,
@@ -78,7 +79,8 @@ class Copies:
         if obstacle := self.obstacle(recipient):
             done(obstacle)
             return
-        comparison, peers = self._comparison, self._comparison.connected_peers()
+        comparison = self._comparison
+        peers = self._comparison.connected_peers()
 
         def compare_unproven() -> None:
             since = self._member.clock() - PROOF_S

@@ -86,7 +86,8 @@ class Disagreement:
                 self._log.warn("failed to store a disagreement", path=str(self._path), error=error)
             self._has_failed = True
         else:
-            self._stored, self._has_failed = content, False
+            self._stored = content
+            self._has_failed = False
 
     def _encode(self) -> bytes:
         if not self.differences:
@@ -111,7 +112,8 @@ class Disagreement:
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
             self._log.warn("ignored an unreadable disagreement", path=str(self._path), error=error)
             return None
-        self.differences, self.majority = differences, majority
+        self.differences = differences
+        self.majority = majority
         return content
 
 

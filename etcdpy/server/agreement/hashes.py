@@ -67,7 +67,8 @@ class HashRound:
 
     def _is_comparable(self) -> bool:
         """Without any key, etcd's hash also covers records that a running compaction has yet to remove."""
-        store, state = self._store, self._member.state
+        store = self._store
+        state = self._member.state
         if self._member.is_stopped or store is not state.store or state.damage.is_found:
             return False
         if store.compact_revision <= 0:
@@ -119,7 +120,8 @@ class HashRound:
         if not 0 < revision < self.revision:
             self._done(self)
             return
-        self.revision, self.is_current = revision, False
+        self.revision = revision
+        self.is_current = False
         self.start()
 
     def _caught_up(self, error: Exception | None) -> None:

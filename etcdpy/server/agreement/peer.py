@@ -71,7 +71,8 @@ class Peer:
 
     def hurry_whole(self) -> None:
         """End the pause before the next whole comparison, because something has changed."""
-        self.whole_at, self.pause_s = 0.0, WHOLE_PAUSE_S_MIN
+        self.whole_at = 0.0
+        self.pause_s = WHOLE_PAUSE_S_MIN
 
     def pause_whole(self, now: float, seconds_min: float) -> None:
         self.whole_at = now + max(self.pause_s, seconds_min)

@@ -75,7 +75,8 @@ class Standing:
     def own_report(self) -> Report:
         differences = self._stored.differences
         unexplained = frozenset(member_id for member_id, one in differences.items() if one.is_unexplained)
-        found, opponents = self._found(), frozenset(differences)
+        found = self._found()
+        opponents = frozenset(differences)
         return Report(self._member.member_id, self._applied(), found, opponents, unexplained, self._agreed)
 
     def _found(self) -> Found:
@@ -89,7 +90,8 @@ class Standing:
 
     def evidence(self) -> Evidence:
         """Return the facts for one decision. They share this object's tables, so do not keep them."""
-        stored, voters = self._stored, self._member.node.conf_state.voters
+        stored = self._stored
+        voters = self._member.node.conf_state.voters
         return Evidence(self.own_report(), self._reports, stored.differences, stored.majority, voters)
 
     # Results.
@@ -132,7 +134,9 @@ class Standing:
     def state_replaced(self) -> None:
         """Forget what was known about the old database."""
         self._stored.clear()
-        self._reports, self._agreed, self._differed_at = {}, {}, {}
+        self._reports = {}
+        self._agreed = {}
+        self._differed_at = {}
         self.update()
 
     def _scrubbed(self) -> None:
@@ -150,7 +154,8 @@ class Standing:
         )
 
     def _log_majority(self) -> None:
-        log, majority = self._member.log, [f"{member_id:x}" for member_id in self._stored.majority]
+        log = self._member.log
+        majority = [f"{member_id:x}" for member_id in self._stored.majority]
         if self.has_seen_difference:
             log.error("stepping aside, because a majority has other data", majority=majority)
         else:
@@ -158,7 +163,8 @@ class Standing:
 
     def update(self) -> None:
         """Count the votes again. Call this when anything has changed, and once per tick."""
-        member, stored = self._member, self._stored
+        member = self._member
+        stored = self._stored
         damage = member.state.damage
         for known in (stored.differences, self._reports, self._agreed):
             for member_id in list(filter(member.state.membership.is_removed, known)):

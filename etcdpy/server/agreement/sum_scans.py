@@ -48,7 +48,8 @@ class _Scan:
         self.steps = self._run(is_compacted and bool(span.is_whole))
 
     def _run(self, is_compacted: bool) -> Generator[bool, None, None]:
-        middle, end = encode_main(self.span.floor + 1), encode_main(self.span.revision + 1)
+        middle = encode_main(self.span.floor + 1)
+        end = encode_main(self.span.revision + 1)
         if not self.span.is_whole and not self._is_stored():
             return
         # Releases of etcd differ in the tombstones that a compaction leaves, and snapshots pass that on.

@@ -111,7 +111,8 @@ def worst_damage(
 
 def is_confirmed(evidence: Evidence, difference: Difference) -> bool:
     """Return whether a majority of the voters has had this member's records since a difference."""
-    own, reports = evidence.own, evidence.reports
+    own = evidence.own
+    reports = evidence.reports
     group = [
         one
         for one in evidence.voters

@@ -146,7 +146,8 @@ class Applier:
         Raises:
             BackendCorrupt: the outcome depends on damaged data.
         """
-        self.kind_name, self.rows = name, 0
+        self.kind_name = name
+        self.rows = 0
         kind = self.kinds.get(name)
         if kind is None:
             if name == EXTENSION:
@@ -179,12 +180,15 @@ class Applier:
         try:
             response = write.resume(rows_max)
         except (ServerError, MvccError, LeaseError) as error:
-            self._write, self.is_busy, self.rows = None, False, write.rows
+            self._write = None
+            self.is_busy = False
+            self.rows = write.rows
             return self._finish(self.kinds[self.kind_name], None, error)
         self.rows = write.rows
         if response is None:
             return None
-        self._write, self.is_busy = None, False
+        self._write = None
+        self.is_busy = False
         return self._finish(self.kinds[self.kind_name], response, None)
 
     def _finish(self, kind: RequestKind, response: Response | None, error: Exception | None) -> Result:
@@ -248,7 +252,8 @@ class Applier:
             self._end(txn)
 
     def _begin_steps(self) -> SteppedWrite:
-        self._write = write = SteppedWrite(self._store, self._hub, self._lessor)
+        write = SteppedWrite(self._store, self._hub, self._lessor)
+        self._write = write
         self.is_busy = True
         return write
 

@@ -93,7 +93,8 @@ def value_holds(compare: DecodedCompare, kv: bytes | None) -> bool:
 
 def number_holds(compare: DecodedCompare, meta: KeyMeta | None) -> bool:
     """Whether a non-VALUE compare holds. As in etcd, a missing key or unknown target counts as 0."""
-    target, number = compare.target, 0
+    target = compare.target
+    number = 0
     if meta is not None:
         if target == TARGET_MOD:
             number = meta.mod_revision
@@ -201,14 +202,16 @@ class _Page:
 
     def satisfies(self, compare: _RangeCompare) -> bool:
         """Whether a compare holds for all keys of the page that are in its range."""
-        keys, end = self._keys, compare.end
+        keys = self._keys
+        end = compare.end
         first = bisect_left(keys, compare.start)
         last = len(keys) if end is None else bisect_left(keys, end)
         if first >= last:
             return True
         compare.has_keys = True
         lowest, highest, values = self._summary(compare.target, first, last)
-        result, operand = compare.result, compare.operand
+        result = compare.result
+        operand = compare.operand
         if result == _EQUAL:
             return bool(lowest == operand == highest)
         if result == _NOT_EQUAL:
@@ -226,5 +229,6 @@ class _Page:
                 column = list(map(attrgetter(field), self._found)) if field else [0] * len(self._found)
                 self._columns[target] = column
             values = frozenset(column[first:last])
-            summary = self._summaries[target, first, last] = min(values), max(values), values
+            summary = min(values), max(values), values
+            self._summaries[target, first, last] = summary
         return summary

@@ -98,7 +98,8 @@ class EntryFetches:
             has_previous_watchers: see `lookups_of`.
             covered_index: the entries up to this index need no fetch.
         """
-        batches, applied_index = self._batches, self._waiting[0].index - 1
+        batches = self._batches
+        applied_index = self._waiting[0].index - 1
         while batches and batches[0].last_index <= applied_index:
             batches.popleft()
         ready_index = max(applied_index, covered_index)

@@ -33,7 +33,8 @@ def lookups_of(request: Operation, has_previous_watchers: bool = False) -> KeyLo
     Args:
         has_previous_watchers: whether events may need the values that the request replaces.
     """
-    lookups, operations = KeyLookups(), [request]
+    lookups = KeyLookups()
+    operations = [request]
     for one in operations:  # The list grows during the loop.
         if isinstance(one, DecodedPut):
             with_values = has_previous_watchers or one.prev_kv or one.ignore_value or one.ignore_lease

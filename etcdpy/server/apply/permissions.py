@@ -78,7 +78,8 @@ class PermissionChecks:
         The store returns the keys in order, so keys inside an already permitted range are skipped. The cost
         therefore grows with the number of permissions involved, not with the number of keys.
         """
-        auth, lessor = self._auth, self._lessor
+        auth = self._auth
+        lessor = self._lessor
         if lessor.lookup(lease_id) is None:
             return
         if lessor.count_keys(lease_id) <= LEASE_PAGE_KEYS:

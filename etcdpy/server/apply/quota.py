@@ -70,7 +70,8 @@ def estimate_size(request: SizedRequest) -> int:
 def _txn_size(request: DecodedTxn) -> int:
     """Return the size of the larger branch, including nested Txns. Deep nesting rules out recursion."""
     # Each Txn has two slots in `sizes`, one per branch. `owners` gives the slot of each Txn's parent branch.
-    txns, owners = [request], [0]
+    txns = [request]
+    owners = [0]
     sizes: list[int] = []
     while len(sizes) < 2 * len(txns):
         txn = txns[len(sizes) // 2]

@@ -80,7 +80,8 @@ def _check_operations(request: rpc_pb2.TxnRequest, operations_max: int, level: i
     """Check everything except duplicate keys. Return whether any branch could contain duplicates."""
     if level > TXN_LEVELS_MAX:
         raise TxnTooDeep
-    success, failure = request.success, request.failure
+    success = request.success
+    failure = request.failure
     widest = max(len(request.compare), len(success), len(failure))
     if widest > operations_max:
         raise TooManyOps

@@ -66,7 +66,9 @@ def wrap_request(kind: str, data: bytes, encoded_id: bytes, username: str, auth_
         header = b"%b\x12%b%b" % (header, encode_varint(len(name)), name)
     if auth_revision:
         header = b"%b\x18%b" % (header, encode_varint(auth_revision))
-    header_size, tag, size = encode_varint(len(header)), _ENCODED_TAGS[kind], encode_varint(len(data))
+    header_size = encode_varint(len(header))
+    tag = _ENCODED_TAGS[kind]
+    size = encode_varint(len(data))
     if kind in _BEFORE_HEADER:
         return b"%b%b%b%b%b%b" % (tag, size, data, _ENCODED_HEADER_TAG, header_size, header)
     return b"%b%b%b%b%b%b" % (_ENCODED_HEADER_TAG, header_size, header, tag, size, data)
@@ -124,9 +126,11 @@ def split_request(data: bytes) -> tuple[str, bytes, AuthInfo] | None:
 
     Return None unless the entry consists of exactly one request and one header.
     """
-    kind, body = "", b""
+    kind = ""
+    body = b""
     info: AuthInfo | None = None
-    position, end = 0, len(data)
+    position = 0
+    end = len(data)
     try:
         while position < end:
             tag = data[position]
@@ -165,7 +169,8 @@ def _decode_user(data: bytes, position: int, end: int) -> AuthInfo:
         position += 1
     if position == end:
         return NO_USER
-    name, revision = b"", 0
+    name = b""
+    revision = 0
     if data[position] == 0x12:
         start, position = field_bounds(data, position + 1, end)
         name = data[start:position]
@@ -194,6 +199,7 @@ def _decode_unusual(data: bytes) -> tuple[str, Any, AuthInfo] | None:
         internal = decode_lenient(InternalRaftRequest, data)
     for kind in _FIELDS:
         if internal.HasField(kind):
-            header, request = internal.header, convert_request(kind, getattr(internal, kind))
+            header = internal.header
+            request = convert_request(kind, getattr(internal, kind))
             return kind, request, AuthInfo(header.username, header.auth_revision)
     raise DecodeError("the request kind is unknown to this release")

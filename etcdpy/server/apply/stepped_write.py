@@ -115,11 +115,13 @@ class SteppedWrite:
         """
         steps = self._steps
         assert steps is not None, "no request was prepared"
-        self.rows, self.needs_flush = 0, False
+        self.rows = 0
+        self.needs_flush = False
         if self._is_staged:
             self._store.switch_view()
             rows_max = min(rows_max, STAGED_ROWS_MAX)
-        budget, rows_min = StepBudget(rows_max), min(rows_max, SLOW_ROWS_MIN)
+        budget = StepBudget(rows_max)
+        rows_min = min(rows_max, SLOW_ROWS_MIN)
         try:
             while not (self.needs_flush or (self._may_pause and budget.spend() and self.rows >= rows_min)):
                 step = next(steps)
@@ -149,7 +151,8 @@ class SteppedWrite:
         return response
 
     def _publish(self) -> None:
-        store, txn = self._store, self._txn
+        store = self._store
+        txn = self._txn
         if self._is_staged:
             self._is_staged = False
             store.end_staging()

@@ -54,7 +54,8 @@ def apply_put(writer: WriteTxn, lessor: Lessor, put: DecodedPut) -> bytes | None
     Raises:
         LeaseNotFound, KeyNotFound: the Put is rejected. Nothing has been written.
     """
-    value, lease = put.value, put.lease
+    value = put.value
+    lease = put.lease
     if lease:
         _check_lease(lessor, lease)
     keeps_field = put.ignore_value or put.ignore_lease
@@ -274,8 +275,10 @@ class _Execution:
 
     def steps(self, plan: TxnPlan) -> Steps[TxnResponse | LargeTxnResponse]:
         """Execute all operations in order."""
-        request, remaining = plan.request, iter(plan.outcomes)
-        outermost = response = TxnResponse()
+        request = plan.request
+        remaining = iter(plan.outcomes)
+        outermost = TxnResponse()
+        response = outermost
         response.succeeded = next(remaining)
         levels = [(iter(request.branch(response.succeeded)), response)]
         while levels:
@@ -301,7 +304,8 @@ class _Execution:
         return LargeTxnResponse(outermost, self._open_ranges) if self._open_ranges else outermost
 
     def _put(self, request: DecodedPut, response: PutResponse) -> None:
-        writer, lessor = self._writer, self._lessor
+        writer = self._writer
+        lessor = self._lessor
         assert writer is not None, "a put in a read-only Txn"
         assert lessor is not None, "a put in a read-only Txn"
         previous = apply_put(writer, lessor, request)
@@ -310,7 +314,8 @@ class _Execution:
             response.prev_kv.MergeFromString(previous)
 
     def _delete(self, request: DecodedDelete, response: DeleteRangeResponse) -> Steps[None]:
-        writer, lessor = self._writer, self._lessor
+        writer = self._writer
+        lessor = self._lessor
         assert writer is not None, "a delete in a read-only Txn"
         assert lessor is not None, "a delete in a read-only Txn"
         yield from delete_steps(writer, lessor, request, response, self._needs_response)
@@ -334,7 +339,8 @@ class _Execution:
 
     def _get(self, key: bytes, operation: ResponseOp) -> None:
         """Fast path of `_range` for the current value of one key, which needs no range reader."""
-        data, kv = encode_operation_header(self._reader.revision), self._reader.get(key)
+        data = encode_operation_header(self._reader.revision)
+        kv = self._reader.get(key)
         if kv is not None:
             self._bytes_left -= len(kv)
             data = encode_single(data, kv)
@@ -342,7 +348,8 @@ class _Execution:
 
     def _range(self, request: RangeRequest, operation: ResponseOp) -> int:
         """Open a range and read its first step if the budget allows. Return the number of rows visited."""
-        revision, reader = self._reader.revision, self._reader.open_range(request)
+        revision = self._reader.revision
+        reader = self._reader.open_range(request)
         reader.may_put_off = self._writer is None  # an entry cannot wait for a fetch here
         kvs: list[bytes] = []
         if self._range_rows < reader.rows_max and self._bytes_left > 0:

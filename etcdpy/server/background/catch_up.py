@@ -69,7 +69,8 @@ class CatchUp:
         node = self._node
         follower = self._followers.get(follower_id)
         if follower is None:
-            follower = self._followers[follower_id] = _Follower(self._storage.entry_reader())
+            follower = _Follower(self._storage.entry_reader())
+            self._followers[follower_id] = follower
         # A message includes the term of the preceding entry. Read that entry too if its term is not cached.
         low = previous + 1 if follower.index == previous else previous
         # Compacted entries are committed, but beyond `saved_index` the WAL may still hold an entry that has

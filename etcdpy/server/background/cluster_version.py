@@ -39,7 +39,8 @@ class VersionMonitor:
         self._member = member
         self._peers = peers
         self._connections = connections
-        self._due_at = self._paused_until = 0.0
+        self._due_at = 0.0
+        self._paused_until = 0.0
         self._polled: tuple[object, ...] = ()  # `_circumstances` at the start of the last poll
         self._is_checking = False
         self._has_announced = False
@@ -56,7 +57,8 @@ class VersionMonitor:
             # Scripts wait for this etcd log line.
             self._member.log.info("enabled capabilities for version", **{"cluster-version": version.short})
         if not self._member.is_leader:
-            self._due_at = self._paused_until = 0.0
+            self._due_at = 0.0
+            self._paused_until = 0.0
             self._has_announced = False
         elif now >= self._due_at and not self._is_checking:
             self._due_at = now + CHECK_INTERVAL_S
@@ -67,7 +69,9 @@ class VersionMonitor:
     def _maybe_poll(self, now: float) -> None:
         circumstances = self._circumstances()
         if now >= self._paused_until or circumstances != self._polled:
-            self._is_checking, self._polled, self._paused_until = True, circumstances, 0.0
+            self._is_checking = True
+            self._polled = circumstances
+            self._paused_until = 0.0
             self._peers.fetch_versions(self._maybe_propose)
 
     def _circumstances(self) -> tuple[object, ...]:

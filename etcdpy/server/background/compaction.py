@@ -59,7 +59,9 @@ class Compactions:
         self._automatic = AutoCompactor(config.auto_compaction_mode, config.compaction_retention, member.log)
         self._started_at: float | None = None
         self._started_revision = 0  # of the compaction at `_started_at`
-        self._measured_at, self._measured_index, self._writes_per_s = 0.0, 0, 0.0
+        self._measured_at = 0.0
+        self._measured_index = 0
+        self._writes_per_s = 0.0
         self._holds = CompactionHolds(member)
         self._is_sleeping = False
         self._fetch_s = 0.0  # the duration of the fetch for the next step
@@ -106,7 +108,9 @@ class Compactions:
         member = self._member
         if member.is_stopped:  # a fetch or a pause may end after the database was closed
             return False
-        config, state, began = member.config, member.state, member.clock()
+        config = member.config
+        state = member.state
+        began = member.clock()
         if self._started_at is None:
             self._started_at, self._started_revision = began, state.store.compactor.revision
             self._measured_at, self._measured_index, self._writes_per_s = began, member.applied_index, 0.0
@@ -132,14 +136,16 @@ class Compactions:
 
     def _sleep(self, took_s: float, interval_s: float) -> None:
         """Pause after a step. Busy writers compete for the disk, so its fetch counts as work too."""
-        work_s, self._fetch_s = took_s + self._fetch_s, 0.0
+        work_s = took_s + self._fetch_s
+        self._fetch_s = 0.0
         gives_way = self._gives_way(self._member.clock())
         busy_s = min(BUSY_PAUSE_FACTOR * work_s, BUSY_PAUSE_S_MAX) if gives_way else 0
         self._timer.call_later(interval_s or max(took_s, busy_s), self._end_sleep)
 
     def _gives_way(self, now: float) -> bool:
         """Return whether many writes are coming in, and the compaction can afford to be slow."""
-        member, state = self._member, self._member.state
+        member = self._member
+        state = self._member.state
         if now - self._measured_at >= RATE_S_MIN:
             self._writes_per_s = (member.applied_index - self._measured_index) / (now - self._measured_at)
             self._measured_at, self._measured_index = now, member.applied_index
@@ -151,7 +157,8 @@ class Compactions:
 
     def _compact(self, rows_max: int) -> bool:
         """Run one step, and report the damage that it meets. Return whether work remains."""
-        member, compactor = self._member, self._member.state.store.compactor
+        member = self._member
+        compactor = self._member.state.store.compactor
         try:
             compactor.step(rows_max)
         except Exception as error:
@@ -178,7 +185,8 @@ class Compactions:
         if error is not None:  # the member is exiting, or a snapshot is replacing the store
             self._is_sleeping = False
             return
-        lookups, fetched = state.store.compactor.unfetched, partial(self._fetched, self._member.clock())
+        lookups = state.store.compactor.unfetched
+        fetched = partial(self._fetched, self._member.clock())
         if lookups is None or not state.backend.fetch(Queue.SCANS, lookups, fetched):
             fetched()
 
@@ -187,7 +195,8 @@ class Compactions:
         self.resume()
 
     def _finish(self, started_at: float) -> None:
-        metrics, now = self._member.state.store.metrics, self._member.clock()
+        metrics = self._member.state.store.metrics
+        now = self._member.clock()
         metrics.compactions_ms.observe(1000 * (now - started_at))
         metrics.compaction_ended_at = now
         self._started_at = None

@@ -61,7 +61,8 @@ class CompactionHolds:
 
     def note_scheduled(self) -> None:
         """Start the time of the newest compaction, unless it has started."""
-        compactor, scheduled = self._member.state.store.compactor, self._scheduled
+        compactor = self._member.state.store.compactor
+        scheduled = self._scheduled
         while scheduled and scheduled[0][0] <= compactor.finished_revision:
             scheduled.popleft()
         if not scheduled or scheduled[-1][0] < compactor.revision:
@@ -99,7 +100,8 @@ class CompactionHolds:
     def _unread_s_max(self) -> float | None:
         """Return how long a response may be unread, or None while there is space."""
         state = self._member.state
-        live, quota = state.backend.live_bytes, state.quota.limit_bytes
+        live = state.backend.live_bytes
+        quota = state.quota.limit_bytes
         growth = live - self._sizes[0][1] if self._sizes else 0
         if growth > 0 and 0 < quota <= live + growth:
             return UNREAD_S_BEFORE_FULL

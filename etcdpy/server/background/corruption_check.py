@@ -75,7 +75,8 @@ class CorruptionMonitor:
         self._compact_interval_s = (
             config.compact_hash_check_time_s if config.features["CompactHashCheck"] else 0.0
         )
-        self._due_at = self._compact_due_at = 0.0
+        self._due_at = 0.0
+        self._compact_due_at = 0.0
         self._is_checking = False
         self._checked_revision = 0  # revision of the newest compaction whose check was conclusive
 

@@ -41,12 +41,16 @@ class LeaseExpiry:
         heartbeat_s = member.config.heartbeat_interval_ms / 1000
         self._checks_per_tick = math.ceil(heartbeat_s / CHECK_INTERVAL_S_MAX)
         self._interval_s = heartbeat_s / self._checks_per_tick
-        self._ticked_at = self._checked_at = self._checked_before = 0.0
+        self._ticked_at = 0.0
+        self._checked_at = 0.0
+        self._checked_before = 0.0
         # Without this feature gate, a forwarded renewal waits for all committed entries to be applied.
         self._renews_at_once = member.config.features["FastLeaseKeepAlive"]
         # All entries committed before the time `_applied_until` have been applied. `_served_until` is its
         # value at the last check, and `_served_before` is its value at the check before that.
-        self._applied_until = self._served_until = self._served_before = 0.0
+        self._applied_until = 0.0
+        self._served_until = 0.0
+        self._served_before = 0.0
         self._was_confirmed = True
         # Urgent, so that the time to find an expired lease does not grow with the number of busy jobs.
         self._job = member.scheduler.job("leases", self._step, self._backlog, is_urgent=True)
@@ -64,7 +68,8 @@ class LeaseExpiry:
         member = self._member
         if ticked_at != self._ticked_at or member.is_stopped:
             return
-        now, lessor = member.clock(), member.state.lessor
+        now = member.clock()
+        lessor = member.state.lessor
         self._checked_before, self._checked_at = self._checked_at, now
         if self._renews_at_once:
             self._applied_until = now
@@ -99,8 +104,10 @@ class LeaseExpiry:
         member = self._member
         if not member.is_leader:
             return False
-        now, lessor = member.clock(), member.state.lessor
-        free, grace_s = REVOKES_MAX - len(self._revoking), now - self._served_before
+        now = member.clock()
+        lessor = member.state.lessor
+        free = REVOKES_MAX - len(self._revoking)
+        grace_s = now - self._served_before
         for lease_id in lessor.expired(now, free, grace_s=grace_s):
             self._revoke(lease_id)
         has_checkpoints = self._checkpoints_leases and self._checkpoint_leases()

@@ -36,7 +36,8 @@ class Publishing:
         if self.is_published or self._is_publishing or not member.leader_id:
             return
         self._is_publishing = True
-        attempt = self._attempts = self._attempts + 1
+        attempt = self._attempts + 1
+        self._attempts = attempt
         self.propose(lambda result: self._published(attempt, result))
 
     def propose(self, done: Callable[[Result], None]) -> None:
@@ -55,7 +56,8 @@ class Publishing:
     def _published(self, attempt: int, result: Result) -> None:
         if attempt != self._attempts:
             return
-        member, self._is_publishing = self._member, False
+        member = self._member
+        self._is_publishing = False
         if result.error is not None:
             member.log.warn("failed to publish local member to cluster through raft", error=result.error)
             return

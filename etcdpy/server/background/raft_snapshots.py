@@ -50,16 +50,20 @@ class RaftSnapshots:
         self._disk = disk
         self._transfers = transfers
         self._before_compaction = before_compaction
-        self._is_snapshotting = self._is_trimming = self._is_wanted_for_space = False
+        self._is_snapshotting = False
+        self._is_trimming = False
+        self._is_wanted_for_space = False
         self._snapshot_at_bytes = LOG_BYTES_MAX
         self._limits = limits
-        self._evict_at, self._evict_to = 0.0, 0
+        self._evict_at = 0.0
+        self._evict_to = 0
         config = member.config
         # With one segment, each snapshot may remove the latest entries from the WAL.
         self._keeps_wal = member.node.has_compacted_entries and config.max_wals != 1
         self._evicts_by_size = self._keeps_wal and not config.has_catchup_entries
         self._eviction_bytes = int(EVICTION_SHARE * limits.applied_log_bytes)
-        self._large_log_bytes = self._evict_at_bytes = limits.applied_log_bytes + self._eviction_bytes
+        self._large_log_bytes = limits.applied_log_bytes + self._eviction_bytes
+        self._evict_at_bytes = self._large_log_bytes
         self._trimmed_until = 0.0
         self._active_at: dict[int, float] = {}  # when each follower was last seen to respond
 
@@ -70,7 +74,8 @@ class RaftSnapshots:
         leader keeps the entries that any follower lacks. A member that becomes leader later reads evicted
         entries from its WAL.
         """
-        member, node = self._member, self._member.node
+        member = self._member
+        node = self._member.node
         if node.applied != member.applied_index or node.has_unsaved_snapshot:
             return
         self._evict_by_size()  # a follower may have caught up since the last entry was applied
@@ -88,7 +93,8 @@ class RaftSnapshots:
         A leader keeps what a connected follower lacks. Reading from the WAL may be slower than new writes, so
         that follower might otherwise never catch up.
         """
-        member, node = self._member, self._member.node
+        member = self._member
+        node = self._member.node
         if self._evicts_by_size and node.log_bytes > self._large_log_bytes and self._may_evict():
             end = min(node.applied, node.saved_index, self._replicated_index())
             if end >= node.first_index:
@@ -97,7 +103,8 @@ class RaftSnapshots:
         self._evict_at_bytes = max(self._large_log_bytes, member.node.log_bytes + self._eviction_bytes)
 
     def _may_evict(self) -> bool:
-        member, now = self._member, self._member.clock()
+        member = self._member
+        now = self._member.clock()
         if member.node.has_unsaved_snapshot or not member.state.damage.applies_entries:
             return False
         return now >= self._trimmed_until and not self._transfers.needs_log(now)
@@ -136,7 +143,8 @@ class RaftSnapshots:
         A segment can only be removed once a saved snapshot covers it, so a snapshot is written as soon as
         that would free a segment. Followers that need the removed entries get a database snapshot instead.
         """
-        member, storage = self._member, self._storage
+        member = self._member
+        storage = self._storage
         self._trimmed_until = member.clock() + TRIMMED_S
         job = None if self._is_trimming else storage.trim_job()
         if job is not None:
@@ -158,7 +166,8 @@ class RaftSnapshots:
 
     def _snapshot(self) -> None:
         """Flush the backend, then write a Raft snapshot of the flushed state and truncate the log."""
-        self._is_snapshotting, self._is_wanted_for_space = True, False
+        self._is_snapshotting = True
+        self._is_wanted_for_space = False
         state = self._member.state
         snapshot = replace(self._register_snapshot(), data=state.extension.snapshot_data())
         encoded = Snapshot.FromString(raft_codec.encode_snapshot(snapshot))
@@ -170,7 +179,8 @@ class RaftSnapshots:
         The snapshot has no data, because a large v2 store is slow to dump. `SnapshotSender` adds the data
         when a follower needs it.
         """
-        member, node = self._member, self._member.node
+        member = self._member
+        node = self._member.node
         return node.create_snapshot(member.applied_index, node.conf_state)
 
     def _flushed(self, snapshot: Snapshot, error: BackendError | None) -> None:
@@ -181,7 +191,8 @@ class RaftSnapshots:
             self._is_snapshotting = False
 
     def _write_snapshot(self, snapshot: Snapshot) -> None:
-        member, index = self._member, snapshot.metadata.index
+        member = self._member
+        index = snapshot.metadata.index
         is_skipped = False
 
         def skipped() -> None:
@@ -209,7 +220,8 @@ class RaftSnapshots:
 
         The recent entries are kept so that slightly lagging followers do not need the whole database.
         """
-        member, node = self._member, self._member.node
+        member = self._member
+        node = self._member.node
         has_wal = self._keeps_wal and member.clock() >= self._trimmed_until
         bytes_max = LOG_BYTES_MAX_FOR_FOLLOWERS if has_wal else LOG_BYTES_MAX_WITHOUT_WAL
         is_too_large = node.log_bytes > bytes_max
@@ -227,7 +239,8 @@ class RaftSnapshots:
     def _replicated_index(self) -> int:
         """Return the index of the last entry that all connected followers have."""
         member = self._member
-        status, now = member.node.status(), member.clock()
+        status = member.node.status()
+        now = member.clock()
         # Raft clears `is_active` at each election timeout, until the follower's next response.
         since = now - member.config.election_timeout_ms / 1000
         self._active_at = {

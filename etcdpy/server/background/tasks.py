@@ -104,7 +104,8 @@ class BackgroundTasks:
         resume_applying: Callable[[], None],
     ) -> None:
         self._member = member
-        timer, scheduler = platform.loop, member.scheduler
+        timer = platform.loop
+        scheduler = member.scheduler
         self.call_later = timer.call_later
         self.force_flag = force_flag
         self.observer: LogObserver | None = None
@@ -142,9 +143,11 @@ class BackgroundTasks:
         self.has_changes = True
         self._log_metrics = storage.log_metrics
         self._housekeeping_s = _housekeeping_interval_s(member.config, platform.limits)
-        self._housekeeping_at = self._alert_until = 0.0
+        self._housekeeping_at = 0.0
+        self._alert_until = 0.0
         # The bytes written to the WAL, and the applied index, at the last housekeeping.
-        self._written_bytes = self._applied_index = 0
+        self._written_bytes = 0
+        self._applied_index = 0
 
     def tick(self, now: float) -> None:
         """Run the periodic tasks. Called once per heartbeat interval."""
@@ -173,7 +176,8 @@ class BackgroundTasks:
 
     def _is_unusual(self) -> bool:
         """Return whether a housekeeping task may have to react sooner than in a second."""
-        member, state = self._member, self._member.state
+        member = self._member
+        state = self._member.state
         return (
             not state.damage.is_healthy
             or bool(state.alarms.active)
@@ -254,7 +258,8 @@ class BackgroundTasks:
             self.observer.log_compacting()
 
     def _maybe_flush(self, now: float) -> None:
-        backend, damage = self._member.state.backend, self._member.state.damage
+        backend = self._member.state.backend
+        damage = self._member.state.damage
         if not damage.is_healthy and damage.is_halted:
             return
         if isinstance(backend.failure, BackendCorrupt) and len(self._member.state.membership) > 1:

@@ -133,7 +133,8 @@ class UsageScans:
         database.in_use_bytes = state.backend.live_bytes
         database.file_bytes = state.backend.size_bytes
         where = layout(self._member.config)
-        data, log = volume_of(where.snap_dir), volume_of(where.wal_dir)
+        data = volume_of(where.snap_dir)
+        log = volume_of(where.wal_dir)
         if data is not None:
             database.volume_free_bytes = data.available_bytes
         database.is_volume_full = _is_full(data) or _is_full(log)

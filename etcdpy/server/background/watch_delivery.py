@@ -59,7 +59,8 @@ class WatchDelivery:
         responses = hub.delivered_responses - self._measured_responses
         events = hub.delivered_events - self._measured_events
         if responses:
-            self._measured_responses, self._measured_events = hub.delivered_responses, hub.delivered_events
+            self._measured_responses = hub.delivered_responses
+            self._measured_events = hub.delivered_events
             self._times.responded(self._clock() - started, responses, events)
 
     def _flush(self, now: float) -> None:

@@ -45,7 +45,9 @@ class Result:
         if error is not None:
             # Break a reference cycle that would keep the whole request alive: tracebacks refer to the frames
             # that hold this result.
-            error.__traceback__ = error.__context__ = error.__cause__ = None
+            error.__traceback__ = None
+            error.__context__ = None
+            error.__cause__ = None
 
 
 Done = Callable[[Result], None]
@@ -82,7 +84,8 @@ class RequestIds:
 
     def next_encoded(self) -> bytes:
         """Return `encode_varint(self.next())`, avoiding slow 64-bit arithmetic in most calls."""
-        suffix = self._suffix = (self._suffix + 1) & 0xFFFF_FFFF_FFFF
+        suffix = (self._suffix + 1) & 0xFFFF_FFFF_FFFF
+        self._suffix = suffix
         if suffix >> 14 != self._high_bits:
             if not (self._prefix | suffix) >> 14:
                 return encode_varint(suffix)

@@ -197,12 +197,14 @@ class Scheduler:
     def note(self, name: str, took_s: float) -> None:
         """Record a duration for `take_longest`. The work may also have run outside the scheduler."""
         if took_s > self._longest_s:
-            self._longest_name, self._longest_s = name, took_s
+            self._longest_name = name
+            self._longest_s = took_s
 
     def take_longest(self) -> tuple[str, float]:
         """Return and reset the name and duration of the longest piece of work since the last call."""
         longest = self._longest_name, self._longest_s
-        self._longest_name, self._longest_s = "", 0.0
+        self._longest_name = ""
+        self._longest_s = 0.0
         return longest
 
     def _schedule(self) -> None:
@@ -215,7 +217,8 @@ class Scheduler:
         self._spent_s = 0.0
         if not self._turns:
             return
-        work, began = self._turns[0], self._clock()
+        work = self._turns[0]
+        began = self._clock()
         if self._free_iterations and began < self._free_until:
             self._free_iterations -= 1
             self._schedule()

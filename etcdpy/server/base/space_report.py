@@ -59,5 +59,6 @@ class SpaceReport:
     @classmethod
     def from_metrics(cls, status: int, body: bytes) -> SpaceReport | None:
         """Parse a response to `/metrics`. Return None if it lacks the size or the quota."""
-        size, quota = _SIZE.search(body), _QUOTA.search(body)
+        size = _SIZE.search(body)
+        quota = _QUOTA.search(body)
         return None if size is None or quota is None else cls(int(float(size[1])), int(float(quota[1])))

@@ -125,7 +125,8 @@ class MemberMetrics:
                 self.applied[kind.name, True].observe(took_s / requests, succeeded)
             if kind.failed:
                 self.applied[kind.name, False].observe(took_s / requests, kind.failed)
-            kind.applied = kind.failed = 0
+            kind.applied = 0
+            kind.failed = 0
         kinds.clear()
         self.requests.batch_ended(now)
 

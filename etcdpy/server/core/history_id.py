@@ -219,7 +219,8 @@ class HistoryId:
             self._log_conflict(member_id)
 
     def _log_conflict(self, member_id: int) -> None:
-        own, peer = self.lineage, self._peers[member_id]
+        own = self.lineage
+        peer = self._peers[member_id]
         fields = {
             "remote-peer-id": f"{member_id:x}",
             "local-history-id": f"{own.history_id:x}",

@@ -90,7 +90,8 @@ class ReadQueue:
             return None
         context = self._new_id().to_bytes(8, "big")
         self._round = _Round(now, now, {context}, self.arrived, self._leader_checks)
-        self.arrived, self._leader_checks = [], []
+        self.arrived = []
+        self._leader_checks = []
         return context
 
     def retry(self, now: float, *, at_once: bool = False) -> bytes | None:

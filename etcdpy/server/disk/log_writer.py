@@ -167,7 +167,8 @@ class RaftStorage:
 
     def trim_job(self) -> Callable[[], None] | None:
         """Return a job that removes WAL segments not needed for a restart or backup, or None."""
-        log, index = self._log, self.unarchived_index
+        log = self._log
+        index = self.unarchived_index
         return (lambda: log.trim(index)) if log.can_trim(index) else None
 
     def snapshot_job(self, snapshot: Snapshot, on_skipped: Callable[[], None]) -> Callable[[], None]:

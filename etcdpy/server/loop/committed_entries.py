@@ -158,7 +158,8 @@ class CommittedEntries:
                 return False
         started_at = member.clock()
         first_index = member.applied_index
-        self._budget = budget = StepBudget(self.rows_left)
+        budget = StepBudget(self.rows_left)
+        self._budget = budget
         trail = self._trail
         try:
             while waiting and budget.rows_left > 0 and self._apply(waiting[0]):

@@ -47,7 +47,8 @@ class LeaderMonitor:
 
     def report(self) -> None:
         """Report to Raft whether the leader is down. Called before each tick of a non-leader."""
-        leader = self._leader = self._node.leader
+        leader = self._node.leader
+        self._leader = leader
         is_gone = (
             self._clock() - self._heard_at >= self._silence_s
             and leader not in (0, self._node.id)

@@ -87,7 +87,8 @@ class RaftLoop:
         self._disk = disk
         self._transport = transport
         self._peers = peers
-        self._connections = connections = peers.transport
+        connections = peers.transport
+        self._connections = connections
         self._install_snapshot = install_snapshot
         node = member.node
         clock = member.clock
@@ -243,7 +244,8 @@ class RaftLoop:
         work, took_s = member.scheduler.take_longest()
         if delay_s > BLOCKED_S or took_s > BLOCKED_S:
             if took_s < delay_s / 2:
-                work, took_s = "requests, or a pause of the process", delay_s
+                work = "requests, or a pause of the process"
+                took_s = delay_s
             member_log.loop_blocked(member.log, work, took_s)
 
     def _check_flush(self) -> None:
@@ -357,7 +359,8 @@ class RaftLoop:
                 else:
                     held_messages = ready.messages
             if job is not None and not self._disk.submit(job, self._saved):
-                self._saving, self._held_messages = ready, held_messages
+                self._saving = ready
+                self._held_messages = held_messages
                 self._saving_since = member.clock()
                 member.wakeup.is_saving = True
             elif held_messages:

@@ -229,7 +229,8 @@ def _without_overlaps(ranges: list[KeyRange]) -> Iterator[KeyRange]:
     """Yield ranges that have each key of `ranges` once. All compares of a Txn may cover the same keys."""
     covered = b""
     for key, range_end in sorted(ranges):
-        start, end = max(key, covered), range_bound(key, range_end)
+        start = max(key, covered)
+        end = range_bound(key, range_end)
         if end is None or start < end:
             yield start, range_end
             if end is None:

@@ -100,7 +100,9 @@ class Repair:
         # The index that a source must have applied, and since when. It does not follow each applied entry,
         # because then all other members would seem to be behind.
         self._wanted: tuple[float, int] | None = None
-        self._poll_at = self._received_at = self._space_check_at = 0.0
+        self._poll_at = 0.0
+        self._received_at = 0.0
+        self._space_check_at = 0.0
 
     @property
     def is_pulling(self) -> bool:
@@ -139,7 +141,8 @@ class Repair:
 
         `VolumeMonitor` cannot tell, because it rests while the member is halted.
         """
-        backend, volume = self._member.state.backend, self._measure_volume()
+        backend = self._member.state.backend
+        volume = self._measure_volume()
         available_bytes = None if volume is None else volume.available_bytes
         decision = decide_old_file(
             available_bytes, backend.size_bytes, is_full=backend.lack_of_room is not None
@@ -161,7 +164,8 @@ class Repair:
             self.obstacle, self._wanted, self._failures = None, None, FailedTransfers()
 
     def _polled(self, reports: Mapping[int, PeerHealth | None]) -> None:
-        member, damage = self._member, self._member.state.damage
+        member = self._member
+        damage = self._member.state.damage
         self._is_polling, self._poll_at = False, member.clock() + POLL_INTERVAL_S
         if member.is_stopped or damage.is_healthy or self.received is not None or self._wanted is None:
             return
@@ -190,7 +194,9 @@ class Repair:
             self._report(obstacle)
 
     def _maybe_hand_over(self, health: Mapping[int, Health], stalls_s: Mapping[int, float]) -> None:
-        member, node, own = self._member, self._member.node, self._member.state.damage.health
+        member = self._member
+        node = self._member.node
+        own = self._member.state.damage.health
         raft = Leadership(
             is_leader=member.is_leader,
             takes_proposals=node.takes_proposals,
@@ -247,7 +253,8 @@ class Repair:
 
     def _maybe_give_up_file(self, sources: list[int]) -> None:
         """Delete the damaged file to make room for its replacement, if that cannot lose anything."""
-        member, state = self._member, self._member.state
+        member = self._member
+        state = self._member.state
         backend = state.backend
         file = DamagedFile(
             exists=state.damage.has_file,
@@ -312,7 +319,9 @@ class Repair:
             self._end_request()
 
     def _end_request(self) -> None:
-        self.received, self._source, self._asked = None, 0, set()
+        self.received = None
+        self._source = 0
+        self._asked = set()
         self._member.propose_empty()  # a leader manages leases again once it has applied this entry
         self._resume()
 
@@ -330,7 +339,8 @@ class Repair:
 
     def receive(self, head: Snapshot, sender: int) -> None:
         """Accept a database that has been converted and synced. It is installed on a later tick."""
-        request, node = self._describe_request(), self._member.node
+        request = self._describe_request()
+        node = self._member.node
         decision = decide_arrival(request, sender, head.index, has_unsaved_snapshot=node.has_unsaved_snapshot)
         if isinstance(decision, Use):
             self.received, self._received_at = head, self._member.clock()
@@ -339,7 +349,8 @@ class Repair:
             self._databases.clean(head.index)
 
     def _maybe_install(self, head: Snapshot, now: float) -> None:
-        member, node = self._member, self._member.node
+        member = self._member
+        node = self._member.node
         file = ReceivedFile(
             index=head.index,
             term=head.term,

@@ -46,14 +46,16 @@ class Scrubber:
     def __init__(self, member: Member, platform: Platform) -> None:
         self._member = member
         self._platform = platform
-        self.ended_at = self.found = 0
+        self.ended_at = 0
+        self.found = 0
         self._steps: Steps | None = None
         self._findings: dict[Finding, None] = {}  # an ordered set
         self._began_at = 0.0
         self._owed_s = 0.0  # the time spent in steps and their fetches since the last pause
         self._unfetched: Lookups | None = None  # what the next step will read
         self._is_fetching = False
-        self._has_view = self._adds_sums = False
+        self._has_view = False
+        self._adds_sums = False
         self._urgent: Callable[[], None] | None = None
         self._generation = 0  # timers cannot be cancelled, so those of an earlier generation do nothing
         self._job = member.scheduler.job("scrub", self._step, lambda: int(self._steps is not None))
@@ -79,14 +81,17 @@ class Scrubber:
     def _abandon(self) -> None:
         if self._steps is not None:
             self._steps.close()
-        self._steps, self._has_view = None, False
-        self._unfetched, self._is_fetching = None, False
+        self._steps = None
+        self._has_view = False
+        self._unfetched = None
+        self._is_fetching = False
         self._findings = {}
         self._generation += 1
 
     def _begin(self, generation: int) -> None:
         if generation == self._generation:
-            member, backend = self._member, self._member.state.backend
+            member = self._member
+            backend = self._member.state.backend
             self._began_at = member.clock()
             self._adds_sums = not backend.has_all_sums and not member.is_short_of_disk
             self._steps = self._run(backend)
@@ -121,7 +126,8 @@ class Scrubber:
             yield findings
 
     def _step(self) -> bool:
-        member, state = self._member, self._member.state
+        member = self._member
+        state = self._member.state
         if self._steps is None or self._is_fetching:
             return False
         if state.damage.is_halted or state.backend.failure is not None:
@@ -164,12 +170,14 @@ class Scrubber:
             self._job.wake()
 
     def _take_pause(self) -> float:
-        pause_s, self._owed_s = PAUSE_FACTOR * self._owed_s, 0.0
+        pause_s = PAUSE_FACTOR * self._owed_s
+        self._owed_s = 0.0
         return pause_s
 
     def _end(self) -> None:
         member = self._member
-        self.ended_at, self.found = self._platform.unix_ns() // 1_000_000_000, len(self._findings)
+        self.ended_at = self._platform.unix_ns() // 1_000_000_000
+        self.found = len(self._findings)
         member.state.damage.end_pass(list(self._findings))
         done, self._urgent = self._urgent, None
         if done is not None:

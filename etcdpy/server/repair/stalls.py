@@ -38,7 +38,8 @@ class RecentStalls:
     def record(self, now: float, held_s: float, *, is_stalled: bool) -> None:
         """Record a flush that has stalled, or is about to."""
         if now >= self._forget_at:
-            self._longest_s, self.hand_overs = 0.0, 0
+            self._longest_s = 0.0
+            self.hand_overs = 0
         self.held_s = held_s
         if is_stalled:
             self._longest_s, self._forget_at = max(self._longest_s, held_s), now + MEMORY_S
@@ -46,7 +47,8 @@ class RecentStalls:
     def end_flush(self) -> None:
         """Record that the flush holds back no more writes."""
         self.hand_overs += self.has_handed_over
-        self.held_s, self.has_handed_over = 0.0, False
+        self.held_s = 0.0
+        self.has_handed_over = False
 
     def longest_s(self, now: float) -> float:
         """Return the length of the longest recent stall, or 0.

@@ -122,7 +122,8 @@ def _history_id(member: Member) -> Iterator[Family]:
 
 def _known_peers(member: Member) -> Family:
     """Return the metric with value 1 for each member, including this one, and 0 for each removed member."""
-    known, membership = family("etcd_network_known_peers"), member.state.membership
+    known = family("etcd_network_known_peers")
+    membership = member.state.membership
     remotes = dict.fromkeys(membership.removed_ids, 0) | {one.id: 1 for one in membership.members}
     for remote, value in sorted(remotes.items()):
         known.add(value, labels(Local=f"{member.member_id:x}", Remote=f"{remote:x}"))
@@ -159,7 +160,8 @@ def _applying(member: Member) -> Iterator[Family]:
 
 def _scheduler(member: Member) -> Iterator[Family]:
     yield times("etcdpy_event_loop_delay_seconds", member.metrics.loop_delays_s)
-    backlog, busy = family("etcdpy_scheduler_backlog"), family("etcdpy_scheduler_busy_seconds_total")
+    backlog = family("etcdpy_scheduler_backlog")
+    busy = family("etcdpy_scheduler_busy_seconds_total")
     for work in member.scheduler.kinds:
         backlog.add(work.backlog(), labels(kind=work.name))
         busy.add(work.busy_s, labels(kind=work.name))
@@ -205,7 +207,8 @@ def _mvcc(member: Member) -> Iterator[Family]:
 
 
 def _compaction(member: Member, unix_s: float) -> Iterator[Family]:
-    counters, prefix = member.state.store.metrics, "etcd_debugging_mvcc_"
+    counters = member.state.store.metrics
+    prefix = "etcd_debugging_mvcc_"
     ended_at = counters.compaction_ended_at
     last = 0 if ended_at is None else int(unix_s - (member.clock() - ended_at))
     yield single(prefix + "db_compaction_keys_total", counters.compacted_records)
@@ -218,14 +221,16 @@ def _compaction(member: Member, unix_s: float) -> Iterator[Family]:
 
 
 def _watching(member: Member) -> Iterator[Family]:
-    hub, prefix = member.state.hub, "etcd_debugging_mvcc_"
+    hub = member.state.hub
+    prefix = "etcd_debugging_mvcc_"
     yield single(prefix + "events_total", hub.delivered_events)
     # Always 0: a slow watcher stores only its revision, not pending events.
     yield single(prefix + "pending_events_total", 0)
     yield single(prefix + "watch_stream_total", hub.streams)
     yield single(prefix + "watcher_total", hub.synced_watchers + hub.slow_watchers)
     yield single(prefix + "slow_watcher_total", hub.slow_watchers)
-    sending, prefix = member.metrics.watching, "etcd_debugging_server_watch_send_loop_"
+    sending = member.metrics.watching
+    prefix = "etcd_debugging_server_watch_send_loop_"
     yield times(prefix + "control_stream_duration_seconds", sending.controls_s)
     yield times(prefix + "progress_duration_seconds", sending.intervals_s)
     yield times(prefix + "watch_stream_duration_per_event_seconds", sending.events_s)
@@ -233,7 +238,8 @@ def _watching(member: Member) -> Iterator[Family]:
 
 
 def _leases(member: Member) -> Iterator[Family]:
-    counters, prefix = member.state.lessor.metrics, "etcd_debugging_lease_"
+    counters = member.state.lessor.metrics
+    prefix = "etcd_debugging_lease_"
     yield single(prefix + "granted_total", counters.granted)
     yield single(prefix + "revoked_total", counters.revoked)
     yield single(prefix + "renewed_total", counters.renewed)
@@ -250,7 +256,8 @@ def _without_time(count: int, bounds: tuple[float, ...]) -> Histogram:
 
 def _backend(member: Member) -> Iterator[Family]:
     backend = member.state.backend
-    counters, prefix = backend.metrics, "etcd_debugging_disk_backend_commit_"
+    counters = backend.metrics
+    prefix = "etcd_debugging_disk_backend_commit_"
     no_time = _without_time(counters.commits_s.count, _COMMIT_BOUNDS)
     yield times("etcd_disk_backend_commit_duration_seconds", counters.commits_s)
     yield times(prefix + "rebalance_duration_seconds", no_time)
@@ -267,7 +274,9 @@ def _backend(member: Member) -> Iterator[Family]:
 
 
 def _damage(member: Member, background: BackgroundTasks) -> Iterator[Family]:
-    damage, repair, scrubber = member.state.damage, background.repair, background.scrubber
+    damage = member.state.damage
+    repair = background.repair
+    scrubber = background.scrubber
     yield single("etcdpy_db_damaged", int(damage.is_found))
     yield single("etcdpy_db_halted", int(damage.is_halted))
     yield single("etcdpy_db_last_copy", int(damage.is_last_copy))
@@ -297,7 +306,9 @@ def _space(space: Space) -> Iterator[Family]:
 
 
 def _log(member: Member, storage: RaftStorage) -> Iterator[Family]:
-    log, files, counters = storage.log_metrics, storage.files_metrics, member.metrics
+    log = storage.log_metrics
+    files = storage.files_metrics
+    counters = member.metrics
     yield times("etcd_disk_wal_fsync_duration_seconds", log.syncs_s)
     yield times("etcd_disk_wal_write_duration_seconds", log.writes_s)
     yield single("etcd_disk_wal_write_bytes_total", log.written_bytes)

@@ -38,8 +38,11 @@ class StatusReport:
 
     def encoded(self) -> bytes:
         """Return the serialized StatusResponse without its header."""
-        member, state = self._member, self._member.state
-        node, backend, membership = member.node, state.backend, state.membership
+        member = self._member
+        state = self._member.state
+        node = member.node
+        backend = state.backend
+        membership = state.membership
         values: tuple[object, ...] = (
             node.leader,
             node.term,
@@ -60,7 +63,8 @@ class StatusReport:
         return self._encoded
 
     def _message(self) -> pb.StatusResponse:
-        member, state = self._member, self._member.state
+        member = self._member
+        state = self._member.state
         errors = [] if member.leader_id else ["etcdserver: no leader"]
         response = pb.StatusResponse(
             version=ETCD_VERSION,

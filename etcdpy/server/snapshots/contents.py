@@ -20,8 +20,10 @@ if TYPE_CHECKING:
     from etcdpy.storage.backend import Reader
     from etcdpy.storage.backend.long_keys import Row
 
-CONSISTENT_INDEX, TERM = b"consistent_index", b"term"
-CONF_STATE, STORAGE_VERSION = b"confState", b"storageVersion"
+CONSISTENT_INDEX = b"consistent_index"
+TERM = b"term"
+CONF_STATE = b"confState"
+STORAGE_VERSION = b"storageVersion"
 FIRST_WITH_STORAGE_VERSION = Version(3, 6)
 
 

@@ -186,7 +186,8 @@ class _Holes:
 
     def __init__(self, data: mmap.mmap) -> None:
         self._data = data
-        self._start = self._end = 0
+        self._start = 0
+        self._end = 0
 
     def add(self, start: int, end: int) -> None:
         """Mark a byte range as no longer needed. Adjacent ranges are merged and freed together."""
@@ -197,7 +198,8 @@ class _Holes:
 
     def _free(self) -> None:
         # Align to system pages, which may be larger than the file's pages.
-        start, end = self._start + -self._start % mmap.PAGESIZE, self._end - self._end % mmap.PAGESIZE
+        start = self._start + -self._start % mmap.PAGESIZE
+        end = self._end - self._end % mmap.PAGESIZE
         if start < end and sys.platform == "linux":
             with suppress(OSError):
                 self._data.madvise(mmap.MADV_REMOVE, start, end - start)

@@ -29,7 +29,8 @@ TURN_S = 10.0
 # client snapshot starts while other snapshots are open.
 OVERLAP_S_MAX = 60.0
 # Space is low if less than `SHORT_SHARE` of the quota is free, and almost exhausted below `LAST_SHARE`.
-SHORT_SHARE, LAST_SHARE = 0.2, 0.05
+SHORT_SHARE = 0.2
+LAST_SHARE = 0.05
 
 
 class PausedCompaction:
@@ -39,7 +40,8 @@ class PausedCompaction:
         self._state = state
         self._writable_bytes = writable_bytes
         self._revision = state.store.compactor.revision
-        self._since = self._paused_at = now
+        self._since = now
+        self._paused_at = now
         self._quota_room_before = self._quota_room()
         self._writable_before = self._writable_bytes()
 

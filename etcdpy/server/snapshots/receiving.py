@@ -129,7 +129,8 @@ def _convert(
 
 def _copy_small_buckets(reader: bolt.BoltFile, backend: Backend) -> list[int]:
     """Copy all buckets except `key`. Return the lease IDs."""
-    known, leases = reader.buckets(), []
+    known = reader.buckets()
+    leases = []
     for bucket in ETCD_BUCKETS:
         if NAMES[bucket] in known and bucket is not Bucket.KEY:
             for key, value in reader.items(NAMES[bucket]):

@@ -111,7 +111,8 @@ class SnapshotSender:
         """Start a snapshot for the waiting followers, or for the clients if no follower is waiting."""
         if self._preparation is not None or not (self._followers or self._clients) or self._compacts_first():
             return
-        is_for_followers, has_extension = bool(self._followers), False
+        is_for_followers = bool(self._followers)
+        has_extension = False
         if is_for_followers:
             callers, self._followers = self._followers, []
         else:
@@ -128,7 +129,8 @@ class SnapshotSender:
             has_extension=has_extension,
         )
         self._open.append(snapshot)
-        self._preparation = preparation = _Preparation(snapshot, callers)
+        preparation = _Preparation(snapshot, callers)
+        self._preparation = preparation
 
         def flushed(error: BackendError | None) -> None:
             if error is not None:
@@ -195,7 +197,8 @@ class SnapshotSender:
         if preparation is not self._preparation:
             return
         self._preparation = None
-        member, snapshot = self._member, preparation.snapshot
+        member = self._member
+        snapshot = preparation.snapshot
         self._timer.call_later(0, self._begin_next)
         if error is not None:
             if preparation.steps is not None:
@@ -221,7 +224,9 @@ class SnapshotSender:
         self._is_checking = False
         member = self._member
         if member.is_stopped:
-            waiting, self._clients, self._followers = self._clients + self._followers, [], []
+            waiting = self._clients + self._followers
+            self._clients = []
+            self._followers = []
             _fail(waiting, Stopped())
             if self._preparation is not None:
                 self._end(self._preparation, Stopped())
@@ -231,9 +236,8 @@ class SnapshotSender:
         if self._paused is not None and self._paused.is_over(now):
             self._paused = None
         if self._still_open() and member.state.store.compactor.is_pending:
-            self._paused = paused = self._paused or PausedCompaction(
-                member.state, self._writable_bytes, member.clock()
-            )
+            paused = self._paused or PausedCompaction(member.state, self._writable_bytes, member.clock())
+            self._paused = paused
             for snapshot in self._open:
                 reason = paused.reason_to_abort(snapshot, now)
                 if reason is not None:

@@ -172,7 +172,8 @@ class OpenSnapshot:
         """Yield the file in chunks, some of which are empty. Call `check` before each chunk."""
         yield self.layout.encode()
         yield from self._copied
-        builder, records = self._builder.fork(encode=True), 0
+        builder = self._builder.fork(encode=True)
+        records = 0
         try:
             for rows in _row_lists(self._read_records):
                 records += len(rows)
@@ -214,7 +215,8 @@ class SnapshotReader:
         self.revision = snapshot.revision
         self.version = snapshot.version
         self.records_page = snapshot.records_page
-        self.size_bytes = self._unencoded_bytes = snapshot.layout.size_bytes
+        self.size_bytes = snapshot.layout.size_bytes
+        self._unencoded_bytes = self.size_bytes
         snapshot.readers += 1
 
     def read(self, size: int, /) -> bytes:
@@ -237,7 +239,8 @@ class SnapshotReader:
 
     def _encode_piece(self, snapshot: OpenSnapshot) -> None:
         snapshot.check()
-        self._piece, self._offset = next(self._pieces), 0
+        self._piece = next(self._pieces)
+        self._offset = 0
         self._unencoded_bytes -= len(self._piece)
         if self._unencoded_bytes <= 0:
             assert next(self._pieces, None) is None, (

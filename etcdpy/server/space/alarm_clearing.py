@@ -68,7 +68,8 @@ class AlarmClearing:
         self._logged: dict[tuple[int, int], str] = {}
 
     def tick(self, now: float) -> None:
-        member, state = self._member, self._member.state
+        member = self._member
+        state = self._member.state
         if not state.alarms.active:
             self._room_since = None
             self._logged.clear()
@@ -91,7 +92,8 @@ class AlarmClearing:
 
     def _has_room(self, size_bytes: int) -> bool:
         """Return whether the cause of this member's alarm is resolved, given this database size."""
-        state, cause = self._member.state, self._alarm.cause
+        state = self._member.state
+        cause = self._alarm.cause
         if cause is Cause.VOLUME:
             is_settled = not state.store.compactor.is_pending
             return (
@@ -163,7 +165,8 @@ class AlarmClearing:
     def _cleared(self, result: Result) -> None:
         self._end()
         if result.error is None:
-            state, self._room_since = self._member.state, None
+            state = self._member.state
+            self._room_since = None
             self._actions.record(
                 Action.CLEAR_ALARM,
                 "every reachable member has enough free space",

@@ -116,8 +116,10 @@ class AutoDefragmentation:
 
     def _reason(self) -> str:
         """Return why a defragmentation is due, or "" if it is not."""
-        backend, quota = self._member.state.backend, self._member.state.quota.limit_bytes
-        size, gain = backend.quota_bytes, backend.quota_bytes - backend.live_bytes
+        backend = self._member.state.backend
+        quota = self._member.state.quota.limit_bytes
+        size = backend.quota_bytes
+        gain = backend.quota_bytes - backend.live_bytes
         if self._is_urgent() or (0 < NEAR_QUOTA_SHARE * quota <= size and gain >= QUOTA_SHARE_MIN * quota):
             return (
                 f"the database is at {size / quota:.0%} of its quota, and {human_bytes(gain)} of it are free"
@@ -130,7 +132,9 @@ class AutoDefragmentation:
     def _is_urgent(self) -> bool:
         """Return whether reclaimable space is all that keeps the database over `ROOM_SHARE` of its quota."""
         state = self._member.state
-        size, live, quota = state.backend.quota_bytes, state.backend.live_bytes, state.quota.limit_bytes
+        size = state.backend.quota_bytes
+        live = state.backend.live_bytes
+        quota = state.quota.limit_bytes
         if has_room(size, quota):
             return False
         if state.alarms.is_active(NOSPACE):
@@ -158,7 +162,8 @@ class AutoDefragmentation:
         return not (is_compacting or self._transfers.running or state.backend.is_defragmenting)
 
     def _start(self, reports: Mapping[int, SpaceReport | None]) -> None:
-        member, reason = self._member, self._reason()
+        member = self._member
+        reason = self._reason()
         # While writes are rejected, waiting for the other members would only prolong the outage.
         must_wait = not member.state.alarms.is_active(NOSPACE) and any(
             report is not None and report.is_defragmenting for report in reports.values()
@@ -173,7 +178,8 @@ class AutoDefragmentation:
 
     def _end(self, started_at: float, error: BackendError | None) -> None:
         now = self._member.clock()
-        self.is_busy, self._due_since = False, None
+        self.is_busy = False
+        self._due_since = None
         if error is None:
             self.finished_at = now
         self._pause_s = min(max(2 * self._pause_s, PAUSE_S_MIN * self._scale), PAUSE_S_MAX * self._scale)

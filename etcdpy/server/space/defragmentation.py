@@ -20,7 +20,9 @@ def defragment(
     backend: Backend, log: Logger, clock: Callable[[], float], done: Callable[[BackendError | None], None]
 ) -> None:
     """Flush all writes, then copy the database to a new file without unused pages."""
-    size_before, in_use_before, started = backend.quota_bytes, backend.live_bytes, clock()
+    size_before = backend.quota_bytes
+    in_use_before = backend.live_bytes
+    started = clock()
 
     def begin(error: BackendError | None) -> None:
         if error is not None:
@@ -64,7 +66,8 @@ def is_worthwhile(backend: Backend, log: Logger, threshold_megabytes: int) -> bo
 
 
 def _sizes(backend: Backend) -> dict[str, object]:
-    size, in_use = backend.quota_bytes, backend.live_bytes
+    size = backend.quota_bytes
+    in_use = backend.live_bytes
     return {
         "current-db-size-bytes": size,
         "current-db-size": human_bytes(size),

@@ -46,16 +46,19 @@ class HistoryLimit:
         self._current_store = current_store
         self._search: HistorySearch | None = None
         self._job: Job | None = None
-        self._is_running = self._is_counted = False
+        self._is_running = False
+        self._is_counted = False
         self.is_known = True
 
     def room_bytes(self, volume_bytes: int, log_bytes: int) -> int | None:
         """Return how many more bytes the database may grow by, or None if the limit does not apply."""
-        backend, limit = self._current_store().backend, database_bytes_max(volume_bytes, log_bytes)
+        backend = self._current_store().backend
+        limit = database_bytes_max(volume_bytes, log_bytes)
         if volume_bytes < VOLUME_SEGMENTS_MIN * log_bytes or backend.size_bytes < MEASURE_SHARE * limit:
             self.is_known = True
             return None
-        history, live = self._measure(volume_bytes), backend.live_bytes
+        history = self._measure(volume_bytes)
+        live = backend.live_bytes
         self.is_known = self._is_counted
         if history < HISTORY_SHARE_MIN * live or live - history > COPY_SHARE * volume_bytes:
             return None
@@ -63,9 +66,11 @@ class HistoryLimit:
 
     def _measure(self, volume_bytes: int) -> int:
         """Return the bytes of history counted so far, and schedule the counting of newer revisions."""
-        store, search = self._current_store(), self._search
+        store = self._current_store()
+        search = self._search
         if search is None or not search.is_for(store):
-            search = self._search = HistorySearch(store, volume_bytes)
+            search = HistorySearch(store, volume_bytes)
+            self._search = search
             self._is_counted = False
         elif not self._is_running and search.last_revision < store.revision:
             search.extend()

@@ -92,7 +92,8 @@ class OwnAlarm:
 
     def cause_at(self, index: int) -> Cause:
         """Return the cause for the database that repairs this one and ends at `index`, or NONE if unknown."""
-        member, node = self._member, self._member.node
+        member = self._member
+        node = self._member.node
         first = max(member.applied_index, member.state.backend.consistent_index) + 1
         is_intact = all(finding.is_record for finding in member.state.damage.findings)
         if not is_intact or first < node.first_index or index - first >= SKIPPED_ENTRIES_MAX:
@@ -116,7 +117,8 @@ class OwnAlarm:
         if self.is_raising:
             return
         self.is_raising = True
-        root, request = self._member.state.auth.root, self._request(AlarmRequest.ACTIVATE).SerializeToString()
+        root = self._member.state.auth.root
+        request = self._request(AlarmRequest.ACTIVATE).SerializeToString()
 
         def encode(request_id: int) -> bytes:
             own_id = (self._id_prefix + cause) << LOW_BITS | request_id % (1 << LOW_BITS)

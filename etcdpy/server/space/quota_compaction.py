@@ -82,12 +82,14 @@ class HistorySearch:
 
     def step(self, rows_max: int) -> bool:
         """Read a page of links and their records. Return whether there are more."""
-        backend, budget = self.store.backend, StepBudget(bytes_max=STEP_BYTES)
+        backend = self.store.backend
+        budget = StepBudget(bytes_max=STEP_BYTES)
         rows, next_start = backend.page(
             Bucket.LINKS, self._position, encode_main(self.last_revision + 1), rows_max
         )
         for revision, replaced in rows:
-            self._revision, freed_before = main_of(revision), self.freed_bytes
+            self._revision = main_of(revision)
+            freed_before = self.freed_bytes
             self._count(replaced[:REVISION_BYTES])
             if self._count(revision + TOMBSTONE_MARK):  # a tombstone is only removed by a later compaction
                 self._revision = min(self._revision + 1, self.last_revision)
@@ -141,14 +143,17 @@ class QuotaCompaction:
             self._sizes.popleft()
         if self._is_busy or now < self._paused_until or not self._is_due():
             return
-        self._is_busy, self._started_at = True, now
+        self._is_busy = True
+        self._started_at = now
         compact_revision = state.store.compact_revision
         # Flush first: the size reflects the last compaction only after a flush.
         state.backend.flush(lambda error: self._begin(compact_revision, error))
 
     def _is_due(self) -> bool:
-        member, state = self._member, self._member.state
-        live, quota = state.backend.live_bytes, state.quota.limit_bytes
+        member = self._member
+        state = self._member.state
+        live = state.backend.live_bytes
+        quota = state.quota.limit_bytes
         if quota < 0 or not member.leader_id or state.store.compactor.is_pending:
             return False
         if (state.store.revision, self._is_refusing()) == self._fruitless:
@@ -178,10 +183,12 @@ class QuotaCompaction:
         return int(state.backend.live_bytes - share * state.quota.limit_bytes)
 
     def _step(self) -> bool:
-        search, store = self._search, self._member.state.store
+        search = self._search
+        store = self._member.state.store
         assert search is not None, "no search is running"
         if not search.is_for(store):
-            self._search, self._is_busy = None, False
+            self._search = None
+            self._is_busy = False
             return False
         try:
             if search.step(self._member.scheduler.rows_max):
@@ -196,8 +203,11 @@ class QuotaCompaction:
         return False
 
     def _propose(self, search: HistorySearch) -> None:
-        member, state = self._member, self._member.state
-        live, quota, history = state.backend.live_bytes, state.quota.limit_bytes, search.freed_bytes
+        member = self._member
+        state = self._member.state
+        live = state.backend.live_bytes
+        quota = state.quota.limit_bytes
+        history = search.freed_bytes
         is_refusing = self._is_refusing()
         necessary = self._excess_bytes(RESUME_SHARE if is_refusing else SAFE_SHARE)
         wanted = min(self._excess_bytes(TARGET_SHARE), max(history // 2, necessary), history)

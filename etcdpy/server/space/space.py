@@ -46,7 +46,8 @@ class Space:
         self._member = member
         scale = platform.limits.maintenance_time_scale
         self._log_metrics = storage.log_metrics
-        self._measure_at, self._measure_at_bytes = 0.0, 0
+        self._measure_at = 0.0
+        self._measure_at_bytes = 0
         self.actions = Actions(member.log, on_action)
         self.alarm = OwnAlarm(member)
         self.allowance = AccountAllowance(member)
@@ -82,7 +83,8 @@ class Space:
         return self.volumes.writable_bytes is None and not is_alarmed and not state.backend.is_defragmenting
 
     def _is_short(self) -> bool:
-        state, writable = self._member.state, self.volumes.writable_bytes
+        state = self._member.state
+        writable = self.volumes.writable_bytes
         is_near_quota = 0 < state.quota.limit_bytes < state.backend.quota_bytes + SHORT_BYTES
         return is_near_quota or (writable is not None and writable < SHORT_BYTES)
 

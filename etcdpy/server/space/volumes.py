@@ -45,7 +45,8 @@ if TYPE_CHECKING:
     from etcdpy.server.space.own_alarm import OwnAlarm
     from etcdpy.storage.backend.volume import Volume
 
-DATA, WAL = "data", "wal"
+DATA = "data"
+WAL = "wal"
 # Repeat the warning at this interval, and whenever the free space has halved.
 WARNING_S = 600.0
 # Fraction of the last WAL segment that is reserved for deletes and compactions during an alarm.
@@ -169,7 +170,8 @@ class VolumeMonitor:
 
     def admit(self, request: SizedRequest) -> bool:
         """Return whether a new request fits on the disk. Propose the NOSPACE alarm if it does not."""
-        size, writable = estimate_size(request), self.writable_bytes
+        size = estimate_size(request)
+        writable = self.writable_bytes
         if not size:
             return True
         if self._is_short_member_alarmed():
@@ -188,7 +190,8 @@ class VolumeMonitor:
 
     def check_delete(self, request: DeletingRequest) -> None:
         """Raise NoRoomToDelete if a request would fill the volumes of members that the quorum needs."""
-        state, data = self._member.state, self.by_name.get(DATA)
+        state = self._member.state
+        data = self.by_name.get(DATA)
         if data is None or (
             self.writable_bytes is None and state.store.counts.total * AMPLE_KEY_BYTES < data.available_bytes
         ):
@@ -207,7 +210,8 @@ class VolumeMonitor:
 
         The reserve counts as free.
         """
-        backend, data = self._member.state.backend, self.by_name.get(DATA)
+        backend = self._member.state.backend
+        data = self.by_name.get(DATA)
         if data is None or backend.lack_of_room is not None:
             return 0
         return data.available_bytes + backend.size_bytes - backend.size_in_use_bytes - backend.growth_bytes
@@ -219,16 +223,20 @@ class VolumeMonitor:
         """
         found = {name: self._volume_of(directory) for name, directory in self._directories.items()}
         self.by_name = {name: volume for name, volume in found.items() if volume is not None}
-        data, wal = found[DATA], found[WAL]
-        member, backend = self._member, self._member.state.backend
+        data = found[DATA]
+        wal = found[WAL]
+        member = self._member
+        backend = self._member.state.backend
         if backend.lack_of_room is not None:
-            self.writable_bytes, self._copy_gives_way = -1, False
+            self.writable_bytes = -1
+            self._copy_gives_way = False
             return -1
         if data is None or wal is None:
             self.writable_bytes = None
             return None
         reserve = reserve_bytes(data.size_bytes)
-        is_shared, (left, segment) = data.device == wal.device, self._storage.segment_room
+        is_shared = data.device == wal.device
+        (left, segment) = self._storage.segment_room
         history_room = self._history_limit.room_bytes(data.size_bytes, segment if is_shared else 0)
         history_room = sys.maxsize if history_room is None else history_room
         if min(data.available_bytes, wal.available_bytes, history_room) > PLENTY_BYTES:
@@ -261,8 +269,10 @@ class VolumeMonitor:
 
     def _check_sizes(self, data: Volume, wal: Volume) -> None:
         """Set `needs_log_trimmed`. On the first call, also warn if a volume is too small."""
-        member, segment = self._member, self._storage.segment_room[1]
-        is_shared, quota = data.device == wal.device, member.state.quota.limit_bytes
+        member = self._member
+        segment = self._storage.segment_room[1]
+        is_shared = data.device == wal.device
+        quota = member.state.quota.limit_bytes
         copy = min(member.state.backend.size_bytes, COPY_SHARE * data.size_bytes) if is_shared else 0
         self.needs_log_trimmed = wal.available_bytes - copy < FREE_SEGMENTS_MIN * segment
         if self._are_sizes_checked:
@@ -286,7 +296,8 @@ class VolumeMonitor:
             )
 
     def _warn(self, now: float) -> None:
-        quota, segment = self._member.state.quota.limit_bytes, self._storage.segment_room[1]
+        quota = self._member.state.quota.limit_bytes
+        segment = self._storage.segment_room[1]
         for name, volume in self.by_name.items():
             free = volume.available_bytes
             is_low = is_volume_low(volume.size_bytes, free, quota)
@@ -319,7 +330,9 @@ class VolumeMonitor:
 
         Its defragmentation may take the space of its next WAL segment.
         """
-        member, backend, active = self._member, self._member.state.backend, self._member.state.alarms.active
+        member = self._member
+        backend = self._member.state.backend
+        active = self._member.state.alarms.active
         if not active:
             return False
         limits = dict(self._peer_limits)
@@ -334,8 +347,10 @@ class VolumeMonitor:
         Args:
             growth_bytes: the expected growth of every member's database file.
         """
-        member, active_since = self._member, self._peers.transport.active_since
-        voters, size = member.node.conf_state.voters, member.state.backend.size_bytes + growth_bytes
+        member = self._member
+        active_since = self._peers.transport.active_since
+        voters = member.node.conf_state.voters
+        size = member.state.backend.size_bytes + growth_bytes
         others = sum(
             active_since(voter) is not None and size <= self._peer_limits.get(voter, size)
             for voter in voters

@@ -39,7 +39,8 @@ class WaitingFlush:
                 self._log.info("database writes have resumed")
             return
         if self._tried_at is None:
-            self._tried_at = self._needed_at = now
+            self._tried_at = now
+            self._needed_at = now
             self._tried_with_bytes = available_bytes
             self._log.warn("cannot write the database; reads continue", error=backend.lack_of_room)
         if is_needed:
@@ -47,5 +48,6 @@ class WaitingFlush:
         if now - self._needed_at > UNNEEDED_S_MAX:
             backend.stop_waiting()
         elif available_bytes >= self._tried_with_bytes + SPARE_BYTES or now - self._tried_at >= RETRY_S:
-            self._tried_at, self._tried_with_bytes = now, available_bytes
+            self._tried_at = now
+            self._tried_with_bytes = available_bytes
             backend.retry_flush()

@@ -268,7 +268,9 @@ def _open_parts(
     config: Config, log: Logger, cluster: Cluster | None, platform: Platform, opened: ExitStack
 ) -> MemberParts:
     where = layout(config)
-    files, databases, limits = platform.files, platform.databases, platform.limits
+    files = platform.files
+    databases = platform.databases
+    limits = platform.limits
     is_new = not wal.exists(where.wal_dir, files=files)
     if is_new:
         assert cluster is not None, f"no data in {where.wal_dir}, and no cluster to found or join"
@@ -423,7 +425,8 @@ def _open_history_id(
     for entry in entries():
         if entry.index > backend.consistent_index or is_request(entry):
             break
-        index, term = entry.index, entry.term
+        index = entry.index
+        term = entry.term
     # If these differ, the database has applied either a request or entries that are missing from the WAL. The
     # missing entries may have been requests.
     history_id.is_deriving = (index, term) == (backend.consistent_index, backend.consistent_term)
@@ -455,7 +458,8 @@ def check_no_database(where: Layout, databases: Databases) -> None:
 def _check_version(state: State) -> None:
     """Reject data from a newer cluster version, because this release might misinterpret it."""
     membership = state.membership
-    own, found = Version.parse(ETCD_VERSION), membership.cluster_version
+    own = Version.parse(ETCD_VERSION)
+    found = membership.cluster_version
     if found is not None and membership.downgrade is None and found > Version(own.major, own.minor):
         raise DataDirectoryError(
             "invalid downgrade; server version is lower than determined cluster version "
@@ -662,7 +666,8 @@ def restored_snapshot(recovered: wal.Recovered) -> WireSnapshot | None:
     The entries before that snapshot only add the members. They must not pass for the whole log, or this
     member and those that it sends them to would lack the restored data.
     """
-    record, state = recovered.next_snapshot, recovered.hard_state
+    record = recovered.next_snapshot
+    state = recovered.hard_state
     if record is None or record.term != BOOTSTRAP_TERM or state is None or state.commit < record.index:
         return None
     entries = raft_codec.decode_entries(recovered.encoded[: record.index])
@@ -699,7 +704,8 @@ def _check_log_end(log: wal.Log, backend: Backend, where: Layout) -> None:
     have the missing entries. etcd only checks this with --force-new-cluster; without that flag, a single etcd
     member in this state starts but never completes a write.
     """
-    applied, last = backend.consistent_index, log.last_index
+    applied = backend.consistent_index
+    last = log.last_index
     if applied > last:
         raise DataDirectoryError(
             f"adjusted commit index {applied} exceeds the last WAL entry index {last}: {log.directory} has "

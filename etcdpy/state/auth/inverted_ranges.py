@@ -54,7 +54,9 @@ class PermissionTree:
         return False
 
     def _insert(self, begin: bytes, end: RangeEnd) -> None:
-        parent, side, current = None, 0, self._root
+        parent = None
+        side = 0
+        current = self._root
         while current is not None:
             parent = current
             side = int((begin, end) >= (current.begin, current.end))
@@ -74,7 +76,8 @@ class PermissionTree:
             side = int(parent is grandparent.children[1])
             uncle = grandparent.children[1 - side]
             if uncle is not None and uncle.is_red:
-                parent.is_red = uncle.is_red = False
+                parent.is_red = False
+                uncle.is_red = False
                 grandparent.is_red = True
                 node = grandparent
                 continue
@@ -91,7 +94,8 @@ class PermissionTree:
         """Rotate a subtree: move `node` down toward `side`, and move its child on the other side up."""
         child = node.children[1 - side]
         assert child is not None, "no child to move up"
-        moved = node.children[1 - side] = child.children[side]
+        moved = child.children[side]
+        node.children[1 - side] = moved
         if moved is not None:
             moved.parent = node
         child.parent = node.parent

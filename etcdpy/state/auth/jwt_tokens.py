@@ -117,7 +117,8 @@ class JwtTokens(Tokens):
             return None
         if not isinstance(claims, dict) or not self._is_valid_now(claims):
             return None
-        username, signed_at = claims.get("username"), _number(claims.get("revision"))
+        username = claims.get("username")
+        signed_at = _number(claims.get("revision"))
         if not isinstance(username, str) or signed_at is None:
             return None
         return AuthInfo(username, max(int(signed_at), 0), str(claims.get(_PASSWORD_ID, "")))

@@ -15,7 +15,8 @@ from etcdpy.state.auth.errors import NoPasswordUser, PasswordTooLong
 
 PASSWORD_BYTES_MAX: Final = 72
 COST_DEFAULT: Final = 10
-COST_MIN, COST_MAX = 4, 31
+COST_MIN = 4
+COST_MAX = 31
 # The bcrypt revision that Go writes. Hashes of all revisions can be verified.
 _REVISION: Final = b"2a"
 _SALT_AND_HASH_LETTERS: Final = 53

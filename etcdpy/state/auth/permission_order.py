@@ -36,7 +36,8 @@ def sort_permissions(permissions: Iterable[Permission]) -> list[Permission]:
 
 
 def _sort(items: list[Permission], start: int, end: int) -> None:
-    is_balanced = is_partitioned = True
+    is_balanced = True
+    is_partitioned = True
     while end - start > INSERTION_MAX:
         if not is_balanced:
             _scatter(items, start, end)
@@ -69,7 +70,8 @@ def _partition(
     """
     _swap(items, start, pivot)
     key = items[start].key
-    left, right = start + 1, end - 1
+    left = start + 1
+    right = end - 1
     is_partitioned = True
     while True:
         while left <= right and goes_left(items[left].key, key):
@@ -79,7 +81,8 @@ def _partition(
         if left > right:
             return right, is_partitioned
         _swap(items, left, right)
-        left, right = left + 1, right - 1
+        left = left + 1
+        right = right - 1
         is_partitioned = False
 
 
@@ -95,7 +98,8 @@ def _median(items: list[Permission], places: list[int]) -> tuple[int, bool]:
 
 def _scatter(items: list[Permission], start: int, end: int) -> None:
     """Swap the three middle elements with elements chosen by Go's deterministic pseudo-random generator."""
-    random = size = end - start
+    random = end - start
+    size = random
     for place in range(start + size // 4 * 2 - 1, start + size // 4 * 2 + 2):
         random ^= random << 13 & _WORD
         random ^= random >> 7

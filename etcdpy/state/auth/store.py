@@ -53,7 +53,8 @@ ROOT: Final = "root"
 
 _ROOT: Final = ROOT.encode()
 
-ENABLED_KEY, REVISION_KEY = b"authEnabled", b"authRevision"
+ENABLED_KEY = b"authEnabled"
+REVISION_KEY = b"authRevision"
 FIRST_REVISION: Final = 1
 _BEARER: Final = "Bearer "
 _READING = (Permission.READ, Permission.READWRITE)
@@ -240,7 +241,8 @@ class AuthStore:
             return None
         permitted = self._permitted.get(info.username)
         if permitted is None:
-            permitted = self._permitted[info.username] = self._permissions_of(user)
+            permitted = self._permissions_of(user)
+            self._permitted[info.username] = permitted
         return permitted
 
     def _permissions_of(self, user: User) -> tuple[KeyRanges, KeyRanges]:

@@ -218,7 +218,8 @@ def url_difference(
         resolve: replaces a URL's host name (except `localhost`) with its IP address, or raises OSError. It is
             called only if the lists differ as strings.
     """
-    left, right = sorted(left), sorted(right)
+    left = sorted(left)
+    right = sorted(right)
     if len(left) != len(right):
         return f"len({quote_list(left)}) != len({quote_list(right)})"
     if left == right:

@@ -27,8 +27,11 @@ from etcdpy.state.cluster.version import Version
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-MEMBERS, REMOVED, VERSION = "members", "removed_members", "version"
-RAFT_ATTRIBUTES, ATTRIBUTES = "raftAttributes", "attributes"
+MEMBERS = "members"
+REMOVED = "removed_members"
+VERSION = "version"
+RAFT_ATTRIBUTES = "raftAttributes"
+ATTRIBUTES = "attributes"
 
 
 class MalformedStore(ValueError):

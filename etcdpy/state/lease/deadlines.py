@@ -51,7 +51,9 @@ class Deadlines:
     def clear(self) -> None:
         """Remove all deadlines. Each later change frees a few entries, because freeing them all is slow."""
         self._cleared_heaps += [heap for heap in (self._heap, self._old_heap) if heap]
-        self._heap, self._old_heap, self._serial_by_lease = [], [], {}
+        self._heap = []
+        self._old_heap = []
+        self._serial_by_lease = {}
 
     def has_due(self, now: float) -> bool:
         """Return whether the earliest entry, valid or not, is due at `now`."""
@@ -67,11 +69,14 @@ class Deadlines:
         return lease_id
 
     def _first_heap(self) -> list[tuple[float, int, int]]:
-        heap, old = self._heap, self._old_heap
+        heap = self._heap
+        old = self._old_heap
         return old if old and (not heap or old[0] < heap[0]) else heap
 
     def _maybe_rebuild(self) -> None:
-        cleared, old, serials = self._cleared_heaps, self._old_heap, self._serial_by_lease
+        cleared = self._cleared_heaps
+        old = self._old_heap
+        serials = self._serial_by_lease
         if cleared:
             del cleared[-1][-REBUILD_ENTRIES_PER_CHANGE:]
             if not cleared[-1]:

@@ -113,7 +113,8 @@ class Lease:
         self.remaining_ttl = remaining_ttl
         self.ends_at = NEVER
         self.stall_mark = 0.0
-        self.timed_in = self.expired_in = -1
+        self.timed_in = -1
+        self.expired_in = -1
         self.keys: dict[bytes, None] = {}
 
     @property
@@ -317,7 +318,8 @@ class Lessor:
         timing = self._timing
         if self.is_primary and lease.timed_in != timing.promotion:
             # Set the deadline now, because it would otherwise be derived from the new `remaining_ttl`.
-            lease.timed_in, lease.stall_mark = timing.promotion, 0.0
+            lease.timed_in = timing.promotion
+            lease.stall_mark = 0.0
             lease.ends_at = timing.resumed_at + lease.next_ttl
         lease.remaining_ttl = remaining
         if persist:
@@ -382,7 +384,8 @@ class Lessor:
         if not self.is_primary:
             return []
         self._queue_some(now)
-        due, deadlines = now - grace_s, self._deadlines
+        due = now - grace_s
+        deadlines = self._deadlines
         found: list[int] = []
         for _ in range(self._rows_max):
             if len(found) >= limit or not deadlines.has_due(due):

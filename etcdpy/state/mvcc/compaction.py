@@ -319,7 +319,8 @@ class Compaction:
             else:
                 if stop < end and is_tombstone(stop):
                     self._remove_tombstone(stop, self._peek(stop) or b"")
-                start, stop = stop + AFTER, end
+                start = stop + AFTER
+                stop = end
 
     def _find_survivor(self) -> Iterator[bool]:
         """Determine whether any record up to the compacted revision survives. The hash depends on this."""

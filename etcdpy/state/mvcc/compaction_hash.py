@@ -194,7 +194,9 @@ class CompactionHashJob:
 
     def _add_with_digests(self, rows: list[Row], end: bytes) -> Iterator[bool]:
         """Extend the hash with `rows` and the digests of removed records before `end`, in record order."""
-        added = step_digests = step_bytes = 0
+        added = 0
+        step_digests = 0
+        step_bytes = 0
         while self._digest and self._digest < end:
             record, length, crc = _DIGEST.unpack(self._digest)
             place = bisect_left(rows, (record,), added)
@@ -207,7 +209,8 @@ class CompactionHashJob:
             step_digests += 1
             step_bytes += length
             if step_digests == self._step_rows or step_bytes > PAGE_BYTES:
-                step_digests = step_bytes = 0
+                step_digests = 0
+                step_bytes = 0
                 yield True
         self._value = extend(self._value, joined(rows[added:]))
 

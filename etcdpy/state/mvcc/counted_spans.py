@@ -54,4 +54,6 @@ class CountedSpans:
 
     def clear(self) -> None:
         """Drop all spans."""
-        self._starts, self._ends, self._counts = [], [], []
+        self._starts = []
+        self._ends = []
+        self._counts = []

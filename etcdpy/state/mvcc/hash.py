@@ -90,7 +90,8 @@ class KeepSet:
         if self._position is not None:
             rows, self._position = self._rows.page(_INDEX, self._position, None, rows_max)
             if any(self._is_needed(newest) for _, newest in rows):
-                self._position, self.is_empty = None, False
+                self._position = None
+                self.is_empty = False
         return self._position is not None
 
     def _is_needed(self, newest: bytes) -> bool:

@@ -104,7 +104,8 @@ class IndexScan:
                 self._page_rows = min(4 * self._page_rows, max(self._page_rows, rows_max))
             if now == self._before or not entries or max(entries) < self._before:
                 return _without_tombstones(keys, entries)
-            self._keys, self._entries = keys, entries
+            self._keys = keys
+            self._entries = entries
         return self._follow_links(rows_max)
 
     def take_lookups(self, rows_max: int) -> Lookups | None:
@@ -116,7 +117,8 @@ class IndexScan:
         return partial(_fetch_rows, self.position, self.end, self.fetched_rows, self._before)
 
     def _read_page(self, size: int) -> tuple[list[bytes], list[bytes]]:
-        start, end = self.position, self.end
+        start = self.position
+        end = self.end
         if start is None:
             return [], []
         self.fetched_rows -= size
@@ -136,7 +138,9 @@ class IndexScan:
     def _follow_links(self, rows_max: int) -> tuple[list[bytes], list[bytes]]:
         keys: list[bytes] = []
         entries: list[bytes] = []
-        before, done, budget = self._before, 0, StepBudget(rows_max - self.rows)
+        before = self._before
+        done = 0
+        budget = StepBudget(rows_max - self.rows)
         for newest in self._entries:
             entry: bytes | None = newest
             if newest >= before:

@@ -38,7 +38,8 @@ class _Node(Generic[V]):
     def update_max_end(self) -> None:
         """Recompute `max_end` after a child has changed."""
         largest = self.end
-        left, right = self.left, self.right
+        left = self.left
+        right = self.right
         if left is not None and left.max_end > largest:
             largest = left.max_end
         if right is not None and right.max_end > largest:

@@ -69,7 +69,8 @@ class KeyCounts:
             self._counts.append(int.from_bytes(data, "big"))
         if not self._starts:
             self._build()
-        self._group_segments = size = max(segment_keys_max // GROUP_DIVISOR, 2)
+        size = max(segment_keys_max // GROUP_DIVISOR, 2)
+        self._group_segments = size
         self._sums = [sum(self._counts[first : first + size]) for first in range(0, self.segments, size)]
 
     @property
@@ -189,7 +190,8 @@ class KeyCounts:
 
     def _build(self) -> None:
         """Compute the counts from the index, for a store that is new or was just imported."""
-        self._starts, self._counts = [b""], [0]
+        self._starts = [b""]
+        self._counts = [0]
         for rows in self._backend.pieces(_INDEX, b"", None):
             for key, entry in rows:
                 if len(entry) == TOMBSTONE_BYTES:

@@ -106,7 +106,8 @@ def encode_entry(revision: bytes, create_revision: int, version: int, lease: int
 
 def decode_live_entry(entry: bytes) -> tuple[int, int, int, int]:
     """Return create_revision, version, lease and depth of a live key."""
-    create_revision, version = read_u64(entry, REVISION_BYTES), read_u64(entry, REVISION_BYTES + 8)
+    create_revision = read_u64(entry, REVISION_BYTES)
+    version = read_u64(entry, REVISION_BYTES + 8)
     if len(entry) == LIVE_BYTES:
         return create_revision, version, 0, version
     lease = _LEASE.unpack_from(entry, LIVE_BYTES)[0] if len(entry) >= LEASED_BYTES else 0
@@ -244,7 +245,8 @@ def _find_jump(rows: Rows, depth: int, replaced: bytes) -> bytes:
     target = depth & (depth - 1)
     if not target:
         return b""
-    revision, place = replaced[:REVISION_BYTES], depth - 1
+    revision = replaced[:REVISION_BYTES]
+    place = depth - 1
     while place != target:
         row = rows.get(_LINKS, revision)
         if row is None:
@@ -292,7 +294,8 @@ def follow_links(
         checks_end: raise BackendCorrupt instead of returning None if the links end at a damaged entry.
             No record from `bound` on may have been removed by a compaction.
     """
-    entry, links = newest, 0
+    entry = newest
+    links = 0
     while entry >= bound:
         revision = entry[:REVISION_BYTES]
         row = rows.get(_LINKS, revision)

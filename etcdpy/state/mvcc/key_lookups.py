@@ -88,7 +88,8 @@ class KeyLookups:
         """Add the deletion of a lease's keys."""
         start, end = attachment_bounds(lease_id)
         span = _Span(start, end, True)
-        span.lease_prefix, span.is_written = start, True
+        span.lease_prefix = start
+        span.is_written = True
         span.values_left = UNLIMITED if with_values else 0
         self._spans.append(span)
 
@@ -104,7 +105,8 @@ class KeyLookups:
             rows = _next_rows(span, view)
             for row, entry in rows:
                 size = _look_up(span, row, entry, view)
-                span.start, span.rows_left = row + AFTER, span.rows_left - 1
+                span.start = row + AFTER
+                span.rows_left = span.rows_left - 1
                 yield None
                 if budget.spend(1, size) and span.is_range:
                     return
@@ -118,7 +120,8 @@ def _next_rows(span: _Span, view: Reader) -> list[Row]:
     """Return the next rows of a span. The entry of a single key that does not exist is empty."""
     if not span.is_range:
         return [(span.start, view.get(_INDEX, span.start) or b"")]
-    bucket, end = _ATTACHMENTS if span.lease_prefix else _INDEX, span.end
+    bucket = _ATTACHMENTS if span.lease_prefix else _INDEX
+    end = span.end
     # The event loop reads whole pages too, even if the range ends inside one.
     size = span.rows_left if span.rows_left <= FIRST_ROWS_MAX else PIECE_ROWS_MIN
     return [row for row in read_page(view, bucket, span.start, size) if end is None or row[0] < end]

@@ -81,5 +81,6 @@ class RangeCache:
 
 
 def _contains(cache_key: CacheKey, key: bytes) -> bool:
-    start, end = cache_key[0], cache_key[1]
+    start = cache_key[0]
+    end = cache_key[1]
     return start <= key and (key < end or end == _OPEN_END or (not end and key == start))

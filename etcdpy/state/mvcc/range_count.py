@@ -93,14 +93,16 @@ class RangeCount:
 
     def _count_span(self, scan: IndexScan, rows_max: int) -> int:
         """Move a scan of the current state past its next span. Return the number of rows visited."""
-        start, rows = scan.position, 1
+        start = scan.position
+        rows = 1
         if start is None:
             return 0
         end, count = self._spans.next_span(start, scan.end)
         if count is None:
             span = IndexScan(self._backend, self._before, start, end, False, SPAN_ROWS)
             count = len(span.read(rows_max, self._before)[1])
-            end, rows = span.position or end, span.rows
+            end = span.position or end
+            rows = span.rows
             if end is not None:
                 self._spans.add(start, end, count)
         self.total += count
@@ -111,7 +113,9 @@ class RangeCount:
         records, self._record_position = self._backend.page(
             _KEY, position, self._now, min(rows_max, RECORDS_MAX)
         )
-        low, high, size = self._low, self._high, 0
+        low = self._low
+        high = self._high
+        size = 0
         for revision, kv in records:
             size += len(kv)
             key = key_of(kv)

@@ -169,7 +169,8 @@ class RangeReader:
     @property
     def keys_left(self) -> int:
         """About how many keys are still to be returned. It omits the unscanned rows of partial segments."""
-        scan, unselected = self._scan, 0
+        scan = self._scan
+        unselected = 0
         if scan is not None and scan.position is not None:
             unselected = self._store.counts.whole_segments(scan.position, self._end)[0]
         elif self._ranking is not None:
@@ -195,7 +196,8 @@ class RangeReader:
         elif self._puts_off(entries, bytes_max):
             return []
         else:
-            values, added = self._values, self._values.added_bytes
+            values = self._values
+            added = self._values.added_bytes
             kvs = values.read_many(entries, bytes_max, kept=self._cached_bytes < _CACHED_BYTES_MAX)
             self._cached_bytes += values.added_bytes - added
             if self._ranking is None:
@@ -248,13 +250,16 @@ class RangeReader:
             return size  # the read itself reports the damage, if it needs that record
 
     def _estimate_rest(self, returned: int) -> int:
-        keys, scan, counter = self._scanned or len(self._entries), self._scan, self._counter
+        keys = self._scanned or len(self._entries)
+        scan = self._scan
+        counter = self._counter
         entries = self._entries or self._first_ranked
         position = None if scan is None else scan.position
         if position is not None and keys < STEP_ROWS_MAX // 2:
             ahead = IndexScan(self._store.backend, self._before, position, self._end, False, STEP_ROWS_MAX)
             later = ahead.read(STEP_ROWS_MAX, self._store.next_revision)[1]
-            keys, position = keys + len(later), ahead.position
+            keys = keys + len(later)
+            position = ahead.position
             if not 0 < self._scan_limit <= len(entries):
                 entries = entries + later
         if position is not None:
@@ -323,17 +328,21 @@ class RangeReader:
         # Only a damaged entry is later than the newest state. It has no link, so its key would seem absent.
         if entry is not None and entry >= self._before and self._before != store.next_revision:
             entry = follow_links(store.backend, entry, self._before, checks_end=True)[0]
-        self._is_selected = self._is_counted = True
+        self._is_selected = True
+        self._is_counted = True
         if entry is not None and len(entry) != TOMBSTONE_BYTES:
             self.count = 1
             if not count_only:
-                self._keys, self._entries, self._selected = [self._start], [entry], 1
+                self._keys = [self._start]
+                self._entries = [entry]
+                self._selected = 1
 
     def _select(self, keys_max: int) -> list[bytes]:
         """Run one step of index work. Return the next chunk's entries, or [] if it is not ready yet."""
         if self._hold.is_broken:
             raise Compacted(f"a read at revision {self._hold.revision} has taken too long")
-        self.rows, self._unfetched = 0, None
+        self.rows = 0
+        self._unfetched = None
         is_cold = self.may_put_off and self._store.backend.is_cold
         while not self._is_selected and len(self._entries) <= keys_max and self.rows < self.rows_max:
             if is_cold and self._puts_off_index(self.rows_max - self.rows):
@@ -343,7 +352,9 @@ class RangeReader:
 
     def _advance(self, rows_max: int) -> None:
         """Advance the current phase: scanning and sorting, counting, or taking the sorted keys."""
-        scan, counter, ranking = self._scan, self._counter, self._ranking
+        scan = self._scan
+        counter = self._counter
+        ranking = self._ranking
         if ranking is not None and ranking.is_busy:
             self.rows += ranking.step(rows_max)
         elif scan is not None:
@@ -357,10 +368,12 @@ class RangeReader:
             self._take_sorted(ranking, rows_max)
         if self._scan is None and self._counter is None:
             if ranking is None:
-                self._is_selected = self._is_counted = True
+                self._is_selected = True
+                self._is_counted = True
                 self.has_more = 0 < self._limit < self.count
             elif self._selected == ranking.size and not ranking.is_busy:
-                self._is_selected = self._is_counted = True
+                self._is_selected = True
+                self._is_counted = True
                 self.has_more = 0 < self._limit < ranking.matches
 
     def _begin_scan(self) -> None:

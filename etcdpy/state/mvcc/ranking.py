@@ -108,7 +108,8 @@ class Ranking:
             places = [place for place, entry in enumerate(entries) if self._passes(entry)]
             keys = [keys[place] for place in places] if keys else keys
             entries = [entries[place] for place in places]
-        self._keys, self._entries = keys, entries
+        self._keys = keys
+        self._entries = entries
 
     def finish(self) -> None:
         """Signal that the last page has been added."""
@@ -124,7 +125,8 @@ class Ranking:
         self._merged += islice(merging, rows)
         if len(self._merged) == self.size:
             self._runs, self._kept = [self._merged], self.size
-            self._merging, self._merged = None, []
+            self._merging = None
+            self._merged = []
         return rows
 
     def take(self, start: int, number: int) -> tuple[list[bytes], list[bytes]]:
@@ -148,11 +150,13 @@ class Ranking:
         )
 
     def _sort_page(self, rows_max: int) -> int:
-        keys, entries = self._keys, self._entries
+        keys = self._keys
+        entries = self._entries
         fields = self._sort_fields()
         run: list[bytes] = []
         for place, field in enumerate(fields):
-            key, entry = keys[place] if keys else b"", entries[place]
+            key = keys[place] if keys else b""
+            entry = entries[place]
             run.append(
                 b"".join(
                     (

@@ -118,7 +118,8 @@ def _copy_records(
 ) -> int:
     batch: list[Any] = []  # typed as Any, because compiled code would copy each Row tuple
     sums: list[Row] = []
-    count = size_bytes = 0
+    count = 0
+    size_bytes = 0
     previous = b""
     for record in cast("Iterable[Any]", records):
         revision: bytes = record[0]
@@ -140,7 +141,9 @@ def _copy_records(
         if len(batch) == BATCH_ROWS or size_bytes >= BATCH_BYTES:
             backend.append(Bucket.KEY, batch, sums)
             on_progress(len(batch))
-            batch, sums, size_bytes = [], [], 0
+            batch = []
+            sums = []
+            size_bytes = 0
     backend.append(Bucket.KEY, batch, sums)
     on_progress(len(batch))
     return count
@@ -155,7 +158,8 @@ def _add_record(entries: RowSorter, revision: bytes, data: bytes, checksum: byte
     key = record.key
     if not key:
         raise CorruptStore(f"the record at revision {revision.hex()} has no key")
-    create_revision, version = record.create_revision, record.version
+    create_revision = record.create_revision
+    version = record.version
     if len(revision) == TOMBSTONE_BYTES:
         entry = revision[:REVISION_BYTES] + TOMBSTONE_MARK
     elif create_revision < 0 or version < 0:
@@ -225,14 +229,16 @@ class _IndexBuilder:
         for row in rows:
             end = len(row) - 1 - _SUM_BYTES
             start = end - row[-1]
-            key, entry = row[: start - len(_SEPARATOR)], row[start:end]
+            key = row[: start - len(_SEPARATOR)]
+            entry = row[start:end]
             if 0 in key:
                 key = key.replace(_ESCAPED_ZERO, _ZERO)
             if key == self._key:
                 self._replace_entry(entry)
             else:
                 self._finish_key()
-                self._key, self._entry = key, entry
+                self._key = key
+                self._entry = entry
                 if len(self._index) == BATCH_ROWS or self._index_bytes >= BATCH_BYTES:
                     self._write_index()
             self._row = row
@@ -246,7 +252,8 @@ class _IndexBuilder:
 
     def _replace_entry(self, entry: bytes) -> None:
         """Link the next entry of the current key to the one before it, as `key_index.link` does."""
-        row, targets = self._entry, self._targets
+        row = self._entry
+        targets = self._targets
         if not targets:
             first_depth = 1 if len(row) == TOMBSTONE_BYTES else decode_live_entry(row)[3]
             targets.append((first_depth, row[:REVISION_BYTES]))
@@ -266,7 +273,8 @@ class _IndexBuilder:
         self._entry = entry
 
     def _finish_key(self) -> None:
-        key, entry = self._key, self._entry
+        key = self._key
+        entry = self._entry
         if not key:
             return
         self._index.append((key, entry))
@@ -277,7 +285,8 @@ class _IndexBuilder:
             return
         if self._live_keys >= self._segment_keys:
             self._finish_segment()
-            self._segment_start, self._live_keys = key, 0
+            self._segment_start = key
+            self._live_keys = 0
         self._live_keys += 1
         if self._on_live_keys is not None:
             self._summed_keys.append(key + entry[:REVISION_BYTES] + self._row[-1 - _SUM_BYTES : -1])
@@ -291,10 +300,13 @@ class _IndexBuilder:
         self._counts_bytes += len(self._segment_start)
         if len(self._counts) == BATCH_ROWS or self._counts_bytes >= BATCH_BYTES:
             self._backend.append(Bucket.COUNTS, self._counts)
-            self._counts, self._counts_bytes = [], 0
+            self._counts = []
+            self._counts_bytes = 0
 
     def _write_index(self) -> None:
         self._backend.append(Bucket.INDEX, self._index)
         if self._on_live_keys is not None:
             self._on_live_keys(self._summed_keys)
-        self._index, self._index_bytes, self._summed_keys = [], 0, []
+        self._index = []
+        self._index_bytes = 0
+        self._summed_keys = []

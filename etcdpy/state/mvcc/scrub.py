@@ -107,7 +107,8 @@ class CrossCheck:
     def _scan(self, bucket: int, check: Callable[[bytes, bytes], None]) -> Iterator[None]:
         """Call `check` with each row of a bucket. Yield before each step, and at the end."""
         position: bytes | None = b""
-        size, failures = min(FIRST_PAGE_ROWS, self._rows_max), 0
+        size = min(FIRST_PAGE_ROWS, self._rows_max)
+        failures = 0
         while position is not None and (bucket == _INDEX or position < self._end):
             start = position
             self.unfetched = partial(_fetch_step, bucket, start, size)

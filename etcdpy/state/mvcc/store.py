@@ -282,7 +282,8 @@ class Store:
         if start_revision > end_revision:
             return
         prefix = encode_main(start_revision)
-        main, created_now = start_revision, _CREATE_REVISION_TAG + encode_varint(start_revision)
+        main = start_revision
+        created_now = _CREATE_REVISION_TAG + encode_varint(start_revision)
         for revision, kv in self._paged_records(prefix, encode_main(end_revision + 1)):
             if not revision.startswith(prefix):
                 prefix = revision[:8]

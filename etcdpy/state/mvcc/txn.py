@@ -142,9 +142,13 @@ class WriteTxn:
         metrics.puts += 1
         metrics.put_bytes += len(key) + len(value)
         self._operations += 1
-        main, backend = self._main, self._backend
+        main = self._main
+        backend = self._backend
         revision = encode_revision(main, self._changes)
-        create_revision, version, lease_before, depth = main, 0, 0, 0
+        create_revision = main
+        version = 0
+        lease_before = 0
+        depth = 0
         previous = None
         entry = backend.get(_INDEX, key)
         if entry is not None:
@@ -223,7 +227,8 @@ class WriteTxn:
 
     def end(self) -> list[Event]:
         """Publish the changes, if any, as the store's next revision, and return their events."""
-        store, events = self._store, self._events
+        store = self._store
+        events = self._events
         assert store.open_txn is self, "the transaction has ended already"
         assert store.revision == self._main - 1, f"revision {self._main} after {store.revision}"
         if self._operations > 1:

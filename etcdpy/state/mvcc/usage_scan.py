@@ -43,7 +43,8 @@ class UsageScan:
     def step(self, store: Store) -> bool:
         """Read about `STEP_RECORDS` records or `STEP_BYTES` bytes. Return whether work remains."""
         records_max = min(STEP_RECORDS, store.rows_max)
-        self._budget = budget = StepBudget(records_max, STEP_BYTES)
+        budget = StepBudget(records_max, STEP_BYTES)
+        self._budget = budget
         # Below this revision, compaction keeps at most one record per key.
         compacted = encode_main(store.compact_revision + 1)
         if self._older is not None and (not self._finish_key(store, compacted) or budget.spend()):
@@ -66,7 +67,10 @@ class UsageScan:
 
     def _start_key(self, store: Store, key: bytes, entry: bytes, compacted: bytes) -> None:
         self._key = key
-        self._live_bytes = self._history_bytes = self._versions = self._writes = 0
+        self._live_bytes = 0
+        self._history_bytes = 0
+        self._versions = 0
+        self._writes = 0
         size = self._read(store, entry, compacted)
         if len(entry) == TOMBSTONE_BYTES:
             self._history_bytes = size

@@ -80,7 +80,8 @@ class _PendingEvents:
 
     def __init__(self, revision: int, fields: list[bytes], size: int, fan_out: int) -> None:
         self.fan_out = fan_out
-        self.first_revision = self.revision = revision
+        self.first_revision = revision
+        self.revision = revision
         self.fields = fields
         self.size = size
         self.watchers: tuple[Watcher, ...] = ()
@@ -458,7 +459,8 @@ class WatchHub:
 
     def _send_some(self) -> None:
         """Send one step's worth of responses from the outbox."""
-        outbox, rows = self._outbox, self._rows_max
+        outbox = self._outbox
+        rows = self._rows_max
         self._is_sending = True  # guards against a sink that calls `flush` reentrantly
         while outbox and rows > 0:
             item = outbox[0]
@@ -481,12 +483,15 @@ class WatchHub:
         """Send `pending` to its next watchers, within a budget of about `rows`. Return the cost in rows."""
         events = pending.events
         if events is None:
-            events = pending.events = EncodedEvents(pending.fields, 0, pending.size)
+            events = EncodedEvents(pending.fields, 0, pending.size)
+            pending.events = events
         watchers = pending.watchers
         if pending.sent or len(watchers) * events.rows > rows:
             watchers = watchers[pending.sent : pending.sent + 1 + (rows - 1) // events.rows]
         pending.sent += len(watchers)
-        accepted, revision, synced = 0, pending.revision, WatcherState.SYNCED
+        accepted = 0
+        revision = pending.revision
+        synced = WatcherState.SYNCED
         for watcher in watchers:
             if watcher.state is not synced and not _lacks_only_later(watcher, revision):
                 continue
@@ -658,7 +663,8 @@ class WatchHub:
             hold.is_broken = True
             hold.release()
         self._close_pending()
-        watchers, first_missed = self._watchers, self._revision + 1
+        watchers = self._watchers
+        first_missed = self._revision + 1
         self._store = store
         self._rows_max = min(store.rows_max, STEP_ROWS_MAX)
         self._revision = store.revision
@@ -685,7 +691,8 @@ class WatchHub:
 
     def _check_progress(self, check: _ProgressCheck) -> int:
         """Answer a progress request, and return the cost in rows."""
-        count = newest = 0
+        count = 0
+        newest = 0
         for watcher in check.watchers:
             count += 1
             if watcher.state is not WatcherState.SYNCED or watcher.start_revision > self._revision:

@@ -80,18 +80,21 @@ class EventEncoder:
         encoded = self._with_previous if prev_kv else self._without_previous
         field = encoded.get(position)
         if field is None:
-            field = encoded[position] = encode_event(event, self._previous(event) if prev_kv else None)
+            field = encode_event(event, self._previous(event) if prev_kv else None)
+            encoded[position] = field
         return field
 
 
 def join_fields(fields: list[bytes]) -> list[bytes]:
     """Join encoded events into parts of at most `PART_BYTES_MAX`. A larger event gets a part to itself."""
     parts: list[bytes] = []
-    start = size = 0
+    start = 0
+    size = 0
     for position, field in enumerate(fields):
         if size and size + len(field) > PART_BYTES_MAX:
             parts.append(b"".join(fields[start:position]))
-            start, size = position, 0
+            start = position
+            size = 0
         size += len(field)
     parts.append(b"".join(fields[start:]))
     return parts

@@ -125,7 +125,8 @@ class HistoryPass:
         try:
             self._has_more = self._read_rows()
         except READ_ERRORS as error:
-            self._has_more, self._rows = False, []
+            self._has_more = False
+            self._rows = []
             self._unreadable = dict.fromkeys(self._readers.groups(), (self._first, self._explain(error)))
 
     def _read_rows(self) -> bool:
@@ -161,7 +162,8 @@ class HistoryPass:
                 if group.accepts(event.type):
                     history = self._histories.get(group)
                     if history is None:
-                        history = self._histories[group] = _History()
+                        history = _History()
+                        self._histories[group] = history
                     field = self._encode(encoder, position, group)
                     history.revisions.append(revision)
                     history.fields.append(field)
@@ -194,7 +196,8 @@ class HistoryPass:
             fields = tuple(history.fields)
             parts = joined.get(fields)
             if parts is None:
-                parts = joined[fields] = join_fields(history.fields)
+                parts = join_fields(history.fields)
+                joined[fields] = parts
             self._parts.setdefault(group, []).extend(parts)
             self._counts[group] = self._counts.get(group, 0) + len(fields)
         self._histories = {}

@@ -51,7 +51,8 @@ class WatcherSets:
             _discard(self.unsynced, watcher.next_revision, watcher)
             if state is not WatcherState.UNSYNCED:  # otherwise it keeps its position
                 del self.arrivals[watcher]
-        watcher.state, watcher.next_revision = state, next_revision
+        watcher.state = state
+        watcher.next_revision = next_revision
         if state is WatcherState.SYNCED:
             self.release_hold(watcher)
             self.synced.add(watcher)

@@ -80,7 +80,8 @@ def advise(report: UsageReport) -> list[Step]:
 
 def limitations(report: UsageReport) -> list[str]:
     """Return caveats about the figures in a report."""
-    database, notes = report.database, []
+    database = report.database
+    notes = []
     if not report.has_history:
         notes.append(
             "This server reports only current values. History, stored versions and deleted keys are not "
@@ -101,7 +102,8 @@ def _live_bytes(report: UsageReport) -> int:
 
 def _history_bytes(report: UsageReport) -> int:
     """Estimate how many bytes a compaction would free."""
-    database, total = report.database, report.prefixes[0]
+    database = report.database
+    total = report.prefixes[0]
     if database.revision <= max(database.compact_revision, 1):
         return 0
     live_bytes = _live_bytes(report)
@@ -117,7 +119,8 @@ def _history_bytes(report: UsageReport) -> int:
 
 def _may_have_history(report: UsageReport) -> bool:
     """Return whether a compaction is worth trying even though the size of the history is unknown."""
-    database, total = report.database, report.prefixes[0]
+    database = report.database
+    total = report.prefixes[0]
     if report.has_history or database.revision <= database.compact_revision:
         return False
     return bool(report.rewritten_keys) or database.revision - 1 > total.keys

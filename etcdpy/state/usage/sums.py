@@ -151,7 +151,8 @@ class UsageSums:
 
     def _close(self) -> None:
         level = self._open.pop()
-        parent, depth = self._open[-1], len(self._open)
+        parent = self._open[-1]
+        depth = len(self._open)
         parent.keys += level.keys
         parent.live_bytes += level.live_bytes
         parent.history_bytes += level.history_bytes

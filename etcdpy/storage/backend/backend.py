@@ -318,7 +318,9 @@ class Backend(Layers):
 
     def _writer(self) -> Callable[[Batch], None]:
         """Return a function that writes a batch to the database and to any defragmentation copy."""
-        database, copy, metrics = self.database, self._defragmenter.copy, self.metrics
+        database = self.database
+        copy = self._defragmenter.copy
+        metrics = self.metrics
 
         def write(batch: Batch) -> None:
             began = perf_counter()

@@ -73,7 +73,9 @@ class Overlay:
             self._shelves.add(self.values)
             self.shelved += len(self.values)
             self.values.clear()
-            self._blocks, self._starts, self._sorted = [[]], [], 0
+            self._blocks = [[]]
+            self._starts = []
+            self._sorted = 0
 
     def _recent_keys(self, start: bytes, end: bytes | None, limit: int) -> list[bytes]:
         self._sort_new_keys()
@@ -93,7 +95,8 @@ class Overlay:
         fresh = list(islice(reversed(self.values), missing))
         fresh.sort()
         self._sorted += missing
-        starts, low = self._starts, 0
+        starts = self._starts
+        low = 0
         while low < missing:
             number = bisect_right(starts, fresh[low])
             high = bisect_left(fresh, starts[number], low) if number < len(starts) else missing
@@ -105,7 +108,8 @@ class Overlay:
         while self._shelves is not None and self._shelves.parts:
             del self._shelves.parts[-DISCARD_KEYS // SHELF_KEYS_MAX :]
             sleep(0)
-        self._shelves, self.shelved = None, 0
+        self._shelves = None
+        self.shelved = 0
         values = self.values
         while values or self._blocks:
             for _ in range(min(len(values), DISCARD_KEYS)):

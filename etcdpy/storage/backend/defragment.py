@@ -182,12 +182,14 @@ class Copy:
 
     def _copy_rows(self) -> bool:
         """Copy one step's worth of rows. Return False if no rows were left."""
-        source, copy = self._source.tables, self.database
+        source = self._source.tables
+        copy = self.database
         rows: list[Row] = []
         while not rows and self._table < len(source):
             rows = self._next_rows()
             if not rows:
-                self._table, self._last = self._table + 1, b""
+                self._table = self._table + 1
+                self._last = b""
         if not rows:
             return False
         self._check_room(sum([row_bytes(len(key) + len(value), copy.page_bytes) for key, value in rows]))
@@ -217,11 +219,15 @@ class Copy:
 
     def _store_totals(self, txn: Any) -> None:
         """Store the source's tally and seal in the finished copy. The peak size is reset to the live size."""
-        copy, tally, seal = self.database, self._source.tally.copy(), self._source.seal.copy()
-        tally.peak_bytes, seal.is_complete = 0, True
+        copy = self.database
+        tally = self._source.tally.copy()
+        seal = self._source.seal.copy()
+        tally.peak_bytes = 0
+        seal.is_complete = True
         tally.store(txn, copy.buckets)
         seal.store(txn)
-        copy.tally, copy.seal = tally, seal
+        copy.tally = tally
+        copy.seal = seal
 
     def _replace_source(self) -> None:
         with self._target_lock:

@@ -85,7 +85,7 @@ class Defragmenter:
     def _begin_copy(self, backend: "Backend") -> None:
         self._started_at = perf_counter()
         backend.metrics.defragmenting = 1
-        self.copy = copy = Copy(
+        copy = Copy(
             backend.database,
             backend.path,
             self._copy_path,
@@ -93,6 +93,7 @@ class Defragmenter:
             backend.defragmented_bytes,
             self._keep_free_bytes,
         )
+        self.copy = copy
         if self._committer is not None:
             self._continue(backend, None)
             return

@@ -64,7 +64,8 @@ def start_deletion(delete: Callable[[], None]) -> Thread | None:
 @contextmanager
 def freed_in_background(path: Path) -> Iterator[None]:
     """Let a thread free the large file that the block deletes or replaces at `path`."""
-    descriptor, is_deleted = -1, False
+    descriptor = -1
+    is_deleted = False
     with suppress(OSError):
         found = path.stat()
         if found.st_size >= LARGE_BYTES and found.st_nlink:

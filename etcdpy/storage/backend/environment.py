@@ -113,7 +113,8 @@ class Database:
             seal = stored_seal(txn)
             if seal is not None and seal.txn_id == txn.id():
                 return seal
-            was_sealed, is_new = txn.get(SEAL_NAME) is not None, not txn.id()
+            was_sealed = txn.get(SEAL_NAME) is not None
+            is_new = not txn.id()
         # An outdated page of the main tree looks the same, or like an empty database. Files that only earlier
         # releases have written are not checked, because that would delay each upgrade.
         if was_sealed or not (is_new or self._has_position()):

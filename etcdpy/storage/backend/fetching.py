@@ -67,7 +67,8 @@ class _Threads:
             return False
         reads = disk_reads()
         if 0 <= self._loop_reads < reads:
-            self.hits, self._loop_reads = 0, -1
+            self.hits = 0
+            self._loop_reads = -1
             return False
         self._loop_reads = reads
         return True
@@ -177,7 +178,8 @@ class Fetcher:
         if self._is_closed:
             return
         for fetch in self._pending:
-            threads, is_queued = fetch.threads, fetch.lookups < 0
+            threads = fetch.threads
+            is_queued = fetch.lookups < 0
             progress = fetch.lookups, threads.lookups if is_queued else 0
             if progress == fetch.seen:
                 if is_queued:

@@ -88,8 +88,10 @@ class PageFile:
         meta = metas[self._txn_ids.index(max(self._txn_ids)) if txn_id is None else txn_id % 2]
         if txn_id is not None and meta[21] != txn_id:
             raise BadPages(f"its meta page has transaction {meta[21]} instead of {txn_id}")
-        self.free_rows, self.free_root = int(meta[10]), int(meta[11])
-        self.main_rows, self.main_root = int(meta[18]), int(meta[19])
+        self.free_rows = int(meta[10])
+        self.free_root = int(meta[11])
+        self.main_rows = int(meta[18])
+        self.main_root = int(meta[19])
         self.own_pages = int(sum(meta[7:10]) + sum(meta[15:18]))
         self.page_count = int(meta[20]) + 1
 
@@ -144,7 +146,8 @@ class PageFile:
                 if flags == BRANCH:
                     waiting.append(low | high << 16 | more << 32)
                     continue
-                start, size = node + NODE.size + key_bytes, low | high << 16
+                start = node + NODE.size + key_bytes
+                size = low | high << 16
                 value = page[start : start + size]
                 if more & IN_OVERFLOW:
                     first = int.from_bytes(page[start : start + _NUMBER.size], "little")

@@ -50,7 +50,9 @@ def estimate_growth(
 
     Free pages are assumed to be reused only for copy-on-write, because large values need contiguous pages.
     """
-    page_bytes, added, copied = database.page_bytes, 0, 0
+    page_bytes = database.page_bytes
+    added = 0
+    copied = 0
     for batch in batches:
         for overlay in batch.overlays:
             added += _added_bytes(overlay.values, len(overlay.values), page_bytes)

@@ -31,7 +31,8 @@ class Layers:
 
     def __init__(self, reader: Reader) -> None:
         self._hidden: Batch | None = None  # while writes are staged, the batch that is not active
-        self._open, self._frozen = Batch(), Batch()
+        self._open = Batch()
+        self._frozen = Batch()
         self._reader = reader
         self._read = self._reader.read
 
@@ -134,7 +135,8 @@ class Layers:
                 values, next_start = self._reader.value_page(bucket, start, changed[0], rows_max)
                 if next_start is not None:
                     return values, next_start
-                start, rows_max = changed[0], max(rows_max - len(values), 1)
+                start = changed[0]
+                rows_max = max(rows_max - len(values), 1)
         rows, next_start = self.page(bucket, start, end, rows_max)
         return values + [value for _, value in rows], next_start
 

@@ -182,7 +182,8 @@ def _enter(
 
 def _container_rows(txn: Any, tails: Any, container: bytes, low: bytes, high: bytes | None) -> Iterator[Row]:
     # Read in growing batches, because most containers have one key but some have a hundred thousand.
-    position, size = container + low, 2
+    position = container + low
+    size = 2
     while True:
         with txn.cursor(tails) as cursor:
             rows: list[Row] = list(islice(cursor.iternext(), size)) if cursor.set_range(position) else []
@@ -193,4 +194,5 @@ def _container_rows(txn: Any, tails: Any, container: bytes, low: bytes, high: by
             yield chunk, value
         if len(rows) < size:
             return
-        position, size = rows[-1][0] + b"\x00", min(4 * size, _CONTAINER_ROWS_MAX)
+        position = rows[-1][0] + b"\x00"
+        size = min(4 * size, _CONTAINER_ROWS_MAX)

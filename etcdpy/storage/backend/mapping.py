@@ -58,7 +58,8 @@ class Mapping:
             return
         if not hasattr(self._libc, "mlock2"):
             raise OSError(errno.ENOSYS, f"cannot lock {self._path} in memory: that needs glibc 2.27 or later")
-        start, length = self._start + self._locked_bytes, size_bytes - self._locked_bytes
+        start = self._start + self._locked_bytes
+        length = size_bytes - self._locked_bytes
         if self._libc.mlock2(ctypes.c_void_p(start), ctypes.c_size_t(length), MLOCK_ONFAULT):
             number = ctypes.get_errno()
             raise OSError(

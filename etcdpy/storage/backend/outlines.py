@@ -42,7 +42,9 @@ def read_outlines(database: Database, last: bytes, end: bytes, rows_max: int) ->
             by a damaged branch, and would skip records.
     """
     rows: list[Outline] = []
-    previous, has_resumed, budget = b"", not last, StepBudget(LEAVES_MAX, VALUE_BYTES_MAX)
+    previous = b""
+    has_resumed = not last
+    budget = StepBudget(LEAVES_MAX, VALUE_BYTES_MAX)
     try:
         with database.view() as view:
             file_bytes = database.size_bytes

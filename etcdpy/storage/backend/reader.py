@@ -166,7 +166,8 @@ class Reader:
         Raises:
             BackendCorrupt: the rows that were yielded are not those that were written.
         """
-        seal, digest = self._seal if bucket in DIGESTED else None, 0
+        seal = self._seal if bucket in DIGESTED else None
+        digest = 0
         for rows in self.pieces(bucket, b"", None, rows_max):
             size = rows_max or len(rows)
             for first in range(0, len(rows), size):
@@ -179,7 +180,8 @@ class Reader:
 
     def get_many(self, bucket: int, keys: list[bytes]) -> list[bytes | None]:
         if not self.has_long_keys and bucket != _KEY:
-            read, db = self.read, self.dbs[bucket]
+            read = self.read
+            db = self.dbs[bucket]
             return [read(key, None, db) if 0 < len(key) <= CHUNK else None for key in keys]
         return [self.get(bucket, key) for key in keys]
 
@@ -312,7 +314,8 @@ class Reader:
     def check_last_record(self) -> None:
         """Check the key of the last record, from which a store takes its revision. Raises BackendCorrupt."""
         if self.has_all_sums:
-            record, summed = self.last(_KEY), self.last(_SUMS)
+            record = self.last(_KEY)
+            summed = self.last(_SUMS)
             if (b"" if record is None else record[0]) != (b"" if summed is None else summed[0]):
                 raise BackendCorrupt("the last record is damaged")
 

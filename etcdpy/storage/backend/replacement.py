@@ -25,7 +25,8 @@ def replace_database(old: Database, copy: Path) -> None:
     Raises:
         OSError: `old` was not replaced. If it has lost its name, the next start uses the copy.
     """
-    target, complete = old.path, complete_path(old.path)
+    target = old.path
+    complete = complete_path(old.path)
     aside = None if can_rename_over_open(target) else _spent_path(target)
     if old.prepare_replacement is not None:
         old.prepare_replacement(copy, readers_of(copy))
@@ -54,7 +55,8 @@ def can_rename_over_open(path: Path) -> bool:
 
     This is tried with empty files, because Linux's SMB client deletes the target of a refused rename.
     """
-    source, target = _spent_path(path), _spent_path(path)
+    source = _spent_path(path)
+    target = _spent_path(path)
     try:
         source.touch()
         with target.open("xb"):

@@ -48,8 +48,11 @@ class Residency:
         # Open views may keep the old file mapped. Unlock it, so that it stops counting against `ulimit -l`.
         if self._database is not None and self._mapping is not None:
             self._database.while_open(self._mapping.unlock)
-        self._database, self._mapping, self._warmer = database, None, None
+        self._database = database
+        self._mapping = None
+        self._warmer = None
         self._is_locking = self._lock
         self._mapping = Mapping(database.path)
         self._warmer = Warmer(database.descriptor, self._mapping, self._cache_bytes)
-        database.before_close, database.on_scan = self._warmer.stop, self._warmer.set_scanning
+        database.before_close = self._warmer.stop
+        database.on_scan = self._warmer.set_scanning

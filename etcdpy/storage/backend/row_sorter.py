@@ -143,7 +143,8 @@ class _Run:
 
 def _encode_blocks(rows: list[bytes]) -> bytes:
     parts: list[bytes] = []
-    start, count = 0, BLOCK_ROWS
+    start = 0
+    count = BLOCK_ROWS
     while start < len(rows):
         block = marshal.dumps(rows[start : start + count], _MARSHAL_VERSION)
         if len(block) > BLOCK_BYTES and count > 1:

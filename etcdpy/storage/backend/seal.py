@@ -40,7 +40,8 @@ class Seal:
 
     def store(self, txn: Any) -> None:
         """Write the seal as part of a transaction."""
-        self.txn_id, self.is_stored = txn.id(), True
+        self.txn_id = txn.id()
+        self.is_stored = True
         data = _STORED.pack(self.txn_id, self.is_complete, *[self.digests[number] for number in _NUMBERS])
         txn.put(SEAL_NAME, data + crc32(data).to_bytes(4, "big"))
 

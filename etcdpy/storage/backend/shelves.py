@@ -31,8 +31,10 @@ class Shelves:
 
     def add(self, changes: Changes) -> None:
         """Add changes, overriding earlier changes to the same keys."""
-        keys, starts = sorted(changes), self._starts
-        self._sorted_number, high = -1, len(keys)
+        keys = sorted(changes)
+        starts = self._starts
+        self._sorted_number = -1
+        high = len(keys)
         while high:  # go backwards, so that a split does not renumber the remaining shelves
             number = bisect_right(starts, keys[high - 1])
             low = bisect_left(keys, starts[number - 1], 0, high) if number else 0
@@ -49,7 +51,8 @@ class Shelves:
 
     def keys(self, start: bytes, end: bytes | None, limit: int) -> list[bytes]:
         """Return up to `limit` (0 for all) keys in [start, end), in order."""
-        starts, number = self._starts, bisect_right(self._starts, start)
+        starts = self._starts
+        number = bisect_right(self._starts, start)
         found = between(self._sorted_keys(number), start, end, limit)
         while number < len(starts) and (end is None or starts[number] < end) and not 0 < limit <= len(found):
             number += 1
@@ -62,7 +65,8 @@ class Shelves:
         return self._sorted
 
     def _split(self, number: int) -> None:
-        shelf, size = self.parts[number], SHELF_KEYS_MAX // 2
+        shelf = self.parts[number]
+        size = SHELF_KEYS_MAX // 2
         keys = sorted(shelf)
         self.parts[number : number + 1] = [
             {key: shelf[key] for key in keys[at : at + size]} for at in range(0, len(keys), size)

@@ -80,7 +80,8 @@ def check_free_pages(file: PageFile, is_used: bytearray | None = None) -> Iterat
                 raise BadPages("its list of free pages is not in order")
             if is_taken[number]:
                 raise BadPages(f"the free page {number} is in use, or listed twice")
-            is_taken[number], previous = 1, number
+            is_taken[number] = 1
+            previous = number
             pages += 1
             if pages % _STEP_PAGES == 0:
                 yield None
@@ -108,7 +109,8 @@ class TableCheck:
     def __init__(
         self, descriptor: int, on_read: Callable[[int], None] = _ignore, txn_id: int | None = None
     ) -> None:
-        self._file = file = PageFile(descriptor, txn_id)
+        file = PageFile(descriptor, txn_id)
+        self._file = file
         if txn_id is None:  # this may read the whole free list, which is too much for a member's step
             file.check_length()
         self._budget = StepBudget()
@@ -140,7 +142,8 @@ class TableCheck:
         self._budget = StepBudget(bytes_max=_PART_BYTES, may_wait=may_wait)
         try:
             if name == FREE_TREE:
-                root, rows = self._file.free_root, self._file.free_rows
+                root = self._file.free_root
+                rows = self._file.free_rows
                 return self._check_tree(
                     root, rows, None, is_numbered=True, start=start, leaves_max=leaves_max
                 )
@@ -175,7 +178,8 @@ class TableCheck:
             tables: receives the table descriptors of the main tree. None for other trees.
             is_numbered: whether the keys are numbers in native byte order, as in the free list.
         """
-        found = leaves = 0
+        found = 0
+        leaves = 0
         pending: list[tuple[int, bytes, bytes | None]] = [] if root == NO_PAGE else [(root, b"", None)]
         while pending:
             number, low, high = pending.pop()
@@ -195,7 +199,8 @@ class TableCheck:
                             return key
                         if key >= start:
                             self._check_value(first_page, size)
-                    found, leaves = found + len(offsets), leaves + 1
+                    found = found + len(offsets)
+                    leaves = leaves + 1
                 else:
                     pending += _children(page, offsets, low, high, is_numbered)
                     self._on_read(self._unreported_pages * self._page_bytes)

@@ -71,9 +71,12 @@ class Tally:
 
     def copy(self) -> "Tally":
         other = Tally()
-        other.peak_bytes, other._others_bytes = self.peak_bytes, self._others_bytes
-        other._records_bytes, other._packed_bytes = self._records_bytes, self._packed_bytes
-        other._leaf_bytes, other._leaf_rows = self._leaf_bytes, self._leaf_rows
+        other.peak_bytes = self.peak_bytes
+        other._others_bytes = self._others_bytes
+        other._records_bytes = self._records_bytes
+        other._packed_bytes = self._packed_bytes
+        other._leaf_bytes = self._leaf_bytes
+        other._leaf_rows = self._leaf_rows
         return other
 
     def add_rows(self, rows: list[Row]) -> None:
@@ -85,7 +88,8 @@ class Tally:
         element = ELEMENT_BYTES + size
         if self._leaf_rows >= LEAF_ROWS_MIN and self._leaf_bytes + element > LEAF_BYTES:
             self._packed_bytes += _leaf_pages(self._leaf_bytes) * PAGE_BYTES - self._leaf_bytes
-            self._leaf_bytes = self._leaf_rows = 0
+            self._leaf_bytes = 0
+            self._leaf_rows = 0
         self._leaf_bytes += element
         self._leaf_rows += 1
         self._packed_bytes += element

@@ -48,7 +48,8 @@ class Transaction:
                 self._tally.store(self._txn, self._database.buckets)
                 self._seal.store(self._txn)
                 self._txn.commit()
-                self._database.tally, self._database.seal = self._tally, self._seal
+                self._database.tally = self._tally
+                self._database.seal = self._seal
         finally:
             self._txn.abort()  # does nothing after a commit
 
@@ -78,7 +79,9 @@ class Transaction:
             put_rows(self._txn, self._database.buckets[bucket], rows)
 
     def _update_digest(self, bucket: int, values: dict[bytes, bytes | None], keys: list[bytes]) -> None:
-        txn, database, digest = self._txn, self._database, self._seal.digests[bucket]
+        txn = self._txn
+        database = self._database
+        digest = self._seal.digests[bucket]
         for key in keys:
             if len(key) <= CHUNK:
                 old = txn.get(key, None, database.buckets[bucket])
@@ -90,7 +93,9 @@ class Transaction:
 
     def _write_records(self, values: dict[bytes, bytes | None], keys: list[bytes]) -> None:
         """Write changes to the KEY bucket. Existing records are never overwritten."""
-        txn, buckets, removed_bytes = self._txn, self._database.buckets, 0
+        txn = self._txn
+        buckets = self._database.buckets
+        removed_bytes = 0
         rows: list[Row] = []
         for key in keys:
             value = values[key]

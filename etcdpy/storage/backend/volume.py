@@ -21,7 +21,8 @@ class Volume(NamedTuple):
 def volume_of(directory: Path) -> Volume | None:
     """Return a directory's volume, or None if the directory is gone or the volume reports no size."""
     try:
-        device, stat = directory.stat().st_dev, os.statvfs(directory)
+        device = directory.stat().st_dev
+        stat = os.statvfs(directory)
     except OSError:
         return None
     # On macOS, the counts of older Pythons wrap at 32 bits, which a volume of several terabytes exceeds.

@@ -147,8 +147,10 @@ class BoltFile:
         Args:
             wait: blocks until at least the given number of bytes has arrived, and returns the actual number.
         """
-        page_bytes, visited = self.meta.page_bytes, _VisitedPages(self.meta.high_water)
-        arrived, previous = 0, b""
+        page_bytes = self.meta.page_bytes
+        visited = _VisitedPages(self.meta.high_water)
+        arrived = 0
+        previous = b""
         while page_id < self.meta.high_water:
             if arrived < (page_id + 1) * page_bytes:
                 arrived = wait((page_id + 1) * page_bytes)

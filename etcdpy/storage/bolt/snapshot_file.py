@@ -120,7 +120,8 @@ def read_status(reader: BoltFile) -> Status:
 
 def summarize(buckets: Buckets, size_bytes: int, keys: KeySet | None = None) -> Status:
     """Return the status of a snapshot with these buckets. Raises CorruptFile."""
-    checksum = revision = 0
+    checksum = 0
+    revision = 0
     version = b""
     if keys is None:
         keys = set()

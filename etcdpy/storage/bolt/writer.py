@@ -116,7 +116,8 @@ def _build(builder: DatabaseBuilder, buckets: Buckets) -> Iterator[bytes]:
             size += ELEMENT_BYTES + len(row[1])
             if size >= _LIST_BYTES:
                 yield builder.add(rows)
-                rows, size = [], 0
+                rows = []
+                size = 0
         yield builder.add(rows) + builder.end_bucket(name)
     yield builder.finish()
 
@@ -261,7 +262,8 @@ class _Tree:
         content = self._encode_leaf() if self._pages.encode else []
         page_id = self._pages.write(LEAF, self._count, self._content_bytes, content)
         self._add_child(0, self._first_key, page_id)
-        self._count = self._content_bytes = 0
+        self._count = 0
+        self._content_bytes = 0
 
     def _encode_leaf(self) -> list[bytes]:
         """Return the unfinished leaf's element table, followed by its keys and values."""
@@ -270,7 +272,8 @@ class _Tree:
         table = [self._flags] * (4 * self._count)
         distance = self._count * ELEMENT_BYTES  # from an element to its key
         for place in range(self._count):
-            key, value = content[2 * place], content[2 * place + 1]
+            key = content[2 * place]
+            value = content[2 * place + 1]
             assert key > self._last_key, f"the key after {self._last_key!r} is empty or out of order"
             if len(key) > KEY_BYTES_MAX:
                 raise KeyTooLong(

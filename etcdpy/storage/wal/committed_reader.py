@@ -68,7 +68,8 @@ class CommittedReader:
         for name, record, offset, crc in self._records(names[starts[-1] :]):
             if record.kind is RecordKind.ENTRY:
                 entry = _parse(raft_pb2.Entry(), record.body)
-                index, term = entry.Index, entry.Term
+                index = entry.Index
+                term = entry.Term
                 replacements.add_entry(index, term)
                 if replacements.unbroken_from == index:
                     runs.clear()
@@ -83,7 +84,8 @@ class CommittedReader:
     def _records(self, names: Sequence[SegmentName]) -> Iterator[tuple[SegmentName, RecordReader, int, int]]:
         """Yield each record with its segment, its offset and the running CRC before it. Skip CRC records."""
         for name in names:
-            path, offset = self._directory / str(name), 0
+            path = self._directory / str(name)
+            offset = 0
             crc: int | None = None
             try:
                 while has_record(data := read_records(self._files, path, offset), 0):

@@ -52,7 +52,8 @@ class Runs:
         """Record that the entries `first` to `last` were written at `offset` in `segment`."""
         runs = self._runs
         if first > self._next_index:
-            runs = self._runs = []
+            runs = []
+            self._runs = runs
         elif first < self._next_index:
             del runs[bisect_left(runs, first, key=_INDEX) :]
         if (
@@ -103,7 +104,8 @@ class EntryReader:
         if self._rest is not None and run.first < self._rest.first <= low:
             run = self._rest
         path = self._directory / str(run.segment)
-        index, entries = run.first, []
+        index = run.first
+        entries = []
         try:
             data = read_records(self._files, path, run.offset)
             records = RecordReader(data, run.crc)

@@ -61,7 +61,9 @@ class _Chain:
     """
 
     def __init__(self, start: int, records: Iterable[_Record]) -> None:
-        self.start = self.first_end = self.end = start
+        self.start = start
+        self.first_end = start
+        self.end = start
         first: dict[RecordKind, bytes] = {}
         last: dict[RecordKind, bytes] = {}
         self.snapshot_index = 0
@@ -87,8 +89,10 @@ class _Chain:
 
     def contradicts(self, earlier: _Chain) -> bool:
         """Whether Raft cannot have written these records after the earlier ones."""
-        state, old_state = self.first_state, earlier.last_state
-        entry, old_entry = self.first_entry, earlier.last_entry
+        state = self.first_state
+        old_state = earlier.last_state
+        entry = self.first_entry
+        old_entry = earlier.last_entry
         if state.term:
             if state.term < max(old_state.term, old_entry.Term) or state.commit < old_state.commit:
                 return True
@@ -101,7 +105,8 @@ class _Chain:
         """Whether damage separates these records from the earlier ones, and not just the end of a value."""
         if self.contradicts(earlier):
             return False
-        state, old_state = self.last_state, earlier.last_state
+        state = self.last_state
+        old_state = earlier.last_state
         return (
             self.first_end - earlier.end >= SECTOR_BYTES
             or self.last_entry.Index > earlier.last_entry.Index

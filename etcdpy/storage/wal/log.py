@@ -149,7 +149,8 @@ class Log:
         """
         self._prepare_write()
         frames, crc, last_index = self._encode(entries, hard_state)
-        offset, crc_before = self._offset, self._crc
+        offset = self._offset
+        crc_before = self._crc
         if frames:
             self._write(b"".join(frames), crc)
         if entries:
@@ -169,9 +170,11 @@ class Log:
         failed write, for example for lack of memory, would break the CRC chain for later records.
         """
         frames: list[bytes] = []
-        crc, last_index = self._crc, self.last_index
+        crc = self._crc
+        last_index = self.last_index
         if entries:
-            first, last = entries[0][0], entries[-1][0]
+            first = entries[0][0]
+            last = entries[-1][0]
             assert last - first + 1 == len(entries), f"{len(entries)} entries from {first} to {last}"
             assert first <= last_index + 1, f"entries from {first} after {last_index}"
             crc = encode_records(frames, RecordKind.ENTRY, list(entries), crc)
@@ -265,7 +268,8 @@ class Log:
 
     def _released(self, names: list[SegmentName], kept_index: int) -> list[SegmentName]:
         """Return the oldest segments that recovery no longer needs and that end before `kept_index`."""
-        needed, released = self._segments[:1], []
+        needed = self._segments[:1]
+        released = []
         for position in range(len(names) - 1):
             is_kept = 0 < kept_index < names[position + 1].first_index
             if is_kept or not needed or names[position] >= needed[0][0]:
@@ -296,7 +300,8 @@ class Log:
         Scripts take the directory as the sign of a log, so a new one appears with its segment. An existing
         one stays, because it may be a mount point.
         """
-        files, name = self._files, SegmentName(0, 0)
+        files = self._files
+        name = SegmentName(0, 0)
         if exists(self.directory, files=files):
             raise LogExists(self.directory)
         if files.is_directory(self.directory):
@@ -327,7 +332,8 @@ class Log:
         self._names = [name]
 
     def _place_first(self, prepared: Path, name: SegmentName) -> None:
-        files, directory = self._files, self.directory
+        files = self._files
+        directory = self.directory
         if prepared.parent == directory:
             files.rename(prepared, directory / str(name))
             files.sync_directory(directory)
@@ -339,7 +345,8 @@ class Log:
         files.sync_directory(directory.parent)
 
     def _recover(self, snapshot: SnapshotRecord) -> Recovered:
-        files, directory = self._files, self.directory
+        files = self._files
+        directory = self.directory
         self._names = list_segments(files, directory)
         names = select_segments(directory, self._names, snapshot.index)
         for name in names:
@@ -350,11 +357,14 @@ class Log:
         recovered = recovery.finish(directory)
         assert scan.record.crc is not None, f"{scan.path} has no CRC record"
         self._offset, self._crc = scan.record.offset, scan.record.crc
-        self._metadata, self._hard_state = recovered.metadata, recovery.hard_state_bytes
-        self.last_index, self._runs = recovery.last_index, recovery.runs
+        self._metadata = recovered.metadata
+        self._hard_state = recovery.hard_state_bytes
+        self.last_index = recovery.last_index
+        self._runs = recovery.runs
         with self._final_errors():
             if scan.torn:
-                recovered.discarded = tail = self._keep_torn_write(scan)
+                tail = self._keep_torn_write(scan)
+                recovered.discarded = tail
                 recovered.repaired = tail.copy
             self._rewrite(scan, recovery.synced_offset)
             self._clear_tail()
@@ -441,7 +451,8 @@ class Log:
 
     def _cut(self) -> None:
         """Truncate the unused end of the newest segment, and start the next segment."""
-        files, (old, old_descriptor) = self._files, self._segments[-1]
+        files = self._files
+        (old, old_descriptor) = self._segments[-1]
         files.truncate(old_descriptor, self._offset)
         files.fdatasync(old_descriptor)
         self._unsynced = False
@@ -454,7 +465,8 @@ class Log:
         files.rename(prepared, self.directory / str(name))
         files.sync_directory(self.directory)
         self._names = [*self._names, name]
-        self._offset = self._written_to = len(head)
+        self._offset = len(head)
+        self._written_to = self._offset
 
     def _encode_head(self, crc: int) -> bytes:
         """Return the first records of a segment: CRC, metadata and the newest hard state."""
@@ -468,7 +480,8 @@ class Log:
         return head
 
     def _purge(self) -> None:
-        names = self._names = list_segments(self._files, self.directory)
+        names = list_segments(self._files, self.directory)
+        self._names = names
         surplus = len(names) - self._segments_max if self._segments_max else 0
         held_index = self.held_index  # read once, because another thread sets it
         before = [position for position, name in enumerate(names) if name.first_index <= held_index]

@@ -100,8 +100,10 @@ def encode_records(frames: list[bytes], kind: RecordKind, records: list[tuple[in
         if parts is None:
             if len(_cached_parts) >= _CACHED_PARTS_MAX:
                 _cached_parts.clear()
-            parts = _cached_parts[key] = _frame_parts(kind, 5, len(data))
-        low, middle = CONTINUED_PAIRS[crc & 0x3FFF], CONTINUED_PAIRS[crc >> 14 & 0x3FFF]
+            parts = _frame_parts(kind, 5, len(data))
+            _cached_parts[key] = parts
+        low = CONTINUED_PAIRS[crc & 0x3FFF]
+        middle = CONTINUED_PAIRS[crc >> 14 & 0x3FFF]
         before, after, padding = parts
         frames.append(b"%b%b%b%b%b%b%b" % (before, low, middle, _TOP_BITS[crc >> 28], after, data, padding))
     return crc
@@ -195,7 +197,9 @@ class RecordReader:
         else:
             raise BadRecord(offset, f"the CRC is {crc:#010x} and should be {running:#010x}")
         self.offset = end
-        self.start, self.kind, self.body = offset, kind, body
+        self.start = offset
+        self.kind = kind
+        self.body = body
         return True
 
     def _move_window(self, end: int) -> None:

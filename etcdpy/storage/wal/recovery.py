@@ -183,8 +183,10 @@ class Recovery:
         """Read one segment. Segments must be passed in name order."""
         self._path = scan.path
         head = [_METADATA, RecordKind.CRC]
-        record, crc_before = scan.record, 0
-        self.synced_offset = entries_end = 0
+        record = scan.record
+        crc_before = 0
+        self.synced_offset = 0
+        entries_end = 0
         while scan.advance():
             self._offset = record.start
             kind = record.kind

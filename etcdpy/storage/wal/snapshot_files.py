@@ -57,7 +57,8 @@ class SnapshotFiles:
         return path
 
     def _write(self, path: Path, data: bytes) -> None:
-        files, staging = self._files, path.with_name("tmp." + path.name)
+        files = self._files
+        staging = path.with_name("tmp." + path.name)
         files.make_directory(self.directory)
         descriptor = files.open(staging, create=True)
         try:

@@ -20,12 +20,20 @@ MESSAGE_BYTES_MAX: Final = 65_536
 
 # Constants from linux/netlink.h and linux/netfilter/nfnetlink_queue.h.
 _NETLINK_NETFILTER: Final = 12
-_SOL_NETLINK, _NO_BUFFER_ERRORS = 270, 5
-_REQUEST, _ACKNOWLEDGE = 1, 4
-_PACKET, _VERDICT, _CONFIGURE = 0x300, 0x301, 0x302
+_SOL_NETLINK = 270
+_NO_BUFFER_ERRORS = 5
+_REQUEST = 1
+_ACKNOWLEDGE = 4
+_PACKET = 0x300
+_VERDICT = 0x301
+_CONFIGURE = 0x302
 _PACKET_HEADER: Final = 1
 _VERDICT_HEADER: Final = 2
-_COMMAND, _CONTENT, _LENGTH_MAX, _FLAG_MASK, _FLAGS = 1, 2, 3, 4, 5
+_COMMAND = 1
+_CONTENT = 2
+_LENGTH_MAX = 3
+_FLAG_MASK = 4
+_FLAGS = 5
 _BIND: Final = struct.pack(">BxH", 1, 0)
 _NO_CONTENT: Final = struct.pack(">IB", 0, 1)
 _UNDIVIDED: Final = struct.pack(">I", 4)  # keep large packets in one piece

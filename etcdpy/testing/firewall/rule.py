@@ -96,7 +96,9 @@ def parse_rule(line: str) -> CountedRule:
     # Some versions print the counters first, as iptables-save does.
     line = re.sub(r"^\[(\d+):(\d+)\] (.*)", r"\3 -c \1 \2", line)
     words = [re.sub(r"\\(.)", r"\1", quoted) or plain for quoted, plain in _WORD.findall(line)][2:]
-    counters, fields, options = [0, 0], {"target": ""}, []
+    counters = [0, 0]
+    fields = {"target": ""}
+    options = []
     while words:
         word = words.pop(0)
         if word == "-c":

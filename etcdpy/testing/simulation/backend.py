@@ -67,11 +67,13 @@ class MemoryBackend(Tables):
     """
 
     growth_bytes = 0
-    is_cold = is_space_short = False
+    is_cold = False
+    is_space_short = False
     lack_of_room: BackendError | None = None
     failure: BackendError | None = None
     path = Path("/member/snap/db")
-    open_operations = frozen_operations = 0
+    open_operations = 0
+    frozen_operations = 0
     flushed_batches = 0
 
     def __init__(
@@ -135,8 +137,10 @@ class MemoryBackend(Tables):
 
     def damage(self, bucket: int, key: bytes, value: bytes | None) -> None:
         """Change a flushed row, or remove it if `value` is None, as a failing disk would."""
-        database, self._fetched_view = self._database, None
-        original = database.originals[bucket, key] = database.buckets[bucket][key]
+        database = self._database
+        self._fetched_view = None
+        original = database.buckets[bucket][key]
+        database.originals[bucket, key] = original
         views = [(self._buckets, self._ordered), *([self._hidden[:2]] if self._hidden else [])]
         for buckets, ordered in [*views, (database.buckets, None)]:
             if buckets[bucket].get(key) != original:  # an unflushed change hides the row
@@ -170,7 +174,8 @@ class MemoryBackend(Tables):
 
     def make_cold(self, rng: random.Random, call_later: CallLater) -> None:
         """Behave like a file that is larger than memory, so that work waits for fetches."""
-        self.is_cold, self._cold_disk = True, (rng, call_later)
+        self.is_cold = True
+        self._cold_disk = (rng, call_later)
 
     def fetch(self, _queue: Queue, lookups: Lookups, done: Callable[[], None]) -> bool:
         """Make the lookups after a random delay, and then call `done`. Return whether that will happen."""
@@ -230,7 +235,8 @@ class MemoryBackend(Tables):
             except DamagedRecord as error:
                 done(error)
                 return
-            self._peak_bytes = self._database.peak_bytes = self._database.live_bytes
+            self._peak_bytes = self._database.live_bytes
+            self._database.peak_bytes = self._peak_bytes
             done(self.failure)
 
         self._defragmentations += 1
@@ -335,7 +341,9 @@ class MemoryBackend(Tables):
             self._frozen = None
             database = self._database
             database.apply(changes)
-            database.index, database.term, database.digest = index, term, digest
+            database.index = index
+            database.term = term
+            database.digest = digest
             self._schedule.flushed_index = index
             self.flushed_batches += 1
             self._fetched_view = None

@@ -89,7 +89,9 @@ class SimBackups:
         self.archivers: dict[int, Archiver] = {}
         self.limits = ArchiverLimits()
         self.releases: dict[int, str] = {}
-        self.failing = self.arriving = self.hanging = 0.0
+        self.failing = 0.0
+        self.arriving = 0.0
+        self.hanging = 0.0
         self._outages: tuple[float, ...] = ()  # possible fractions of members cut off from the store
         self._has_room = True
         world.on_start = self._attach
@@ -103,7 +105,9 @@ class SimBackups:
         self._change_outage(None)
 
     def heal(self) -> None:
-        self.failing = self.arriving = self.hanging = 0.0
+        self.failing = 0.0
+        self.arriving = 0.0
+        self.hanging = 0.0
         self._outages = ()
         for store in self.stores.values():
             store.is_down = False
@@ -115,7 +119,8 @@ class SimBackups:
 
     def check(self) -> None:
         """Check all files. Replay each timeline that is in use, and compare the result with the cluster."""
-        events, catalog = self._world.events, Catalog(Archive(self.store))
+        events = self._world.events
+        catalog = Catalog(Archive(self.store))
         for timeline in catalog.timelines:
             self.check_files(timeline)
             events["backup: gap"] += sum(base.gap is not None for base in timeline.bases)
@@ -135,7 +140,8 @@ class SimBackups:
 
     def check_files(self, timeline: TimelineCatalog) -> None:
         """Check a timeline's entries and timestamp markers against what the members applied."""
-        committed, revision_at = self._world.raft_checker.committed, self._world.store_checker.revision_at
+        committed = self._world.raft_checker.committed
+        revision_at = self._world.store_checker.revision_at
         marks = [base.mark for base in timeline.bases]
         for first_index in timeline.segments:
             header, entries = timeline.archive.read_segment(timeline.id, first_index)
@@ -152,7 +158,8 @@ class SimBackups:
     def _attach(self, process: Process) -> None:
         member_id = process.machine.id
         if member_id not in self.stores:
-            store = self.stores[member_id] = MemoryStore(self.store.contents)
+            store = MemoryStore(self.store.contents)
+            self.stores[member_id] = store
             store.before = lambda *_: self._maybe_fail(self.failing)
             store.after = lambda *_: self._maybe_fail(self.arriving)
         if not self._has_room:
@@ -170,7 +177,8 @@ class SimBackups:
             raises_bugs=True,
         )
         environment = replace(environment, release=self.releases.get(member_id, environment.release))
-        process.runtime.background.observer = self.archivers[member_id] = Archiver(environment)
+        process.runtime.background.observer = Archiver(environment)
+        self.archivers[member_id] = process.runtime.background.observer
 
     def _maybe_fail(self, share: float) -> None:
         if share and self._rng.random() < share:
@@ -220,7 +228,8 @@ def _open_snapshot(process: Process, done: Callable[[BaseReader | None, Exceptio
             snapshot = None if error else _Snapshot(backend.view())
         except DamagedRecord as damage:
             process.member.report_damage(damage)
-            snapshot, error = None, damage
+            snapshot = None
+            error = damage
         done(snapshot, error)
 
     backend.flush(flushed)

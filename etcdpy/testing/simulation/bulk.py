@@ -19,7 +19,8 @@ if TYPE_CHECKING:
 # Rows per step in runs that use this client. `KEYS` exceeds the number of rows that one turn may touch.
 ROWS_MAX = 6
 KEYS = 72
-START, END = b"b/", b"b0"
+START = b"b/"
+END = b"b0"
 # Fraction of actions that write. The remaining actions only check the members.
 WRITES = 0.08
 # Fraction of actions that start a multi-step read.
@@ -55,7 +56,8 @@ class BulkClient(Operator):
 
     def _read(self, process: Process) -> None:
         """Read the keys in steps, and check that concurrent changes do not affect the result."""
-        rng, store = self._rng, process.member.state.store
+        rng = self._rng
+        store = process.member.state.store
         revision = max(store.revision - rng.choice((0, 0, 3, 30)), store.compact_revision, 1)
         request = pb.RangeRequest(key=START, range_end=END, revision=revision, limit=rng.choice((0, 2, 20)))
         request.keys_only = rng.random() < 0.3
@@ -79,10 +81,13 @@ class BulkClient(Operator):
             for _ in range(KEYS):
                 grant = pb.LeaseGrantRequest(ID=process.member.request_ids.next_lease_id(), TTL=LEASE_TTL_S)
                 self._propose(process, "lease_grant", grant)
-        value, request = b"%d" % self._rng.getrandbits(32), pb.TxnRequest()
+        value = b"%d" % self._rng.getrandbits(32)
+        request = pb.TxnRequest()
         for number in range(KEYS):
             put = request.success.add().request_put
-            put.key, put.value, put.lease = START + b"%d" % number, value, self._lease_id
+            put.key = START + b"%d" % number
+            put.value = value
+            put.lease = self._lease_id
         self._propose(process, "txn", request)
 
     def _remove(self, process: Process) -> None:

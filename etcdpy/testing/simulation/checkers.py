@@ -235,7 +235,8 @@ class ProgressChecker:
     def check_progress(self) -> None:
         """Compare the member's term, role and commit index with their values after its previous event."""
         node = self._node
-        term, commit = node.term, node.commit
+        term = node.term
+        commit = node.commit
         if node.role is Role.LEADER:
             if not self.is_leader or term != self._term:
                 self.is_leader = True

@@ -30,7 +30,9 @@ WITHOUT_EFFECT = (CallerDeadline, ProposalDropped, TooManyRequests, AuthError)
 
 
 # The key range that `GroupClient` writes atomically, and its number of keys.
-GROUP, GROUP_END, GROUP_KEYS = b"t/", b"t0", 3
+GROUP = b"t/"
+GROUP_END = b"t0"
+GROUP_KEYS = 3
 
 
 def count_at_replica(process: Process, request: str) -> None:
@@ -101,7 +103,9 @@ class KeyClient:
     """A simulated client that sends random reads, puts, deletes and compare-and-swaps, one at a time."""
 
     def __init__(self, world: World, number: int, history: CallHistory, workload: Workload) -> None:
-        self._world, self._clock, self._rng = world, world.clock, world.rng
+        self._world = world
+        self._clock = world.clock
+        self._rng = world.rng
         self._number = number
         self._history = history
         self._workload = workload
@@ -116,7 +120,8 @@ class KeyClient:
         if process is None:
             self._next()
             return
-        call = self._call = self._new_call()
+        call = self._new_call()
+        self._call = call
         self._world.trace("call", self._number, process.machine.name, call)
         self._clock.later(self._workload.timeout_s * (0.2 + self._rng.random()), self._time_out, call)
         if call.kind is Kind.READ:
@@ -152,7 +157,8 @@ class KeyClient:
     def _finish(self, call: Call, seen: bytes | None) -> None:
         """Record the response. If the request has already timed out, its outcome stays unknown."""
         if self._call is call:
-            call.seen = self._last_seen = seen
+            call.seen = seen
+            self._last_seen = seen
             call.end = self._history.next_timestamp()
             self._world.trace("answer", self._number, call)
             self._next()
@@ -222,14 +228,17 @@ def _request(
         return "put", pb.PutRequest(key=call.key, value=call.value or b"", prev_kv=True)
     if call.kind is Kind.DELETE:
         return "delete_range", pb.DeleteRangeRequest(key=call.key, range_end=range_end, prev_kv=True)
-    whole = txn = pb.TxnRequest()
+    whole = pb.TxnRequest()
+    txn = whole
     while rng.random() < 0.3:
         txn = txn.success.add().request_txn
     compare = txn.compare.add(result=pb.Compare.EQUAL, key=call.key, range_end=range_end)
     if call.expected is None:
-        compare.target, compare.version = pb.Compare.VERSION, 0
+        compare.target = pb.Compare.VERSION
+        compare.version = 0
     else:
-        compare.target, compare.value = pb.Compare.VALUE, call.expected
+        compare.target = pb.Compare.VALUE
+        compare.value = call.expected
     put = txn.success.add().request_put
     put.key, put.value = call.key, call.value or b""
     txn.failure.add().request_range.key = call.key
@@ -259,7 +268,9 @@ class GroupClient:
     """Writes, deletes and reads several keys in a single request, and checks that each request is atomic."""
 
     def __init__(self, world: World, pause_s: float) -> None:
-        self._world, self._clock, self._rng = world, world.clock, world.rng
+        self._world = world
+        self._clock = world.clock
+        self._rng = world.rng
         self._pause_s = pause_s
 
     def act(self, _: object = None) -> None:
@@ -280,12 +291,14 @@ class GroupClient:
 
     def _write(self, process: Process) -> None:
         value = b"%d" % self._rng.getrandbits(32)
-        request = txn = pb.TxnRequest()
+        request = pb.TxnRequest()
+        txn = request
         for number in range(GROUP_KEYS):
             if self._rng.random() < 0.3:
                 txn = txn.success.add().request_txn
             put = txn.success.add().request_put
-            put.key, put.value = GROUP + b"%d" % number, value
+            put.key = GROUP + b"%d" % number
+            put.value = value
         process.propose("txn", request)
 
     def _read(self, process: Process) -> None:

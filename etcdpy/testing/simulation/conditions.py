@@ -18,7 +18,8 @@ RESET_SEEDS = 7
 QUOTA_SEEDS = 5
 MAINTENANCE_TIME_SCALE = 0.05
 # With these five of every 19 seeds, a learner joins at once and serves clients for a while.
-REPLICA_SEEDS, WITH_REPLICA = 19, range(8, 13)
+REPLICA_SEEDS = 19
+WITH_REPLICA = range(8, 13)
 # A run lasts 10 to 30 simulated seconds, and should see several passes.
 SCRUB_PERIOD_S = 3.0
 # Each kind of fault except resets, with the maximum weight that a run can give it.
@@ -47,7 +48,8 @@ class Conditions:
     """
 
     def __init__(self, world: World, seed: int) -> None:
-        self._world, rng = world, world.rng
+        self._world = world
+        rng = world.rng
         self._choose_world(seed)
         self.fault_s = rng.choice((0.4, 1.5, 4.0))
         self.weights = {name: rng.choice((0, 1, most)) for name, most in WEIGHTS_MAX.items()}
@@ -55,7 +57,8 @@ class Conditions:
         self.only_pauses = rng.random() < 0.2
         if self.only_pauses:
             # Inject only leader pauses, each long enough for a new leader to be elected.
-            self.fault_s, self.weights = 3.0, {"pause": 1}
+            self.fault_s = 3.0
+            self.weights = {"pause": 1}
         elif not any(self.weights.values()):
             self.weights = {"crash": 1}
         self.pause_s = rng.choice((0.005, 0.02, 0.1))
@@ -103,10 +106,16 @@ class Conditions:
         """Keep the members reachable, and leave all faults except leader changes to `divergence`."""
         network = self._world.network
         self._world.has_divergence = True
-        network.loss = network.resets = network.half_open = network.slow = 0.0
+        network.loss = 0.0
+        network.resets = 0.0
+        network.half_open = 0.0
+        network.slow = 0.0
         network.jitter_s = min(network.jitter_s, 0.002)
-        self.only_pauses, self.only_resets, self.has_replica = False, False, False
-        self.weights, self.pause_s = {"transfer": 1}, 0.1
+        self.only_pauses = False
+        self.only_resets = False
+        self.has_replica = False
+        self.weights = {"transfer": 1}
+        self.pause_s = 0.1
         self.configure(scrub_period_s=3600.0, quota_backend_bytes=0, feature_gates="")
         if has_one_down:
             self.configure(snapshot_count=100_000)
@@ -123,7 +132,9 @@ class Conditions:
         return DiskSpeed(at_once, rng.choice((0.001, 0.01, 0.05)), rng.choice((0.0, 0.01, 0.05)))
 
     def _choose_world(self, seed: int) -> None:
-        world, rng, network = self._world, self._world.rng, self._world.network
+        world = self._world
+        rng = self._world.rng
+        network = self._world.network
         network.loss = rng.choice((0.0, 0.0, 0.005, 0.02))
         network.resets = rng.choice((0.0, 0.0, 0.003, 0.02, 0.1))
         network.half_open = rng.choice((0.0, 0.02, 0.1))
@@ -150,7 +161,8 @@ class Conditions:
 
     def _choose_replica(self) -> None:
         """Inject mostly partitions, on a network on which a new learner catches up early in the run."""
-        world, network = self._world, self._world.network
+        world = self._world
+        network = self._world.network
         network.loss, network.resets = min(network.loss, 0.005), min(network.resets, 0.003)
         network.delay_s, network.jitter_s = min(network.delay_s, 0.002), min(network.jitter_s, 0.002)
         world.limits = replace(world.limits, inflight_messages_max=32)
@@ -163,9 +175,13 @@ class Conditions:
     def _choose_resets(self) -> None:
         """Inject only resets, which make a live leader look dead. Fast I/O lets a new leader act quickly."""
         network = self._world.network
-        network.loss = network.slow = network.half_open = 0.0
-        network.delay_s = network.jitter_s = 0.002
+        network.loss = 0.0
+        network.slow = 0.0
+        network.half_open = 0.0
+        network.delay_s = 0.002
+        network.jitter_s = 0.002
         network.repeat = 0.01
-        self.only_pauses, self.pause_s = False, 0.3
+        self.only_pauses = False
+        self.pause_s = 0.3
         self.fault_s, self.weights = 2.0, {"reset": 1}
         self.configure(election_timeout_ms=10 * HEARTBEAT_MS, pre_vote=True)

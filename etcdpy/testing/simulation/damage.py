@@ -75,7 +75,8 @@ class DamageOperator(Operator):
         )
 
     def _damage(self, machine: Machine, kind: str) -> None:
-        process, rng = machine.process, self._rng
+        process = machine.process
+        rng = self._rng
         assert process is not None, f"{machine.name} does not run"
         role = (
             "learner" if process.member.is_learner else "leader" if process.member.is_leader else "follower"
@@ -101,13 +102,16 @@ class DamageOperator(Operator):
 
     def _damage_row(self, process: Process, kind: str) -> bool:
         """Change or remove a row. Return False if the database has no such row yet."""
-        buckets, rng = process.machine.database.buckets, self._rng
+        buckets = process.machine.database.buckets
+        rng = self._rng
         if kind.endswith("record"):
-            bucket, position = Bucket.KEY, -1
+            bucket = Bucket.KEY
+            position = -1
             live = [entry[:REVISION_BYTES] for key, entry in buckets[Bucket.INDEX].items() if key[:1] == b"k"]
             keys = rng.choice((live, list(buckets[bucket])))
         else:
-            bucket, position = Bucket.LINKS if kind == "link" else Bucket.INDEX, CREATE_REVISION_BYTE
+            bucket = Bucket.LINKS if kind == "link" else Bucket.INDEX
+            position = CREATE_REVISION_BYTE
             # A key that has its second version is never written again, which would copy the damage.
             rows = [row for row in buckets[Bucket.INDEX].items() if row[0].startswith(PREFIX)]
             rows = [row for row in rows if decode_meta(row[1]).version == 2]
@@ -123,7 +127,8 @@ class DamageOperator(Operator):
 
     def _crash_during_repair(self, machine: Machine) -> None:
         """Wait until a member requests a database, then crash it or any member, which may be the source."""
-        clock, rng = self._world.clock, self._rng
+        clock = self._world.clock
+        rng = self._rng
         if self._world.is_healed or not is_damaged(machine):
             return
         if machine.process is None or not machine.process.runtime.background.repair.is_pulling:
@@ -139,7 +144,8 @@ class DamageOperator(Operator):
 
 def is_damaged(machine: Machine) -> bool:
     """Return whether a member has damage, found or not."""
-    database, process = machine.database, machine.process
+    database = machine.database
+    process = machine.process
     if process is None:
         return database.was_damaged
     return bool(database.originals) or not process.member.state.damage.is_healthy
@@ -149,7 +155,8 @@ def check_no_false_alarm(machine: Machine) -> None:
     """Check that a member reports damage or a disagreement only if a fault has caused one."""
     if machine.process is None:
         return
-    damage, hit = machine.process.member.state.damage, machine.world.ever_damaged
+    damage = machine.process.member.state.damage
+    hit = machine.world.ever_damaged
     if damage.is_found and not machine.database.was_damaged:
         raise Violation(f"{machine.name} is intact, but reports {damage.findings}")
     if (

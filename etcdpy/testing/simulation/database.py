@@ -38,8 +38,11 @@ class Database:
         self.index = 0
         self.term = 0
         self.digest = 0
-        self.live_bytes = self.peak_bytes = 0
-        self.was_damaged = self.is_faulty = self.is_unreadable = False
+        self.live_bytes = 0
+        self.peak_bytes = 0
+        self.was_damaged = False
+        self.is_faulty = False
+        self.is_unreadable = False
         self.originals: dict[tuple[int, bytes], bytes] = {}
 
     def copy(self) -> Database:
@@ -47,7 +50,8 @@ class Database:
         other = Database()
         other.buckets = [dict(bucket) for bucket in self.buckets]
         other.index, other.term, other.digest = self.index, self.term, self.digest
-        other.live_bytes = other.peak_bytes = self.live_bytes
+        other.live_bytes = self.live_bytes
+        other.peak_bytes = other.live_bytes
         return other
 
     def apply(self, changes: list[Change]) -> None:
@@ -154,7 +158,8 @@ class Tables:
             raise BackendCorrupt("the last record is damaged")
 
     def _rows(self, bucket: int, start: bytes, end: bytes | None, rows_max: int) -> list[Row]:
-        values, (low, high) = self._buckets[bucket], self._bounds(bucket, start, end)
+        values = self._buckets[bucket]
+        (low, high) = self._bounds(bucket, start, end)
         return [(key, values[key]) for key in self._ordered[bucket][low : min(high, low + rows_max)]]
 
     def _bounds(self, bucket: int, start: bytes, end: bytes | None) -> tuple[int, int]:

@@ -70,7 +70,8 @@ class SimFile:
         length = len(rng.choice((self.content, durable)))
         merged = bytearray(length)
         for start in range(0, length, SECTOR_BYTES):
-            old, new = durable[start : start + SECTOR_BYTES], self.content[start : start + SECTOR_BYTES]
+            old = durable[start : start + SECTOR_BYTES]
+            new = self.content[start : start + SECTOR_BYTES]
             source = new if old == new or rng.getrandbits(1) else old
             merged[start : start + len(source)] = source
         return SimFile(self._without_dropped(merged[:length]))
@@ -118,7 +119,9 @@ class SimDisk:
         If `short_write_bytes` is set, the first write past the limit writes that many bytes instead of
         failing.
         """
-        self.operations, self.allowed, self.short_write_bytes = 0, operations, short_write_bytes
+        self.operations = 0
+        self.allowed = operations
+        self.short_write_bytes = short_write_bytes
 
     @property
     def is_synced(self) -> bool:
@@ -182,7 +185,8 @@ class SimDisk:
         except OSError:
             if not self.short_write_bytes:
                 raise
-            data, self.short_write_bytes = data[: self.short_write_bytes], 0
+            data = data[: self.short_write_bytes]
+            self.short_write_bytes = 0
         if offset > len(content):
             content.extend(bytes(offset - len(content)))
         content[offset : offset + len(data)] = data

@@ -107,7 +107,8 @@ class DivergenceOperator(Operator):
         if self._writes_left > 0 or not self._inject(process, kind, entries):
             return
         self._victim = machine
-        machine.database.is_faulty = machine.database.was_damaged = True
+        machine.database.is_faulty = True
+        machine.database.was_damaged = True
         self._world.ever_damaged.add(machine.id)
         self._world.trace("divergence", machine.name, kind, machine.database.originals)
         self._world.events[f"divergence: {kind}"] += 1
@@ -146,9 +147,11 @@ class DivergenceOperator(Operator):
 
     def _disturb(self, _: object) -> None:
         """Restart a member, or make one that is right need a repair."""
-        rng, world = self._rng, self._world
+        rng = self._rng
+        world = self._world
         machine = rng.choice(list(world.machines.values()))
-        process, draw = machine.process, rng.random()
+        process = machine.process
+        draw = rng.random()
         if process is None or world.is_healed:
             return
         if machine.database.is_faulty:
@@ -176,7 +179,8 @@ class DivergenceOperator(Operator):
         )
 
     def _damage_record(self, process: Process) -> None:
-        buckets, key = process.machine.database.buckets, self._rng.choice(KEYS)
+        buckets = process.machine.database.buckets
+        key = self._rng.choice(KEYS)
         record = buckets[Bucket.INDEX].get(key, b"")[:REVISION_BYTES]
         if record in buckets[Bucket.KEY]:
             self._count_damage(process.machine)
@@ -206,7 +210,8 @@ class DivergenceOperator(Operator):
         machine = self._victim
         if machine is None or machine.process is None:
             return
-        background, damage = machine.process.runtime.background, machine.process.member.state.damage
+        background = machine.process.runtime.background
+        damage = machine.process.member.state.damage
         is_waiting = background.repair.obstacle in (UNEXPLAINED, NO_MAJORITY)
         if not machine.database.is_faulty:
             # Its database was moved away, but the majority that outvoted it may have lost a database too.

@@ -25,7 +25,9 @@ class Faults:
     """Injects faults until the world is healed. Each fault in `Conditions.weights` is a `_fault_*` method."""
 
     def __init__(self, world: World, conditions: Conditions, size: int) -> None:
-        self._world, self._rng, self._clock = world, world.rng, world.clock
+        self._world = world
+        self._rng = world.rng
+        self._clock = world.clock
         self._conditions = conditions
         self._size = size
         self.crashes = 0
@@ -58,7 +60,8 @@ class Faults:
             self._clock.later(down_s, Machine.boot, machine)
 
     def _fault_crash(self) -> None:
-        machine, down_s = self.victim(), self._rng.choice((0.01, 0.5, 3.0)) * self._rng.random()
+        machine = self.victim()
+        down_s = self._rng.choice((0.01, 0.5, 3.0)) * self._rng.random()
         if self._rng.random() < 0.5:
             self.crash(machine, down_s)
         else:
@@ -69,7 +72,8 @@ class Faults:
             self.crash(machine, self._rng.random())
 
     def _fault_partition(self) -> None:
-        rng, network = self._rng, self._world.network
+        rng = self._rng
+        network = self._world.network
         ids = list(self._world.machines)
         if not network.is_whole and rng.random() < 0.5:
             network.cut(())
@@ -101,7 +105,9 @@ class Faults:
 
     def _fault_reset(self) -> None:
         """Reset and refuse a running member's connections, sometimes after a period of congestion."""
-        victim, now, draw = self.victim(), self._clock.now, self._rng.random
+        victim = self.victim()
+        now = self._clock.now
+        draw = self._rng.random
         congestion_s = self._rng.choice((0.0, CONGESTION_S, CONGESTION_S))
         if congestion_s:
             self._world.trace("congestion", victim.name)
@@ -173,7 +179,8 @@ class Faults:
 
     def _fault_full(self) -> None:
         """Let a few more disk operations succeed, then report ENOSPC until the member is restarted."""
-        machine, rng = self.victim(), self._rng
+        machine = self.victim()
+        rng = self._rng
         if machine.process is not None:
             machine.disk.allow(rng.randrange(4), short_write_bytes=rng.choice((0, 40, 600)))
             self._world.trace("full", machine.name)

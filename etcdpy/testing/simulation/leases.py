@@ -41,7 +41,9 @@ class LeaseClient:
     """
 
     def __init__(self, world: World, *, stays_at_leader: bool, number: int = 0) -> None:
-        self._world, self._clock, self._rng = world, world.clock, world.rng
+        self._world = world
+        self._clock = world.clock
+        self._rng = world.rng
         self._number = number
         self._ttl_s = 1
         self._lease_id = 0
@@ -76,7 +78,8 @@ class LeaseClient:
 
     def _grant(self, process: Process) -> None:
         member = process.member
-        lease_id = self._lease_id = member.request_ids.next_lease_id()
+        lease_id = member.request_ids.next_lease_id()
+        self._lease_id = lease_id
         self._ttl_s = self._rng.choice(TTLS_S)
         self._promised_until = self._clock.now + self._ttl_s  # do not retry the grant before this time
 
@@ -103,7 +106,8 @@ class LeaseClient:
 
     def _renew(self, process: Process) -> None:
         """Renew the lease in the same way as the LeaseKeepAlive stream in `rpc.services.lease`."""
-        lease_id, sent_at = self._lease_id, self._clock.now
+        lease_id = self._lease_id
+        sent_at = self._clock.now
         # Allow two timeouts: a deposed leader first waits for its quorum, then for the new leader.
         waits_s = 2 * process.member.request_timeout_s
         self._renewals[sent_at] = sent_at + waits_s
@@ -150,7 +154,8 @@ class LeaseClient:
                 self._check_leader(process)
 
     def _check_leader(self, process: Process) -> None:
-        lessor, now = process.member.state.lessor, self._clock.now
+        lessor = process.member.state.lessor
+        now = self._clock.now
         lease = lessor.lookup(self._lease_id)
         if lease is None or process.primary_since is None or lease.expires_at == NEVER:
             return
@@ -179,7 +184,8 @@ class LeaseClient:
         waited_s = (
             now - max(lease.expires_at, process.machine.cpu.paused_until) - process.member.lease_extension_s
         )
-        member, revoked = process.member, lessor.metrics.revoked
+        member = process.member
+        revoked = lessor.metrics.revoked
         if waited_s <= 0:
             self._revoked_before[member.member_id] = revoked
         if waited_s <= END_S or lease.has_expired:

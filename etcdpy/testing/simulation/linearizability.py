@@ -185,7 +185,8 @@ class _Search:
 
     def _ready(self, pending: int) -> tuple[list[tuple[int, Call]], float]:
         """Return the bit and call of each pending window that starts before the first end, and that end."""
-        ready, deadline = [], inf
+        ready = []
+        deadline = inf
         while pending:
             bit = pending & -pending
             start, end, call = self._windows[bit.bit_length() - 1]

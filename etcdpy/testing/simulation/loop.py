@@ -81,7 +81,8 @@ class SimLoop:
         self._as_asyncio = cast("asyncio.AbstractEventLoop", self)
         self._soon: list[_Handle] = []
         self._tasks: dict[asyncio.Task[Any], None] = {}
-        self._is_running = self._is_late = False
+        self._is_running = False
+        self._is_late = False
         self._failure: BaseException | None = None
         self.is_alive = True
         self.after_event: Callable[[], None] = lambda: None

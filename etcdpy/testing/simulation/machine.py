@@ -144,7 +144,8 @@ class World:
         """
         machines = list(self.machines.values())
         machine = machines[(client // 2 if client % 2 else int(self.rng.random() * 1000)) % len(machines)]
-        process, cpu = machine.process, machine.cpu
+        process = machine.process
+        cpu = machine.cpu
         is_frozen = cpu.starved_until <= self.clock.now < cpu.paused_until
         if process is None or is_frozen or process.api.guard.refusal:
             return None
@@ -195,7 +196,8 @@ class CheckedLoop(RaftLoop):
         super().report_applied()
 
     def _check_applied(self, *, is_changed: bool) -> None:
-        member, process = self._member, self._member.process
+        member = self._member
+        process = self._member.process
         process.record_lessor_role()
         process.world.raft_checker.check_history_id(member.member_id, member.history_id.value)
         if is_changed and not member.node.has_unsaved_snapshot and not member.state.damage.is_halted:
@@ -256,14 +258,16 @@ class Machine:
         assert self.process is None, f"{self.name} runs already"
         self.starts += 1
         self.host.has_power = True
-        self.process = process = Process(self)
+        process = Process(self)
+        self.process = process
         return process
 
     def boot(self) -> None:
         """Start a process unless one is running. Its ticks begin after a random delay."""
         if self.process is not None:
             return
-        process, world = self.start(), self.world
+        process = self.start()
+        world = self.world
         world.trace("start", self.name, process.node.term, process.node.commit, process.node.last_index)
         process.run_pending()
         process.call_later(world.rng.random() * HEARTBEAT_MS / 1000, process.runtime.start)
@@ -307,13 +311,14 @@ class SimDatabases:
         if self._machine.database.is_unreadable:
             raise BackendCorrupt("the database is unreadable")
         process = self._process
-        process.backend = backend = MemoryBackend(
+        backend = MemoryBackend(
             self._machine.database,
             process.flush_later,
             process.world.store_checker.record,
             digests_records=not process.world.has_divergence,
             small_batch_wait_s=process.world.small_batch_wait_s,
         )
+        process.backend = backend
         if process.world.is_cold:
             backend.make_cold(process.world.rng, process.platform.loop.call_later)
         process.covered_index = backend.consistent_index
@@ -346,7 +351,8 @@ class SimDatabases:
         """Install a received database. Clear its identity, so that the member can write its own identity."""
         if index not in self._machine.received:
             raise FileNotFoundError(index)
-        self._machine.database = database = self._machine.received[index].copy()
+        database = self._machine.received[index].copy()
+        self._machine.database = database
         database.buckets[Bucket.IDENTITY].clear()
 
     def clean(self, up_to_index: int | None = None) -> None:
@@ -375,7 +381,8 @@ class Process:
 
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
-        self.world = world = machine.world
+        world = machine.world
+        self.world = world
         self.started_at = world.clock.now
         self.covered_index = 0
         self.primary_since: float | None = None
@@ -391,7 +398,7 @@ class Process:
         self.run_pending = self.loop.run_event
         """Runs the callbacks scheduled from outside the event loop, then checks the member."""
         self._loop = MemberLoop(cast("asyncio.AbstractEventLoop", self.loop))
-        self.platform = platform = Platform(
+        platform = Platform(
             loop=self._loop,
             clock=world.clock.time,
             unix_ns=self._unix_ns,
@@ -407,9 +414,9 @@ class Process:
             volume_of=lambda directory: machine.volumes.get(directory.name),
             boot_clock=lambda: world.clock.now + machine.suspended_s,
         )
-        self.runtime = runtime = CheckedRuntime(
-            machine.config, world.log, machine.cluster, platform, self._failed
-        )
+        self.platform = platform
+        runtime = CheckedRuntime(machine.config, world.log, machine.cluster, platform, self._failed)
+        self.runtime = runtime
         self.member = runtime.member
         cast("CheckedMember", self.member).process = self
         self.node = self.member.node
@@ -423,8 +430,10 @@ class Process:
         self.member.wakeup.wake()
 
     def _open_peer_port(self) -> None:
-        machine, runtime = self.machine, self.runtime
-        self.peers = peers = PeerPort(self.peer_api, self.member, self.world.log)
+        machine = self.machine
+        runtime = self.runtime
+        peers = PeerPort(self.peer_api, self.member, self.world.log)
+        self.peers = peers
         runtime.connect(self, CheckedSender(self), peers, TaskHooks(on_action=self._count_action))
         runtime.ticker.riders.append(peers.transport.periodic)
         self.api = runtime.api
@@ -476,7 +485,8 @@ class Process:
     def submit(self, job: Callable[[], None], done: Callable[[Exception | None], None]) -> bool:
         """Queue a job that writes the log. Return True if it has already completed successfully."""
         if self.unsaved is not None:
-            job, self.unsaved = self._recording(job, self.unsaved), None
+            job = self._recording(job, self.unsaved)
+            self.unsaved = None
         delay = self.machine.speed.delay(self.world.rng)
         if not delay and not self._jobs:
             error = self._run_job(job)
@@ -557,7 +567,8 @@ class Process:
         self.loop.close()
         if self.member.state.applier.is_busy:
             self.world.events["crash during a large entry"] += 1
-        rng, disk = self.world.rng, self.machine.disk
+        rng = self.world.rng
+        disk = self.machine.disk
         for job, _ in self._jobs:
             if rng.random() < 0.3:
                 break
@@ -586,7 +597,8 @@ class Process:
 
     def check_store(self) -> None:
         """Compare this member's store with the stores of other members at the same applied index."""
-        member, backend = self.member, self.backend
+        member = self.member
+        backend = self.backend
         # Skip entries that are replayed after a restart, because the database is already ahead of them.
         if member.applied_index >= self.covered_index and not self.machine.database.is_faulty:
             self.world.store_checker.applied(

@@ -70,12 +70,14 @@ class Host:
             raise ConnectionRefusedError(errno.ECONNREFUSED, "Connection refused")
         near = SimSocket(network, self, loop, factory, is_dialler=True)
         far = SimSocket(network, other, *other.listener, is_dialler=False)
-        near.peer, far.peer = far, near
+        near.peer = far
+        far.peer = near
         return near, near.open()
 
     def end_process(self, *, has_power: bool) -> None:
         """Close the listener and all sockets. Peers are not notified if the machine has lost power."""
-        self.listener, self.has_power = None, has_power
+        self.listener = None
+        self.has_power = has_power
         for one in list(self.sockets):
             one.release()
 
@@ -106,12 +108,18 @@ class SimNetwork:
     def make_reliable(self, delay_s: float = 0.001) -> None:
         """Use a constant delay and disable all random faults. Existing cuts remain."""
         self.delay_s = delay_s
-        self.jitter_s = self.slow = self.loss = 0.0
-        self.resets = self.half_open = self.late = self.repeat = 0.0
+        self.jitter_s = 0.0
+        self.slow = 0.0
+        self.loss = 0.0
+        self.resets = 0.0
+        self.half_open = 0.0
+        self.late = 0.0
+        self.repeat = 0.0
 
     def add_host(self, member_id: int, address: str) -> Host:
         """Attach a machine to the network and return its interface."""
-        host = self._hosts[address] = Host(self, member_id)
+        host = Host(self, member_id)
+        self._hosts[address] = host
         return host
 
     def find(self, dialler: Host, address: str) -> Host | None:

@@ -177,7 +177,8 @@ class HistoryOperator(Operator):
 PASSWORD = "secret"
 # A fixed minimum-cost bcrypt hash, base64-encoded as in the log. Hashing at run time would use a random salt.
 HASHED_PASSWORD = "JDJhJDA0JDBodmxyTzBaQnV5ODhoLjhsZlguak93cXVpN0NYZmg3Nkk0SXJXSVZ2bnF1Zm9weTJ5aFRT"
-OWN_KEYS, OWN_KEYS_END = b"u/", b"u0"
+OWN_KEYS = b"u/"
+OWN_KEYS_END = b"u0"
 
 
 class AuthOperator(Operator):
@@ -196,7 +197,8 @@ class AuthOperator(Operator):
         """The sequence number of the last answered change. Equals `_calls` if no change is in flight."""
         self._called_at = 0.0
         self._token = ""
-        self._is_on = self._may_write = False
+        self._is_on = False
+        self._may_write = False
         self._is_certain = True
         """Whether every auth change was answered. An unanswered change could still take effect later."""
 
@@ -235,7 +237,8 @@ class AuthOperator(Operator):
             self._is_certain = False
         self._calls += 1
         self._called_at = self._world.clock.now
-        number, (kind, request) = self._calls, self._request
+        number = self._calls
+        (kind, request) = self._request
 
         def done(result: Result) -> None:
             if self._calls != number:

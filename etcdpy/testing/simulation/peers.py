@@ -56,8 +56,10 @@ class CheckedSender:
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send the messages, after checking them and scheduling random duplicates."""
-        world, process = self._world, self._process
-        rng, repeat = world.rng, world.network.repeat
+        world = self._world
+        process = self._process
+        rng = world.rng
+        repeat = world.network.repeat
         for message in messages:
             kind = message.type
             world.raft_checker.sent(process.machine.id, message)
@@ -104,12 +106,14 @@ def _rebuild_index(database: Database, rows_max: int) -> None:
     backend = cast("Backend", memory)
     counts = KeyCounts(backend, 2 * rows_max)
     for record, data in sorted(database.buckets[Bucket.KEY].items()):
-        kv, revision = KeyValue.FromString(data), record[:REVISION_BYTES]
+        kv = KeyValue.FromString(data)
+        revision = record[:REVISION_BYTES]
         old = backend.get(Bucket.INDEX, kv.key)
         depth = 1 if old is None else depth_of(backend, old) + 1
         if old is not None:
             link(backend, revision, old, depth)
-        was_live, is_live = old is not None and len(old) != TOMBSTONE_BYTES, not is_tombstone(record)
+        was_live = old is not None and len(old) != TOMBSTONE_BYTES
+        is_live = not is_tombstone(record)
         entry = encode_entry(revision, kv.create_revision, kv.version, kv.lease, depth) if is_live else record
         backend.put(Bucket.INDEX, kv.key, entry)
         if is_live != was_live:
@@ -155,7 +159,8 @@ class SimLocalMember(LocalMember):
 
     async def _create_snapshot(self, message: Message) -> tuple[Message, _OutgoingDatabase]:
         """Return a snapshot of the current state instead of Raft's older one, as the real server does."""
-        backend, flushed = self._process.backend, self._process.loop.create_future()
+        backend = self._process.backend
+        flushed = self._process.loop.create_future()
 
         def take_view(error: BackendError | None) -> None:
             if flushed.done():

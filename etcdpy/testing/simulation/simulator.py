@@ -54,13 +54,17 @@ REPLICA_S = (1.5, 3.0, 6.0)
 # Every 11th seed runs a continuous backup.
 BACKUP_SEEDS = 11
 # The last four of every 13 seeds damage databases.
-DAMAGE_SEEDS, FIRST_DAMAGE_SEED = 13, 9
+DAMAGE_SEEDS = 13
+FIRST_DAMAGE_SEED = 9
 # In the last three of every 17 seeds one member goes wrong. In a third of these runs, another one is down.
-DIVERGENCE_SEEDS, FIRST_DIVERGENCE_SEED = 17, 14
+DIVERGENCE_SEEDS = 17
+FIRST_DIVERGENCE_SEED = 14
 # In the last two of every 7 seeds, the databases are larger than memory.
-COLD_SEEDS, FIRST_COLD_SEED = 7, 5
+COLD_SEEDS = 7
+FIRST_COLD_SEED = 5
 # In these ten of every 23 seeds, small batches wait for their flush, as they do by default.
-WAITING_SEEDS, WITH_WAIT = 23, range(5, 15)
+WAITING_SEEDS = 23
+WITH_WAIT = range(5, 15)
 
 
 class Failed(Exception):
@@ -95,7 +99,8 @@ class Simulator:
         self.seed = seed
         self.size = members
         self.turn = 0
-        self.rng = rng = random.Random(seed * 16 + members)
+        rng = random.Random(seed * 16 + members)
+        self.rng = rng
         self.clock = SimClock()
         self.network = SimNetwork(self.clock, rng, Counter())
         self._trace: deque[tuple[Any, ...]] = deque(maxlen=TRACE_EVENTS)
@@ -109,7 +114,8 @@ class Simulator:
         self.world.is_cold = seed % COLD_SEEDS >= FIRST_COLD_SEED
         if seed % WAITING_SEEDS in WITH_WAIT:
             self.world.small_batch_wait_s = SMALL_BATCH_WAIT_S
-        self._conditions = conditions = Conditions(self.world, seed)
+        conditions = Conditions(self.world, seed)
+        self._conditions = conditions
         has_divergence = has_divergence or (
             seed % DIVERGENCE_SEEDS >= FIRST_DIVERGENCE_SEED and not (has_backup or has_damage or scenario)
         )
@@ -137,7 +143,9 @@ class Simulator:
             self.operators.append(damage.DamageOperator(self.world, self.faults))
 
     def _make_clients(self) -> None:
-        world, rng, conditions = self.world, self.rng, self._conditions
+        world = self.world
+        rng = self.rng
+        conditions = self._conditions
         keys = [b"k%d" % number for number in range(rng.randrange(1, 5))]
         workload = Workload(keys, conditions.pause_s, conditions.timeout_s, rng.choice((0.2, 0.4, 0.8)))
         self.clients = [
@@ -167,7 +175,8 @@ class Simulator:
         self.operators.append(self._make_membership_operator())
 
     def _make_membership_operator(self) -> MembershipOperator:
-        world, rng = self.world, self.rng
+        world = self.world
+        rng = self.rng
         if self._conditions.has_replica:
             return MembershipOperator(world, 0.1, self._add_machine, True, rng.choice(REPLICA_S))
         return MembershipOperator(world, rng.choice((0.2, 1.0)), self._add_machine, rng.random() < 0.5)
@@ -264,10 +273,12 @@ class Simulator:
             machine.disk.allow(None)
             machine.speed = INSTANT_DISK
             machine.boot()
-        deadline, compacted = self.clock.now + CALM_S, 0
+        deadline = self.clock.now + CALM_S
+        compacted = 0
         while not self._is_calm():
             if (finished := self._sum_of_finished_compactions()) > compacted:
-                deadline, compacted = self.clock.now + CALM_S, finished
+                deadline = self.clock.now + CALM_S
+                compacted = finished
             self._end_removed_members()
             for _ in range(20):
                 self._next_turn()

@@ -51,7 +51,10 @@ class SimSocket(asyncio.Transport):
         self.is_severed = False
         # Data in flight to this end, as (arrival time, content, send time).
         self._incoming: deque[tuple[float, bytes | StreamEnd, float]] = deque()
-        self._is_scheduled = self._is_closed = self._is_writing_paused = self._has_keepalive = False
+        self._is_scheduled = False
+        self._is_closed = False
+        self._is_writing_paused = False
+        self._has_keepalive = False
         self._is_reading = True
         self._unacknowledged_bytes = 0
         self._stalled_until = 0.0
@@ -70,7 +73,8 @@ class SimSocket(asyncio.Transport):
         """Send bytes. A random reset may occur before, during or after the write."""
         if self._is_closed:
             return
-        network, data = self._network, bytes(data)
+        network = self._network
+        data = bytes(data)
         self._unacknowledged_bytes += len(data)
         if self._unacknowledged_bytes > KERNEL_BYTES and not self._is_writing_paused:
             self._is_writing_paused = True
@@ -95,7 +99,8 @@ class SimSocket(asyncio.Transport):
     def reset(self, *, is_half_open: bool = False) -> None:
         """Reset the connection once in-flight bytes arrive. If `is_half_open`, only one end is notified."""
         ends = [self, self.peer]
-        self.is_severed = self.peer.is_severed = True
+        self.is_severed = True
+        self.peer.is_severed = True
         if is_half_open:
             self._network.events["half-open connection"] += 1
             unaware = self._network.rng.choice(ends)
@@ -133,7 +138,8 @@ class SimSocket(asyncio.Transport):
 
     def _expect(self, content: bytes | StreamEnd, late_s: float = 0.0, *, may_join: bool = True) -> None:
         """Queue data or an end marker for delivery to this end. Simultaneous writes are coalesced."""
-        incoming, now = self._incoming, self._network.clock.now
+        incoming = self._incoming
+        now = self._network.clock.now
         if incoming and may_join and not late_s:
             arrives_at, last, sent_at = incoming[-1]
             if sent_at == now and isinstance(last, bytes) and isinstance(content, bytes):

@@ -33,7 +33,10 @@ class WatchClient:
     """
 
     def __init__(self, world: World, refusals: float, *, uses_newest: bool = False) -> None:
-        self._world, self._clock, self._rng, self._stores = world, world.clock, world.rng, world.store_checker
+        self._world = world
+        self._clock = world.clock
+        self._rng = world.rng
+        self._stores = world.store_checker
         self._refusals = refusals
         self._uses_newest = uses_newest
         self._process: Process | None = None
@@ -46,7 +49,8 @@ class WatchClient:
 
     def check_member(self, _: object = None) -> None:
         """Move the watch to a random member if its member has crashed, and sometimes even if it has not."""
-        process, watcher = self._process, self._watcher
+        process = self._process
+        watcher = self._watcher
         if process is None or watcher is None or not process.alive:
             self._begin()
         elif self._wants_to_move(process) or process.machine.database.is_faulty:
@@ -62,7 +66,9 @@ class WatchClient:
     def _begin(self) -> None:
         machines = list(self._world.machines.values())
         machine = machines[-1] if self._uses_newest else self._rng.choice(machines)
-        self._process, self._watcher, self._is_at_replica = machine.process, None, False
+        self._process = machine.process
+        self._watcher = None
+        self._is_at_replica = False
         if (
             self._process is not None
             and not self._process.api.guard.refusal

@@ -175,7 +175,8 @@ class Client(Lane):
         if need is Need.WRITE:
             return shared.allows_write(self.write_bytes) and self._has_memory(0)
         if need is Need.REQUEST:
-            own, free = self.receiving_bytes, shared.request_bytes_max // 4 - shared.write_bytes
+            own = self.receiving_bytes
+            free = shared.request_bytes_max // 4 - shared.write_bytes
             if not shared.receiving_bytes:
                 return free > 0  # admit one request even if it exceeds the whole budget
             return own < RECEIVING_BYTES_MAX and shared.receiving_bytes + own + size <= free
@@ -186,7 +187,8 @@ class Client(Lane):
         return not self.running_reads and self.engine is not None and self.engine.sender.is_starved
 
     def _has_memory(self, size: int, is_overdue: bool = False) -> bool:
-        used, limit = self.memory.used, self.shared.response_bytes_max
+        used = self.memory.used
+        limit = self.shared.response_bytes_max
         if used < self.shared.short_bytes:
             return True
         held = min(self.held_bytes, used)
@@ -205,7 +207,8 @@ class Client(Lane):
             return True
         if need is not Need.READ:
             return False
-        shared, slots = self.shared, self._spare_slots
+        shared = self.shared
+        slots = self._spare_slots
         class_bytes = shared.backlog_bytes_max // SPARE_BACKLOG_DIVISOR
         if slots is not None and not slots.has_free(waiter.size_class, class_bytes):
             return False
@@ -287,7 +290,8 @@ class Client(Lane):
 
     def start_write(self, size: int) -> int:
         """Account for a new proposal of `size` bytes. Return its cost, to be passed to `end_write`."""
-        shared, cost = self.shared, size + WRITE_OVERHEAD_BYTES
+        shared = self.shared
+        cost = size + WRITE_OVERHEAD_BYTES
         if self.write_bytes:
             cost += self.reply_bytes
         else:
@@ -370,7 +374,8 @@ class _Turn:
             self._count(-1)
 
     def _count(self, sign: int) -> None:
-        client, own = self._client, min(self._size, READ_BYTES)
+        client = self._client
+        own = min(self._size, READ_BYTES)
         client.running_reads += sign * self._reads
         client.memory.used += sign * (self._size - own)
         client.reserve(sign * own)
@@ -407,7 +412,9 @@ class Backpressure:
         self._can_commit = can_commit
         self.guard: Guard = Guard()
         self.memory = QueueMemory()
-        self.response_bytes_max = self.request_bytes_max = self.short_bytes = 1 << 60
+        self.response_bytes_max = 1 << 60
+        self.request_bytes_max = self.response_bytes_max
+        self.short_bytes = self.response_bytes_max
         self.backlog_bytes_max = BACKLOG_BYTES_MAX
         self.request_bytes = 0
         self.socket_bytes = 0
@@ -417,7 +424,8 @@ class Backpressure:
         self.sorter: object = None
         self.receiving_bytes = 0
         kinds = {work.name: work for work in scheduler.kinds}
-        self._first_steps, self._later_steps = kinds[CALLS], kinds[LONG_CALLS]
+        self._first_steps = kinds[CALLS]
+        self._later_steps = kinds[LONG_CALLS]
         self.read_steps = ReadSteps(scheduler)
         self.spare_slots = SpareSlots()
         self.busiest_user: Callable[[Sequence[Call]], str] = _unknown_user

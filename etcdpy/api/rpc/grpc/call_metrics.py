@@ -80,7 +80,8 @@ class CallCounts:
         """Record the duration of a call that has ended."""
         if self.slow is not None and seconds > self.slow.threshold_s:
             self.slow.warn(call, seconds)
-        call.request, call.response = b"", None
+        call.request = b""
+        call.response = None
         if self.handling is None:
             self.handling = Histogram(HANDLING_BOUNDS)
         self.handling.observe(seconds)
@@ -137,7 +138,8 @@ class CallMetrics:
         """Call `warn(call, seconds)` for each unary RPC slower than the threshold. Needs `Router.clock`."""
         for path, method in self._methods.items():
             if method.kind.has_one_response:
-                slow = self._slow[path] = SlowCallWarning(threshold_s, warn)
+                slow = SlowCallWarning(threshold_s, warn)
+                self._slow[path] = slow
                 for counts in self._by_method[path].values():
                     counts.slow = slow
 
@@ -153,7 +155,8 @@ class CallMetrics:
         by_version = self._by_method[method.path]
         found = by_version.get(version)
         if found is None:
-            found = by_version[version] = CallCounts(self._slow.get(method.path))
+            found = CallCounts(self._slow.get(method.path))
+            by_version[version] = found
         return found
 
     def families(self, *, extensive: bool) -> Iterator[Family]:

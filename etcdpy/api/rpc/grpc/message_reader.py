@@ -99,7 +99,8 @@ class MessageReader:
                 raise RpcError(Code.INTERNAL, f"grpc: received unexpected payload format {flag}")
             if self._encoding != "gzip":
                 raise RpcError(Code.INTERNAL, "grpc: compressed flag set with identity or empty encoding")
-            inflater = self._inflater = Inflater(message, self._size_max)
+            inflater = Inflater(message, self._size_max)
+            self._inflater = inflater
         if not inflater.run():
             return None
         self._inflater = None
@@ -140,7 +141,9 @@ class Inflater:
         Raises:
             RpcError: the data is not valid gzip, or the decompressed message is too large.
         """
-        data, decompressor, start = self._data, self._decompressor, self._position
+        data = self._data
+        decompressor = self._decompressor
+        start = self._position
         piece = data[start : start + STEP_INPUT_BYTES]
         try:
             output = decompressor.decompress(piece, STEP_OUTPUT_BYTES)

@@ -151,7 +151,8 @@ def may_write(member: MemberView, call: Call, request: Operation) -> bool:
     """Like `may_delete`, for a decoded put, delete or Txn. Authentication may be disabled."""
     if not member.state.auth.is_enabled:
         return True
-    info, permissions = auth_info(member, call), member.state.permissions
+    info = auth_info(member, call)
+    permissions = member.state.permissions
     try:
         if isinstance(request, DecodedPut):
             permissions.check_put(info, request)

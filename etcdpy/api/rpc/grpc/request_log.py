@@ -69,7 +69,8 @@ def log_requests(router: Router, config: Config, log: Logger, *, is_always_timed
 
 def _fields(call: Call, seconds: float, user: str) -> dict[str, object]:
     request_type, response_type = _SHOWN.get(call.path, (None, None))
-    request, response = _decode(request_type, call.request), _decode(response_type, call.response)
+    request = _decode(request_type, call.request)
+    response = _decode(response_type, call.response)
     return {
         "start time": f"{datetime.now(UTC) - timedelta(seconds=seconds):%Y-%m-%dT%H:%M:%S.%fZ}",
         "time spent": duration_text(seconds),

@@ -172,7 +172,8 @@ class Router:
         self.work = member.work
         self.backpressure = Backpressure(member.work, lambda: member.leader_id != 0)
         self.backpressure.guard = member.guard
-        streams = self._streams = DataStreams(member)
+        streams = DataStreams(member)
+        self._streams = streams
         self._methods = {method.path: streams.track(method) for method in methods}
         self.metrics = CallMetrics(self._methods.values())
         self.clock: Callable[[], float] | None = None
@@ -214,7 +215,9 @@ class Router:
 
     def start(self, method: Method, call: Call, data: bytes = b"") -> None:
         """Count the RPC, run the shared checks, and invoke its handler. Any request error fails the RPC."""
-        member, metadata, counts = self._member, call.metadata, call.counts
+        member = self._member
+        metadata = call.metadata
+        counts = call.counts
         counts.started += 1
         counts.received_bytes += len(data)
         if self.clock is not None or self.observe is not None:
@@ -256,7 +259,8 @@ class Router:
     def follow(self, method: Method, call: Call, data: bytes) -> None:
         """Start to time and to observe a call, as far as that is enabled."""
         if self.clock is not None:
-            call.started_at, call.request = self.clock(), data
+            call.started_at = self.clock()
+            call.request = data
         if self.observe is not None and call.observation is None:
             call.observation = self.observe(method, call, data)
 

@@ -172,7 +172,8 @@ class Gateway:
 
     async def _receive(self, request: Request, route: Route, call: GatewayCall) -> bytes:
         """Read the request body and return it as a serialized protobuf message. Raises RpcError."""
-        body, size_max = request.body, self.message_bytes_max
+        body = request.body
+        size_max = self.message_bytes_max
         if not body.is_complete and (body.length or 0) <= size_max:
             await call.wait_to_receive(size_max if body.length is None else body.length)
         try:
@@ -366,7 +367,8 @@ def _encode_slice(steps: Iterator[str], encoded: asyncio.Future[tuple[str, bool]
     if encoded.done():
         return
     pieces: list[str] = []
-    size, until = 0, perf_counter() + SLICE_S
+    size = 0
+    until = perf_counter() + SLICE_S
     try:
         for piece in steps:
             pieces.append(piece)

@@ -83,7 +83,8 @@ class GatewayCall(Call):
     def reply(self, message: bytes) -> None:
         """Queue the response of a unary RPC and end the RPC."""
         if self.started_at:
-            self.response, self.response_bytes = message, len(message)
+            self.response = message
+            self.response_bytes = len(message)
         self.send(message)
         self.finish()
 
@@ -159,7 +160,10 @@ class GatewayCall(Call):
                 self._long_reply = None
             self.client.shared.stop_receiving(self)
             # Break the reference cycles between the call and the service.
-            self.on_message = self.on_half_close = self.on_cancel = self.on_writable = None
+            self.on_message = None
+            self.on_half_close = None
+            self.on_cancel = None
+            self.on_writable = None
             self._count(status.code)
             if self.observation is not None:
                 self.observation.ended(None if status.code is Code.OK else status)

@@ -28,7 +28,8 @@ if TYPE_CHECKING:
 
     Check = Callable[[], Awaitable[str]]
 
-LIVEZ, READYZ = "livez", "readyz"
+LIVEZ = "livez"
+READYZ = "readyz"
 NOT_FOR_LEARNERS = "not supported for learner"
 _READ_ERRORS: tuple[type[Exception], ...] = (MvccError, BackendError, *READ_ERRORS)
 
@@ -128,7 +129,8 @@ class HealthEndpoints:
     def _handler(self, kind: str, checks: dict[str, Check]) -> Handler:
         async def handler(request: Request) -> Response:
             excluded = set(request.query.get("exclude", ()))
-            lines, is_passing = [], True
+            lines = []
+            is_passing = True
             for name, check in checks.items():
                 if name in excluded:
                     continue
@@ -172,7 +174,8 @@ class HealthEndpoints:
         return ""
 
     async def _read_linearizable(self) -> str:
-        member, arrived = self._member, self._member.clock()
+        member = self._member
+        arrived = self._member.clock()
         if member.refusal or self._damage():
             return member.refusal or self._damage()
         if member.is_read_replica and not member.leader_id:  # the read would fail only after its timeout

@@ -197,7 +197,8 @@ class Connection(asyncio.Protocol):
 
     def _continue(self) -> None:
         """Take the next turn, unless the connection has to wait longer."""
-        engine, grpc = self._engine, self.grpc
+        engine = self._engine
+        grpc = self.grpc
         if engine is None or grpc is None:
             return
         if engine.has_more and engine.is_congested:
@@ -224,7 +225,8 @@ class Connection(asyncio.Protocol):
 
     def _take_flooded_turn(self) -> None:
         """Take a turn as a scheduler step, and charge its CPU time if the flood goes on."""
-        engine, grpc = self._engine, self.grpc
+        engine = self._engine
+        grpc = self.grpc
         if engine is None or grpc is None:
             return
         began = thread_time()
@@ -243,14 +245,16 @@ class Connection(asyncio.Protocol):
         elif engine.has_more:
             self._loop.call_soon(self._continue)
         else:
-            self._is_continuing = self._is_over_budget = False
+            self._is_continuing = False
+            self._is_over_budget = False
             self._paused_at = inf
             self.transport.resume_reading()
 
     def _excuse_pauses(self, now: float) -> None:
         """Exclude from all timeouts the time in which the server did not run or did not read this socket."""
         port = self._port
-        seconds, self._port_paused_s = port.paused_s - self._port_paused_s, port.paused_s
+        seconds = port.paused_s - self._port_paused_s
+        self._port_paused_s = port.paused_s
         if seconds:
             self._flood_budget.excuse_pause(seconds)
             self._opened_at += seconds
@@ -266,7 +270,8 @@ class Connection(asyncio.Protocol):
 
     def _detect_protocol(self, data: bytes) -> None:
         """Start HTTP/2 or hand over to HTTP/1.1, once enough bytes have arrived to tell them apart."""
-        first = self._first_bytes = self._first_bytes + data
+        first = self._first_bytes + data
+        self._first_bytes = first
         if self._is_delayed:
             return
         if self._protocols is ServedProtocols.HTTP or not PREFACE.startswith(first[: len(PREFACE)]):
@@ -301,7 +306,8 @@ class Connection(asyncio.Protocol):
         port = self._port
         first, self._first_bytes = self._first_bytes, b""
         self.transport.set_write_buffer_limits(high=WRITE_BUFFER_BYTES)
-        grpc = self.grpc = GrpcConnection(port, peer_name(self.transport), self.schedule_flush)
+        grpc = GrpcConnection(port, peer_name(self.transport), self.schedule_flush)
+        self.grpc = grpc
         grpc.transport = self.transport
         if self._is_secure:
             grpc.serves_http = self._protocols is ServedProtocols.ALL
@@ -311,7 +317,9 @@ class Connection(asyncio.Protocol):
             # etcd serves such a port with Go's HTTP server, which has no ping policy.
             limits = replace(limits, ping_interval_seconds=0.0, ping_interval_idle_seconds=0.0)
         engine = Engine(grpc, limits, now=self._loop.time(), memory=port.backpressure.memory)
-        self._engine = grpc.engine = grpc.client.engine = engine
+        self._engine = engine
+        grpc.engine = engine
+        grpc.client.engine = engine
         if port.request_bytes > port.limits.request_bytes_total_max // 8:
             grpc.narrow_window()
         if first:
@@ -327,12 +335,14 @@ class Connection(asyncio.Protocol):
 
     def flush(self) -> None:
         """Write the engine's output, and close the transport when the engine has ended the connection."""
-        engine, grpc = self._engine, self.grpc
+        engine = self._engine
+        grpc = self.grpc
         if engine is None or grpc is None or self.transport.is_closing():
             return
         if grpc.batching_calls:
             grpc.flush_batches()
-        shared, queue = grpc.shared, self._port.flush_queue
+        shared = grpc.shared
+        queue = self._port.flush_queue
         bytes_max = (
             TURN_WRITE_BYTES_MAX if shared.socket_bytes < shared.short_bytes // 2 else SHORT_WRITE_BYTES
         )
@@ -369,7 +379,8 @@ class Connection(asyncio.Protocol):
 
     def close_unread(self) -> None:
         """Close this connection because the total size of unread responses is over the limit."""
-        engine, grpc = self._engine, self.grpc
+        engine = self._engine
+        grpc = self.grpc
         assert engine is not None and grpc is not None, "a connection without responses"  # noqa: PT018
         detail = "too many unread response bytes"
         self._port.report.ended(Reason.UNREAD_CONNECTION, grpc.client.address, grpc.client.user, detail)
@@ -471,7 +482,8 @@ class Connection(asyncio.Protocol):
     @property
     def held_bytes(self) -> int:
         """The approximate memory in use, excluding the responses in the engine's queues."""
-        engine, grpc = self._engine, self.grpc
+        engine = self._engine
+        grpc = self.grpc
         if engine is None or grpc is None:
             return len(self._first_bytes)
         requests = grpc.request_bytes - self._unread_stream_bytes + _unread_stream_bytes(engine, grpc)
@@ -486,7 +498,8 @@ class Connection(asyncio.Protocol):
 
     def drop_caches(self) -> None:
         """Free the engine's caches, and the space that ended streams have left."""
-        engine, grpc = self._engine, self.grpc
+        engine = self._engine
+        grpc = self.grpc
         if engine is None or grpc is None:
             return
         engine.drop_caches()

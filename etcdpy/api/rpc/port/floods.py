@@ -39,7 +39,8 @@ class FloodBudget:
         """Return how much of a time in which the connection was not read counts towards no timeout."""
         left_s = min(self._excusable_s + (now - self._excused_at) * EXCUSED_SHARE, EXCUSED_S_MAX)
         excused_s = min(seconds, left_s)
-        self._excusable_s, self._excused_at = left_s - excused_s, now
+        self._excusable_s = left_s - excused_s
+        self._excused_at = now
         return excused_s
 
     def excuse_pause(self, seconds: float) -> None:

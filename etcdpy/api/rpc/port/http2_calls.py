@@ -168,7 +168,8 @@ class GrpcConnection:
         """
         known = headers.memo
         route, timeout_s = (known, known.timeout_s) if isinstance(known, Route) else self._find_route(headers)
-        method, size = route.method, len(data) - PREFIX_BYTES
+        method = route.method
+        size = len(data) - PREFIX_BYTES
         if (
             method is None
             or method.kind is Kind.BIDI_STREAM
@@ -182,7 +183,8 @@ class GrpcConnection:
             return
         call = Http2Call(self, stream_id, headers.path, route, self._peer, is_whole=True)
         self.calls[stream_id] = call
-        call.request_bytes = size = size + route.size
+        size = size + route.size
+        call.request_bytes = size
         if not self.add_request_bytes(size):
             call.counts = UNCOUNTED
             call.fail(TOO_MANY_REQUEST_BYTES)
@@ -197,7 +199,8 @@ class GrpcConnection:
         route = headers.memo
         if isinstance(route, Route):
             return route, route.timeout_s
-        base, field = headers.base, headers.extra_field
+        base = headers.base
+        field = headers.extra_field
         if base is None or field is None or field[0] != TIMEOUT:
             route = read_route(headers, self.router, self._routes)
             if base is None:
@@ -274,7 +277,8 @@ class GrpcConnection:
     def add_request_bytes(self, size: int) -> bool:
         """Add `size` to the unfinished request bytes. Return False if the port's budget is exceeded."""
         shared = self.shared
-        request_bytes = self.request_bytes = self.request_bytes + size
+        request_bytes = self.request_bytes + size
+        self.request_bytes = request_bytes
         shared.request_bytes += size
         is_short = shared.request_bytes > shared.request_bytes_max // 8
         if request_bytes <= REQUEST_BACKLOG_BYTES and not is_short:
@@ -301,7 +305,8 @@ class GrpcConnection:
 
     def restore_window(self) -> None:
         """Restore the normal stream window once the request backlog has cleared."""
-        shared, limits = self.shared, self.port.http2_limits
+        shared = self.shared
+        limits = self.port.http2_limits
         if (
             self.engine.windows.first_window <= NARROW_WINDOW_BYTES < limits.first_window_bytes
             and self.request_bytes <= REQUEST_BACKLOG_BYTES // 4
@@ -384,7 +389,8 @@ class Http2Call(Call):
             return  # like grpc-go, ignore extra messages in a unary request
         reader = self.reader
         if reader is None:
-            reader = self.reader = MessageReader(self._connection.receive_bytes_max, self.route.encoding)
+            reader = MessageReader(self._connection.receive_bytes_max, self.route.encoding)
+            self.reader = reader
         reader.feed(data)
         self._set_request_bytes(reader.size)
         if not self.is_paused and not self._is_working:
@@ -444,7 +450,8 @@ class Http2Call(Call):
 
     def _request_memory(self, reader: MessageReader) -> None:
         """Reserve memory for a large message, waiting if needed, and then let the client send the rest."""
-        size, engine = reader.size + reader.missing_bytes, self._connection.engine
+        size = reader.size + reader.missing_bytes
+        engine = self._connection.engine
         if size <= min(engine.windows.first_window, SMALL_BYTES):
             return
         self._receiving = _AWAITS_MEMORY
@@ -455,7 +462,8 @@ class Http2Call(Call):
             self.client.wait(self, Need.REQUEST, size, self._start_receiving)
 
     def _start_receiving(self) -> None:
-        reader, connection = self.reader, self._connection
+        reader = self.reader
+        connection = self._connection
         # The whole message may have arrived while the call waited for memory.
         if self._receiving == _AWAITS_MEMORY and reader is not None:
             self._receiving = _HAS_MEMORY
@@ -465,7 +473,8 @@ class Http2Call(Call):
             self._continue_reading()
 
     def _stop_receiving(self) -> None:
-        was_waiting, self._receiving = self._receiving == _AWAITS_MEMORY, _NO_LARGE_MESSAGE
+        was_waiting = self._receiving == _AWAITS_MEMORY
+        self._receiving = _NO_LARGE_MESSAGE
         self._connection.shared.stop_receiving(self)
         if was_waiting and not self.is_paused and not self._is_working:
             self._connection.engine.windows.resume_reading(self.stream_id)
@@ -569,14 +578,17 @@ class Http2Call(Call):
         """Send the response of a unary RPC and end the call."""
         if self._closed:
             return
-        connection, counts, size = self._connection, self.counts, len(message)
+        connection = self._connection
+        counts = self.counts
+        size = len(message)
         if size > REPLY_BYTES_MAX:
             self.fail(reply_too_large(size))
             return
         counts.replied += 1
         counts.reply_bytes += size
         if self.started_at:
-            self.response, self.response_bytes = message, size
+            self.response = message
+            self.response_bytes = size
         engine = connection.engine
         prefix = _PREFIXES[size] if size < len(_PREFIXES) else size.to_bytes(PREFIX_BYTES, "big")
         if size <= LARGE_REPLY_BYTES:
@@ -596,7 +608,9 @@ class Http2Call(Call):
         """Send a unary response without joining its parts first, and end the call."""
         if self._closed:
             return
-        connection, counts, engine = self._connection, self.counts, self._connection.engine
+        connection = self._connection
+        counts = self.counts
+        engine = self._connection.engine
         length = len(head) + size
         if length > REPLY_BYTES_MAX:
             self.fail(reply_too_large(length))
@@ -663,7 +677,8 @@ class Http2Call(Call):
             self.flush_batch()
 
     def _start_batch(self) -> list[bytes]:
-        batch = self._batch = []
+        batch = []
+        self._batch = batch
         self._connection.batching_calls.append(self)
         self._connection.schedule_flush()
         return batch
@@ -744,7 +759,10 @@ class Http2Call(Call):
         self._closed = True
         # Break the reference cycles between call and service. Otherwise thousands of short streams would be
         # left to the garbage collector, which stops the whole process.
-        self.on_message = self.on_half_close = self.on_cancel = self.on_writable = None
+        self.on_message = None
+        self.on_half_close = None
+        self.on_cancel = None
+        self.on_writable = None
         self._batch = None
         self._batch_bytes = 0
         self.reader = None

@@ -52,7 +52,8 @@ class Http2Requests:
             connection.engine.sender.reset_stream(stream_id, ErrorCode.REFUSED_STREAM)
             connection.port.report_refusal(connection.client, _REFUSAL)
             return
-        request = self.running[stream_id] = Http2Request(connection, stream_id, headers, target, size)
+        request = Http2Request(connection, stream_id, headers, target, size)
+        self.running[stream_id] = request
         request.run(connection.port.http1.start(request))
         if ended:
             request.body.end()

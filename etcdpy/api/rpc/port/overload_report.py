@@ -86,9 +86,8 @@ class OverloadReport:
         slowed = sorted(waiting.keys() & self._were_waiting, key=lambda client: -len(waiting[client]))
         self._were_waiting = set(waiting)
         self._slowed_count = len(slowed)
-        named = self._shared.slowed = [
-            _describe(client, waiting[client]) for client in slowed[:NAMED_CLIENTS_MAX]
-        ]
+        named = [_describe(client, waiting[client]) for client in slowed[:NAMED_CLIENTS_MAX]]
+        self._shared.slowed = named
         if named and self._is_due(None):
             for one in named:
                 fields = {"remote-addr": one.address, "user": one.user, "waiting-calls": dict(one.calls)}

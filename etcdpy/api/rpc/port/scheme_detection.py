@@ -23,7 +23,8 @@ TLS_HANDSHAKE = 0x16
 class UndecidedConnection(asyncio.Protocol):
     """A connection that has not sent data yet. Its first byte selects the TLS or plaintext protocol."""
 
-    counted_bytes = held_bytes = 0
+    counted_bytes = 0
+    held_bytes = 0
     has_login = False
 
     def __init__(

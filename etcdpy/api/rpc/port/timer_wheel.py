@@ -106,7 +106,8 @@ class TimerWheel:
 
     def _next_slot(self) -> int:
         """Return the first slot of this revolution that has calls, or else its last slot."""
-        slot, last = self._position, self._position | _MASK
+        slot = self._position
+        last = self._position | _MASK
         while slot < last and not self._slots[slot & _MASK]:
             slot += 1
         return slot

@@ -37,12 +37,14 @@ class RejectionLog:
     def __init__(self, log: Logger, clock: Callable[[], float]) -> None:
         self._log = log
         self._clock = clock
-        self._second = self._count = 0
+        self._second = 0
+        self._count = 0
 
     def add(self, peer: object, reason: str) -> None:
         second = int(self._clock())
         if second != self._second:
-            self._second, self._count = second, 0
+            self._second = second
+            self._count = 0
         self._count += 1
         if self._count <= REJECTIONS_LOGGED_PER_S:
             remote = f"{peer[0]}:{peer[1]}" if isinstance(peer, tuple) else str(peer)

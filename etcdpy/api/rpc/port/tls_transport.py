@@ -152,7 +152,8 @@ class TlsTransport(asyncio.Protocol):
         self._handshake_bytes = 0
         self._has_partial_message = False
         self.counted_bytes = 0
-        self._opened_at = self._queued_at = listener.port.loop.time()
+        self._opened_at = listener.port.loop.time()
+        self._queued_at = self._opened_at
         self._port_paused_s = listener.port.paused_s
         self._closed_at: float | None = None
 
@@ -202,12 +203,15 @@ class TlsTransport(asyncio.Protocol):
         Records are fed to OpenSSL one at a time, because it processes its whole buffer before returning, and
         a 27-byte key update costs as much as several requests.
         """
-        encrypted, position, pieces = self._encrypted, 0, []
+        encrypted = self._encrypted
+        position = 0
+        pieces = []
         for _ in range(TURN_FRAMES_MAX):
             end = _record_end(encrypted, position)
             if not end or not self._is_reading or self._closed_at is not None:
                 break
-            record, position = encrypted[position:end], end
+            record = encrypted[position:end]
+            position = end
             if self._protocol is None:
                 self._continue_handshake(record)
             else:

@@ -65,7 +65,8 @@ class Service:
 
     def propose_canonical(self, call: Call, kind: str, data: bytes, done: Done | None = None) -> None:
         """Propose a serialized request. It must be in canonical form (`rpc.grpc.request_decoding`)."""
-        member, client = self._member, call.client
+        member = self._member
+        client = call.client
         info = auth_info(member, call) if member.state.auth.is_enabled else None
         cost = client.start_write(len(data))
         record = None if call.observation is None else call.observation.proposing(kind, data)

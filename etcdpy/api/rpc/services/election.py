@@ -153,7 +153,8 @@ class _CampaignCall:
     def start(self, lease_id: int) -> None:
         """Write the candidate's key, unless it exists."""
         key = key_of_lease(self._request.name, lease_id)
-        self._leader.key, self._leader.lease = key, lease_id
+        self._leader.key = key
+        self._leader.lease = lease_id
         put = pb.RequestOp(request_put=pb.PutRequest(key=key, value=self._request.value, lease=lease_id))
         get = pb.RequestOp(request_range=pb.RangeRequest(key=key))
         txn = pb.TxnRequest(compare=[created_at(key, 0)], success=[put], failure=[get])

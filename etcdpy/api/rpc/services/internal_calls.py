@@ -84,7 +84,10 @@ class InternalCall(Call):
             return
         self._closed = True
         # Break the reference cycles between this call and both services.
-        self.on_message = self.on_half_close = self.on_cancel = self.on_writable = None
+        self.on_message = None
+        self.on_half_close = None
+        self.on_cancel = None
+        self.on_writable = None
         del self._on_response, self._on_error
 
     def fail(self, error: RpcError) -> None:

@@ -229,7 +229,8 @@ class KV(Service):
         self, call: Call, request: MessageTxn, size: int | None = None, is_fetched: bool = False
     ) -> None:
         """Run a read-only Txn and record its duration, or queue it. `size` is as in `_start_stream`."""
-        member, client = self._member, call.client
+        member = self._member
+        client = call.client
         started = member.clock()
 
         def on_read(success: bool) -> None:

@@ -135,7 +135,8 @@ class Lease(Service):
         if self._awaits_leases(call, data, self.leases):
             end()
             return
-        response, revision = LeaseLeasesResponse(), member.state.store.revision
+        response = LeaseLeasesResponse()
+        revision = member.state.store.revision
         lessor = member.state.lessor
         pieces: list[bytes] = []
 
@@ -280,7 +281,8 @@ class _KeepAliveStream:
         self._advance()
 
     def _renew(self, lease_id: int, request: bytes = b"") -> None:
-        member, call = self._member, self._call
+        member = self._member
+        call = self._call
         state = member.state
         if state.auth.is_enabled:
             try:

@@ -65,7 +65,8 @@ class ListBuffer:
 
 def _take_chunk(fields: list[bytes]) -> bytes:
     """Remove the first key-values, each of which has two parts, and return them joined."""
-    end = size = 0
+    end = 0
+    size = 0
     while end < min(len(fields), 2 * CHUNK_KEYS_MAX) and size < CHUNK_BYTES:
         size += len(fields[end + 1])
         end += 2

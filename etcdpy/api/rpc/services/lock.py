@@ -74,7 +74,8 @@ class _Acquisition:
     def start(self, lease_id: int) -> None:
         """Create the waiter's key if it does not exist, and read the lock holder's key."""
         name = self._request.name
-        self._key = key = key_of_lease(name, lease_id)
+        key = key_of_lease(name, lease_id)
+        self._key = key
         put = pb.RequestOp(request_put=pb.PutRequest(key=key, lease=lease_id))
         get = pb.RequestOp(request_range=pb.RangeRequest(key=key))
         get_owner = pb.RequestOp(request_range=prefix_range(key_prefix(name), pb.RangeRequest.ASCEND))
@@ -87,7 +88,8 @@ class _Acquisition:
             if not self._request.lease:
                 self._release()
             return
-        own, owners = response.responses[0], response.responses[1].response_range.kvs
+        own = response.responses[0]
+        owners = response.responses[1].response_range.kvs
         revision = response.header.revision
         if not response.succeeded:
             revision = own.response_range.kvs[0].create_revision

@@ -62,7 +62,8 @@ class LongRange(LargeResponse):
         self._share(None)
 
     def _share(self, encoded: EncodedList | None) -> None:
-        cache, key = self._store.range_cache, self._cache_key
+        cache = self._store.range_cache
+        key = self._cache_key
         if key is not None and cache.get(key) is self:
             cache.drop(key)
             if encoded is not None and encoded.size >= LIST_BYTES_MIN:

@@ -88,7 +88,8 @@ class PagedRead:
         self._call = call
         self._client = call.client
         self._may_wait = may_wait
-        self._reader_bytes = self._sorted_bytes = 0
+        self._reader_bytes = 0
+        self._sorted_bytes = 0
         self._is_sorting = False
         self._store = member.state.store
         self._readers = readers
@@ -132,7 +133,8 @@ class PagedRead:
         self._report_read(success=False)
 
     def _reserve_readers(self) -> None:
-        sorted_bytes = rows = 0
+        sorted_bytes = 0
+        rows = 0
         for reader in self._readers:
             sorted_bytes += reader.sorted_bytes
             rows += reader.rows_in_memory
@@ -467,7 +469,8 @@ def send_txn_response(
         revisions = [one.revision for one in response.ranges]
         return _txn_parts(response.response, zip(revisions, ranges, strict=True))[0]
 
-    ranges, bytes_max = response.ranges, TXN_RESPONSE_BYTES_MAX
+    ranges = response.ranges
+    bytes_max = TXN_RESPONSE_BYTES_MAX
     LargeResponse(member, call, encoded_header, ranges, make_parts, bytes_max, applied=applied, size=size)
 
 

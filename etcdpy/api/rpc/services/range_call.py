@@ -70,11 +70,13 @@ class RangeCall:
         self._call = call
         self._key = key
         self._request = request
-        self._is_admitted = self._is_fetched = False
+        self._is_admitted = False
+        self._is_fetched = False
         self._size = 0  # the last estimate of its size
         self._admitted_bytes = 0  # the memory for which it has waited, if its response was complete
         self._clock: Callable[[], float] = member.clock
-        self._arrived = self._began = self._clock()
+        self._arrived = self._clock()
+        self._began = self._arrived
 
     def on_confirmed(self, error: Exception | None) -> None:
         """Continue after the read was confirmed as linearizable, or fail the call."""
@@ -106,7 +108,8 @@ class RangeCall:
                 self._record_request_failure()
 
     def _read_key(self) -> None:
-        call, state = self._call, self._member.state
+        call = self._call
+        state = self._member.state
         if state.auth.is_enabled:
             check_read(self._member, call, self._key)
         if not state.damage.is_healthy:
@@ -186,7 +189,8 @@ class RangeCall:
 
     def _start_range(self, request: RangeRequest, cache_key: CacheKey | None) -> None:
         """Run the first step of a range read, and respond if that completes it."""
-        call, store = self._call, self._member.state.store
+        call = self._call
+        store = self._member.state.store
         client = call.client
         is_admitted = self._is_admitted or client.admits(Need.READ, READ_BYTES)
         reader = store.open_range(request)
@@ -243,7 +247,8 @@ class RangeCall:
         """Discard the partial read, and start over once a response of `size` bytes fits the budget."""
         self._member.state.store.metrics.ranges -= 1
         self._is_admitted = False
-        self._size = self._admitted_bytes = size
+        self._size = size
+        self._admitted_bytes = size
         need = Need.MESSAGE if size <= SMALL_BYTES else Need.READ
         self._call.client.wait(self._call, need, size, self._resume if need is Need.READ else self.run)
 

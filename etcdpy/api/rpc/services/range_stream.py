@@ -41,13 +41,15 @@ class RangeStream(PagedRead):
         self._head = header(store.revision)
         self._chunk_keys = FIRST_CHUNK_KEYS
         self._read_s = 0.0  # time spent so far on reading the next chunk
-        self._reader = self._sorted = store.open_range(request)
+        self._reader = store.open_range(request)
+        self._sorted = self._reader
         self._is_sorted = request.sort_target != RangeRequest.KEY
         if self._is_sorted and not request.count_only and not 0 < request.limit <= FIRST_CHUNK_KEYS:
             in_key_order = RangeRequest()
             in_key_order.CopyFrom(request)
             in_key_order.sort_target = RangeRequest.KEY
-            self._reader, self._is_sorted = store.open_range(in_key_order), False
+            self._reader = store.open_range(in_key_order)
+            self._is_sorted = False
         # The first keys in key order, held back until it is known whether the result is to be sorted.
         self._held: list[bytes] | None = None if self._reader is self._sorted else []
         super().__init__(member, call, [self._reader, self._sorted], size=size)
@@ -74,7 +76,9 @@ class RangeStream(PagedRead):
 
         As in etcd, the metrics count each chunk as one range.
         """
-        clock, reads, reader = self._member.clock, self._member.metrics.reads, self._reader
+        clock = self._member.clock
+        reads = self._member.metrics.reads
+        reader = self._reader
         chunk_bytes = self._member.config.max_request_bytes
         started = clock()
         try:
@@ -91,12 +95,14 @@ class RangeStream(PagedRead):
         self._read_s += clock() - started
         self._count_work(total_size(kvs), reader.rows)
         if self._held is not None:
-            kvs, self._held = self._held + kvs, None
+            kvs = self._held + kvs
+            self._held = None
             if not reader.at_end and len(kvs) < FIRST_CHUNK_KEYS:
                 self._held = kvs
                 return []
             if reader.at_end and reader.count <= FIRST_CHUNK_KEYS:
-                self._reader, self._is_sorted = self._sorted, True
+                self._reader = self._sorted
+                self._is_sorted = True
                 return []
         if kvs or reader.at_end:
             reads.observe(self._read_s)

@@ -55,7 +55,8 @@ class _Filler:
         call.on_writable = self.send
 
     def send(self) -> None:
-        call, parts = self._call, self._parts
+        call = self._call
+        parts = self._parts
         while parts and not call.closed:
             if call.pending_bytes > WRITABLE_BYTES:
                 return

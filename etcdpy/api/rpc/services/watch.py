@@ -95,7 +95,8 @@ class WatchStream:
         if call.client.watches is None:
             call.client.watches = WatchConnection()
         self._has_refused = False
-        self._awaits_memory = self._has_waited = False
+        self._awaits_memory = False
+        self._has_waited = False
         self._is_open = False
         self._fragment_bytes = member.config.max_request_bytes + GRPC_OVERHEAD_BYTES
         self._session: Session | None = None
@@ -219,7 +220,8 @@ class WatchStream:
 
     def _answer_progress(self, revision: int | None) -> None:
         """Answer a progress request. Any that arrived in the meantime get a single additional response."""
-        has_more, self._progress_requests = self._progress_requests > 1, 0
+        has_more = self._progress_requests > 1
+        self._progress_requests = 0
         if revision is not None:
             self._send_revision(WatchResponse(watch_id=INVALID_WATCH_ID), revision)
         if has_more:
@@ -265,7 +267,8 @@ class WatchStream:
 
     def _has_memory(self, events: EncodedEvents) -> bool:
         """Return whether the events fit in the memory budget. If they do not, schedule a later delivery."""
-        call, size = self._call, events.size
+        call = self._call
+        size = events.size
         if size > COPIED_BYTES_MAX:
             size = call.memory_of(size, events.largest_part)
         has_waited, self._has_waited = self._has_waited, False
@@ -278,7 +281,8 @@ class WatchStream:
         return False
 
     def _resume_with_memory(self) -> None:
-        self._awaits_memory, self._has_waited = False, True
+        self._awaits_memory = False
+        self._has_waited = True
         self._hub.resume(self)
 
     def _send_large(self, watcher: Watcher, prefix: bytes, events: EncodedEvents) -> None:

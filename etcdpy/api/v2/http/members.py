@@ -163,7 +163,8 @@ async def _peer_urls(request: Request) -> list[str]:
         wrong = next((url for url in urls if not isinstance(url, str)), None)
         kind = "string"
     else:
-        wrong, kind = urls, "[]string"
+        wrong = urls
+        kind = "[]string"
     if wrong is not None:
         where = f"{_KINDS[type(wrong)]} into Go struct field .peerURLs of type {kind}"
         raise _HttpError(400, f"json: cannot unmarshal {where}")

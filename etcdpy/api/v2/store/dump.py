@@ -152,7 +152,8 @@ def _read_events(fields: Mapping[str, object], index: int) -> list[V2Event]:
     queue = history.get("Queue") if isinstance(history, dict) else None
     if not isinstance(queue, dict):
         return []
-    ring, front = queue.get("Events"), read_integer(queue, "Front")
+    ring = queue.get("Events")
+    front = read_integer(queue, "Front")
     if not isinstance(ring, list):
         return []
     events = [parse_event(one) for one in ring[front:] + ring[:front] if one is not None]

@@ -41,7 +41,10 @@ def apply_request(store: V2Store, request: Request) -> V2Event | None:
 
 
 def _put(store: V2Store, request: Request) -> V2Event:
-    path, value, expire_ns, refresh = request.Path, request.Val, request.Expiration, request.Refresh
+    path = request.Path
+    value = request.Val
+    expire_ns = request.Expiration
+    refresh = request.Refresh
     is_compared = bool(request.PrevIndex or request.PrevValue)
     if request.HasField("PrevExist") and not request.PrevExist:
         return store.create(path, value, is_dir=request.Dir, expire_ns=expire_ns)

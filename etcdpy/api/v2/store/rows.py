@@ -22,7 +22,8 @@ if TYPE_CHECKING:
     from etcdpy.state.cluster.membership import BucketWriter
 
 META_KEY = b"meta"
-_NODE, _EVENT = b"n", b"e"
+_NODE = b"n"
+_EVENT = b"e"
 
 
 class CorruptRows(CorruptExtension):
@@ -84,7 +85,8 @@ def read_rows(rows: V2Rows) -> tuple[int, list[Node], list[V2Event], int]:
     Raises:
         CorruptRows: a row is malformed.
     """
-    index, next_row = 0, 1
+    index = 0
+    next_row = 1
     nodes: list[Node] = []
     events: list[V2Event] = []
     try:

@@ -50,9 +50,11 @@ def _diff(old: bytes | None, new: bytes | None) -> Iterator[str]:
 
 def _hunks(old: list[str], new: list[str]) -> Iterator[str]:
     start = _count_skipped(old, new)
-    old, new = old[start:], new[start:]
+    old = old[start:]
+    new = new[start:]
     end = _count_skipped(reversed(old), reversed(new))
-    old, new = old[: len(old) - end], new[: len(new) - end]
+    old = old[: len(old) - end]
+    new = new[: len(new) - end]
     if max(len(old), len(new)) > LINES_MAX:
         yield f"too many differences to show, from line {start + 1:,} on"
         return

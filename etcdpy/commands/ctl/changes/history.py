@@ -108,11 +108,14 @@ def side_by_side(
     left: Iterable[KeyValue], right: Iterable[KeyValue]
 ) -> Iterator[tuple[bytes, KeyValue | None, KeyValue | None]]:
     """Merge two sequences sorted by key. Yield `(key, left pair, right pair)`; a missing pair is None."""
-    lefts, rights = iter(left), iter(right)
-    one, other = next(lefts, None), next(rights, None)
+    lefts = iter(left)
+    rights = iter(right)
+    one = next(lefts, None)
+    other = next(rights, None)
     while one is not None or other is not None:
         key = min(pair.key for pair in (one, other) if pair is not None)
-        in_left, in_right = one is not None and one.key == key, other is not None and other.key == key
+        in_left = one is not None and one.key == key
+        in_right = other is not None and other.key == key
         yield key, one if in_left else None, other if in_right else None
         if in_left:
             one = next(lefts, None)

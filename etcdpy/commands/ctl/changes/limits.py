@@ -41,12 +41,15 @@ class Limits:
 
     def divide(self, sizes: Iterable[int]) -> Iterator[int]:
         """Split changes with the given sizes into transactions, and yield the number of changes in each."""
-        count = total = 0
+        count = 0
+        total = 0
         for size in sizes:
             if count and (count == self.operations or total + size > self.size):
                 yield count
-                count = total = 0
-            count, total = count + 1, total + size
+                count = 0
+                total = 0
+            count = count + 1
+            total = total + size
         if count:
             yield count
 
@@ -60,9 +63,13 @@ def find_limits(history: History, plan: Plan) -> Limits:
     The plan must have a pending change. Raises EtcdError.
     """
     key, _ = plan.pending_bounds()
-    count = total = largest = 0
+    count = 0
+    total = 0
+    largest = 0
     for size in plan.pending_sizes():
-        count, total, largest = count + 1, total + size, max(largest, size)
+        count = count + 1
+        total = total + size
+        largest = max(largest, size)
 
     def is_too_many(operations: int) -> bool:
         return not _fits(history, pb.TxnRequest(compare=[_never(key)] * operations))

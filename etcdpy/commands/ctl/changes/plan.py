@@ -83,7 +83,9 @@ class Plan:
     ) -> None:
         """Add a key if its target (`then`) and baseline (`now`) states differ. Keys keep their order."""
         if (then is not None and then.lease) or (now is not None and now.lease):
-            action, state, then = WriteKind.NONE, KeyState.LEASED, None
+            action = WriteKind.NONE
+            state = KeyState.LEASED
+            then = None
         elif then is None:
             action = WriteKind.DELETE
         elif now is None:

@@ -119,7 +119,8 @@ class PlanWatch:
 
     def wait_for(self, is_recorded: Callable[[], object]) -> None:
         """Wait for the watch to record an expected event. Raises EtcdError or whatever ended the watch."""
-        silence_s, started = max(self._client.command_timeout, SILENCE_S_MIN), time.monotonic()
+        silence_s = max(self._client.command_timeout, SILENCE_S_MIN)
+        started = time.monotonic()
         with self.lock:
             while not is_recorded():
                 self.check()
@@ -134,7 +135,8 @@ class PlanWatch:
         etcd's gRPC proxy sends no progress notifications, so this can return before every write is recorded.
         `PlanWriter` handles that case.
         """
-        current, started = self._history.header().revision, time.monotonic()
+        current = self._history.header().revision
+        started = time.monotonic()
         with self.lock:
             while self.revision < current:
                 self.check()
@@ -148,7 +150,8 @@ class PlanWatch:
 
     def has_other_writes(self, own_revisions: Collection[int]) -> bool:
         """Return whether other clients have written between the first and the last of these revisions."""
-        first, last = min(own_revisions), max(own_revisions)
+        first = min(own_revisions)
+        last = max(own_revisions)
         return any(first < one < last and one not in own_revisions for one in self._written_revisions)
 
     def check(self) -> None:

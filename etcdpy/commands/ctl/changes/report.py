@@ -172,7 +172,8 @@ class PlanReport(ABC):
 
     def result_lines(self, revisions: Collection[int]) -> Iterator[str]:
         """Yield the summary of a run that has tried to write, and the command that undoes it."""
-        restored, pending = self.plan.count(KeyState.RESTORED), self.plan.count(KeyState.PENDING)
+        restored = self.plan.count(KeyState.RESTORED)
+        pending = self.plan.count(KeyState.PENDING)
         where = f", up to revision {max(revisions)}" if revisions else ""
         left = f" Not confirmed: {count_text(pending, 'key')}." if pending else ""
         amount = f"{count_text(restored, 'key')}, in {count_text(len(revisions), 'transaction')}"

@@ -59,7 +59,8 @@ def preview(
         check: receives both results before anything is printed, and raises CommandError to refuse the plan.
         is_one_by_one: give each key a transaction of its own.
     """
-    plan, limits = report.plan, ONE_BY_ONE
+    plan = report.plan
+    limits = ONE_BY_ONE
     with watch.lock:
         watch.check()
         if plan.count(KeyState.PENDING):
@@ -124,7 +125,8 @@ def write_plan(writer: PlanWriter, watch: PlanWatch, report: PlanReport, transac
     with stopping_on_signals(writer):
         failure = _write(writer, watch, report)
         with watch.lock:
-            undecided, revisions = writer.conclude(), writer.revisions
+            undecided = writer.conclude()
+            revisions = writer.revisions
             failure = failure or report.find_conflict()
             if failure and undecided:
                 report.outcome = "unknown"

@@ -56,7 +56,8 @@ def edit(arguments: Sequence[str], options: Options) -> None:
         pair = _read(client, text_bytes(arguments[0]))
         may_use_output = client.printer.format != "json" and sys.stdout.isatty()
         with recorded_signals() as signals:
-            draft, kept = Draft(pair.key, pair.value), None
+            draft = Draft(pair.key, pair.value)
+            kept = None
             try:
                 run_editor(editor, draft.path, signals, may_use_output=may_use_output)
                 outcome = _save(client, pair, draft)
@@ -100,7 +101,8 @@ def _save(client: CommandClient, pair: KeyValue, draft: Draft) -> _Outcome:
 
 
 def _write(client: CommandClient, pair: KeyValue, value: bytes) -> _Outcome:
-    key, label = pair.key, key_label(pair.key)
+    key = pair.key
+    label = key_label(pair.key)
     request = pb.TxnRequest(
         compare=[pb.Compare(key=key, target=pb.Compare.MOD, mod_revision=pair.mod_revision)],
         success=[pb.RequestOp(request_put=pb.PutRequest(key=key, value=value, ignore_lease=True))],
@@ -129,7 +131,8 @@ def _write(client: CommandClient, pair: KeyValue, value: bytes) -> _Outcome:
 
 def _report(client: CommandClient, pair: KeyValue, outcome: _Outcome, kept: Path | None) -> None:
     """Print the result, and raise CommandError for a failure."""
-    text, undo = "" if outcome.code else f"{outcome.message}.\n", None
+    text = "" if outcome.code else f"{outcome.message}.\n"
+    undo = None
     if outcome.revision and not pair.lease:  # `rollback` skips leased keys
         history = History(client, Selection(pair.key, is_prefix=False))
         undo = revert_command(history, outcome.revision, outcome.revision)

@@ -78,7 +78,8 @@ def _select(target: FileTarget) -> Selection:
 
 def _compare(history: History, plan: FilePlan, options: Options) -> tuple[ApplyReport, int]:
     """Fill the plan. Return its report, and the revision up to which it knows all writes."""
-    selection, reviewed = history.selection, options.number("unchanged-since")
+    selection = history.selection
+    reviewed = options.number("unchanged-since")
     try:
         if reviewed:
             history.check_past("unchanged-since", reviewed)
@@ -123,7 +124,8 @@ def _check(report: ApplyReport) -> None:
 
 
 def _run(history: History, report: ApplyReport, known: int, options: Options) -> None:
-    plan, is_atomic = report.plan, options.is_set("atomic")
+    plan = report.plan
+    is_atomic = options.is_set("atomic")
     with PlanWatch(history, plan, known) as watch:
         watch.catch_up()
         with watch.lock:

@@ -38,7 +38,8 @@ def check_guard_flags(options: Options) -> None:
 
 def record_later_writes(history: History, plan: Plan, baseline: int, current: int) -> None:
     """Record the writes between two revisions. `PlanWatch` might report them after the first transaction."""
-    selection, events = history.selection, PastEvents(history)
+    selection = history.selection
+    events = PastEvents(history)
     request = pb.WatchCreateRequest(key=selection.start, range_end=selection.end, start_revision=baseline + 1)
     for event in events.read([request], current):
         plan.record(event)
@@ -50,7 +51,8 @@ def record_later_writes(history: History, plan: Plan, baseline: int, current: in
 
 def find_objections(plan: Plan, options: Options) -> Iterator[Problem]:
     """Yield the objection of each guard that the plan violates."""
-    deletions, allowed = plan.count(KeyState.PENDING, WriteKind.DELETE), options.number("max-deletes")
+    deletions = plan.count(KeyState.PENDING, WriteKind.DELETE)
+    allowed = options.number("max-deletes")
     if "max-deletes" in options.given and deletions > allowed:
         text = f"this would delete {count_text(deletions, 'key')}, and --max-deletes allows {allowed:,}"
         yield Problem("max-deletes", text)

@@ -65,7 +65,8 @@ def _find_odd_name(file: KeyFile, prefix: bytes) -> str | None:
     def result(name: bytes, old_prefix: bytes = b"") -> str:
         return f"so {key_label(old_prefix + name)} becomes {key_label(prefix + name)}"
 
-    first, has_slash = min(file.values), prefix.endswith(b"/")
+    first = min(file.values)
+    has_slash = prefix.endswith(b"/")
     if file.prefix and file.prefix.endswith(b"/") != has_slash:
         return f"only one of the two prefixes ends with /, {result(first, file.prefix)}"
     whole_key_starts = (prefix, file.prefix or prefix, b"/" if has_slash else prefix)

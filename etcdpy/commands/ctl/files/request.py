@@ -30,7 +30,9 @@ _EXPORTS: Final = ("etcdctl", "consul")
 def read_target(arguments: Sequence[str], options: Options) -> FileTarget:
     """Check the command line, and return the state that it and the file describe. Raises CommandError."""
     check_argument_count(arguments, 1, "apply command needs one argument: a file, or - for standard input")
-    path, prunes, only_creates = arguments[0], options.is_set("prune"), options.is_set("create-only")
+    path = arguments[0]
+    prunes = options.is_set("prune")
+    only_creates = options.is_set("create-only")
     if prunes and only_creates:
         raise CommandError("--prune and --create-only cannot be set at the same time", EXIT_BAD_ARGUMENTS)
     if path == STANDARD_INPUT:

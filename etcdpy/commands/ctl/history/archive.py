@@ -51,7 +51,8 @@ def search_archive(
 
 def _wait_for_revision(history: History, options: Options, revision: int) -> Lineage:
     """Return the cluster's lineage once it has a revision, or after `UPLOAD_WAIT_S`."""
-    archive, timeline_id = rollback_archive.connect_archive(options), unwrap(options.text("timeline"))
+    archive = rollback_archive.connect_archive(options)
+    timeline_id = unwrap(options.text("timeline"))
     deadline = time.monotonic() + rollback_archive.UPLOAD_WAIT_S
     with Progress("Reading the archive", in_bytes=False):
         while True:
@@ -144,7 +145,8 @@ class ArchiveSearch:
             except (DamagedError, WrongKeyError) as error:
                 problem = self._explain(error)  # the log from an earlier base may lead past this one
             else:
-                end, problem = base.mark, BEFORE_ARCHIVE
+                end = base.mark
+                problem = BEFORE_ARCHIVE
         if not self._is_verified:
             raise NotRestorableError(f"no base of the archive can be read: {problem}")
         if problem != BEFORE_ARCHIVE:
@@ -174,7 +176,9 @@ class ArchiveSearch:
         from etcdpy.operations.backup.change_replay import replay_changes  # requires Unix
 
         rows: deque[Change] = deque(maxlen=self._rows_left)
-        index, revision, problem = base.index, base.revision, ""
+        index = base.index
+        revision = base.revision
+        problem = ""
         label = f"Replaying the log from {time_text(base.time_ns)}"
         with replay_changes(self._timeline, base, self._history.selection.contains, Progress) as replay:
             try:

@@ -119,7 +119,8 @@ class ClusterChanges:
         self, changes: NewestChanges, after: int, last: int, current: int
     ) -> tuple[int, list[bytes]]:
         """Collect the puts up to `last`. Return the number of keys created up to `current`, and a sample."""
-        selection, created = self._selection, 0
+        selection = self._selection
+        created = 0
         sample: list[bytes] = []
         final = 0 if selection.is_prefix else self.last_put(current)
         if 0 < final <= after:
@@ -144,7 +145,8 @@ class ClusterChanges:
         left = self._count(after) + created - self._count(current)
         if not left:
             return
-        selection, bounds = self._selection, set[bytes]()
+        selection = self._selection
+        bounds = set[bytes]()
         if selection.is_prefix and left > PART_KEYS:
             bounds = {*sample, *self._sample_keys(after)} - {selection.start}
         requests = [
@@ -175,14 +177,16 @@ class ClusterChanges:
         """Yield every `PART_KEYS`th of the selected keys at a revision."""
 
         def read(request: pb.RangeRequest) -> pb.RangeResponse:
-            request.revision, request.keys_only = revision, True
+            request.revision = revision
+            request.keys_only = True
             return self._range(request)
 
         pairs = chain.from_iterable(read_pages(read, self._selection.key, PART_KEYS))
         return (pair.key for pair in islice(pairs, PART_KEYS, None, PART_KEYS))
 
     def _count(self, revision: int) -> int:
-        start, end = self._selection.start, self._selection.end
+        start = self._selection.start
+        end = self._selection.end
         return self._range(
             pb.RangeRequest(key=start, range_end=end, revision=revision, count_only=True)
         ).count

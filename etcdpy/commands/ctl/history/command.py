@@ -66,7 +66,8 @@ def _note_earlier_put(cluster: ClusterChanges, found: Findings) -> None:
 
 def _add_undo_commands(past: History, cluster: ClusterChanges, found: Findings, options: Options) -> None:
     """Add the commands that undo the newest revision and nothing else, or a note if there are none."""
-    revision, author = found.changes[0].revision, found.changes[0].author
+    revision = found.changes[0].revision
+    author = found.changes[0].author
     needs_archive = not past.has(revision - 1)
     if needs_archive and author is None:
         found.notes.append(

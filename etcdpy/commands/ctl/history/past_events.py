@@ -108,7 +108,8 @@ class PastEvents:
     def read(self, requests: Sequence[pb.WatchCreateRequest], last: int) -> Generator[Event]:
         """Yield the events of some watches up to revision `last`. Raises EtcdError."""
         timeout_s = self._client.command_timeout
-        silence_s, event_at = timeout_s, time.monotonic()
+        silence_s = timeout_s
+        event_at = time.monotonic()
         with closing(_Watches(self._client, requests)) as watches:
             while True:
                 response = watches.receive()

@@ -182,6 +182,7 @@ def _fields(change: Change, options: Options) -> dict[str, object]:
     if metadata := read_metadata(change.key, change.value if change.is_put else change.previous):
         fields["object"] = metadata
     if (author := change.author) is not None:
-        fields["time"], fields["approximate"] = format_time(author.time_ns), author.is_approximate
+        fields["time"] = format_time(author.time_ns)
+        fields["approximate"] = author.is_approximate
         fields["user"], fields["member"] = author.user or None, author.member or None
     return fields

@@ -230,7 +230,8 @@ def _check_name(one: KubeObject, current: KubeObject) -> Omission | None:
 
 def _check_unnamed(one: KubeObject) -> Omission | None:
     """Leave out what returns only if the user names it."""
-    resource, advice = one.place.resource, "would run again; undelete it by name if it should"
+    resource = one.place.resource
+    advice = "would run again; undelete it by name if it should"
     if resource == kinds.PODS:
         return Omission(one, "bare-pod", f"a pod without a controller {advice}", is_failure=False)
     if resource == kinds.JOBS and not one.is_finished_job:

@@ -46,7 +46,8 @@ def deleted(arguments: Sequence[str], options: Options) -> None:
         (options.number("limit") < 0, "--limit must not be negative; 0 shows all deletions"),
     )
     check_problems(problems)
-    layout, limit = parse_layout(options), options.number("limit") or sys.maxsize
+    layout = parse_layout(options)
+    limit = options.number("limit") or sys.maxsize
     with closing(open_quiet_client(options)) as client, command_errors():
         client.printer.require_format("simple", "json")
         registry = Registry(client, layout)
@@ -91,7 +92,8 @@ def _is_shown(group: Group, options: Options, since_ns: int) -> bool:
 
 
 def _make_row(registry: Registry, group: Group, timeline: str) -> _Row:
-    subject, command = group.cause.subject, None
+    subject = group.cause.subject
+    command = None
     current = registry.read(subject.place)
     if current is None:
         state = "deleted"

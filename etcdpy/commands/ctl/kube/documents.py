@@ -68,7 +68,8 @@ def decode_value(value: bytes) -> tuple[str, str, Document]:
     """Return the API version, the kind and the object. Raises Malformed."""
     if value.startswith(PROTOBUF_MAGIC):
         envelope = Document(value[len(PROTOBUF_MAGIC) :])
-        head, body = envelope.child(("typeMeta", 1)), envelope.child(("raw", 2))
+        head = envelope.child(("typeMeta", 1))
+        body = envelope.child(("raw", 2))
     else:
         try:
             content = _decode_cbor(value, 0)[0] if value.startswith(CBOR_MAGIC) else json.loads(value)
@@ -76,13 +77,15 @@ def decode_value(value: bytes) -> tuple[str, str, Document]:
             raise Malformed from None
         if not isinstance(content, dict):
             raise Malformed
-        head = body = Document(content)
+        head = Document(content)
+        body = head
     return head.text(("apiVersion", 1)), head.text(("kind", 2)), body
 
 
 def _decode_protobuf(data: bytes) -> dict[int, list[bytes | int]]:
     fields: dict[int, list[bytes | int]] = {}
-    position, end = 0, len(data)
+    position = 0
+    end = len(data)
     try:
         while position < end:
             tag, start, position = read_field(data, position, end)

@@ -67,7 +67,8 @@ def add_advice(history: History, found: Findings) -> None:
             registry = Registry(history.client, Layout(record[1]))
             found.notes += _list_advice(registry, source) if _has_kube_system(registry) else ()
         return
-    registry, one = Registry(history.client, recognized[0]), recognized[1]
+    registry = Registry(history.client, recognized[0])
+    one = recognized[1]
     # Kubernetes deletes one key in each revision, so `rollback` is the undo of anything larger.
     is_alone = sum(change.count for change in found.changes if change.revision == newest.revision) == 1
     if one.is_terminating:

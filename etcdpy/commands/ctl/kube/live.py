@@ -75,7 +75,8 @@ class Registry:
             return self._scan(places, names, encrypted)
 
     def _scan(self, places: set[Place], names: set[str], encrypted: Collection[Place]) -> tuple[int, Live]:
-        revision, live = self.history.header().revision, Live(lost_encrypted=set(encrypted))
+        revision = self.history.header().revision
+        live = Live(lost_encrypted=set(encrypted))
         namespaces = {place.namespace for place in places}
         for pair in self.history.pairs(revision):
             if (place := self.layout.place(pair.key)) is None:

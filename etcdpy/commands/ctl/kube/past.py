@@ -120,7 +120,8 @@ class Past(ABC):
                 self._copy(pairs)
 
     def _check_cluster(self) -> None:
-        old, new = self._objects.get(KUBE_SYSTEM), self._registry.read(KUBE_SYSTEM)
+        old = self._objects.get(KUBE_SYSTEM)
+        new = self._registry.read(KUBE_SYSTEM)
         if old is not None and new is not None and old.is_same(new):
             return
         if not (old and new and old.uid and new.uid):
@@ -224,15 +225,18 @@ class NamedPast(Past):
                 "Warning: it got more dependents during that deletion. To add them, run this a second time "
                 f"with --deleted-at={self.deleted_at} before you start the controller manager."
             )
-            self.is_partial = self.needs_second_run = True
-        self.deleted_at, self.revision = began, began - 1
+            self.is_partial = True
+            self.needs_second_run = True
+        self.deleted_at = began
+        self.revision = began - 1
         self._objects.clear()
         self.encrypted.clear()
         self._values.execute("DELETE FROM pairs")
         return True
 
     def _choose(self, deletions: Sequence[Deletion], current: KubeObject | None, found: Findings) -> int:
-        chosen, place = choose_deletion(deletions, current), self._place
+        chosen = choose_deletion(deletions, current)
+        place = self._place
         if chosen is None:
             problem = f"the {self.source} has no deletion of {place} after revision {found.begins_after}."
             if current is not None:

@@ -82,7 +82,8 @@ class UndeleteReport(PlanReport):
         return None
 
     def result_lines(self, revisions: Collection[int]) -> Iterator[str]:
-        restored, planned = self.plan.count(KeyState.RESTORED), len(self._decision.create)
+        restored = self.plan.count(KeyState.RESTORED)
+        planned = len(self._decision.create)
         share = "" if restored == planned else f"{restored:,} of "
         where = f", up to revision {max(revisions)}" if revisions else ""
         yield f"{self.done}: {share}{count_text(planned, 'object')}{where}."
@@ -114,7 +115,8 @@ class UndeleteReport(PlanReport):
             self.say(f"Left out: {len(left_out) - keys_max:,} more, which --dry-run lists.\n")
 
     def _headlines(self, _work: str) -> Iterator[str]:
-        past, decision = self._past, self._decision
+        past = self._past
+        decision = self._decision
         yield from map(printable, (*past.notes, *decision.notes))
         yield printable(
             f"{past.title}: {len(decision.create):,} "
@@ -132,7 +134,8 @@ class UndeleteReport(PlanReport):
             yield from map(str, decision.remedies)
 
     def _json_head(self, status: str, counts: Mapping[str, object]) -> dict[str, object]:
-        past, decision = self._past, self._decision
+        past = self._past
+        decision = self._decision
         return {
             "status": status,
             "object": past.root.json_fields() if past.root else None,

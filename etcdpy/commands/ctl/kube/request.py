@@ -84,7 +84,8 @@ def find_place(word: str, name: str, namespace: str, crds: Iterable[KubeObject])
             "If its CRD is gone, undelete crd/PLURAL.GROUP, which `kube deleted` lists",
             EXIT_BAD_ARGUMENTS,
         )
-    kind, choices = found[0], " or ".join(f"{one.words[0]}.{one.group}" for one in found)
+    kind = found[0]
+    choices = " or ".join(f"{one.words[0]}.{one.group}" for one in found)
     problems = (
         (len(found) > 1, f'the kind "{word}" is ambiguous; write {choices}'),
         (kind.is_namespaced and not namespace, f"each {kind.name} is in a namespace; name it with -n"),

@@ -80,7 +80,8 @@ class DeletionSearch(ClusterChanges):
         last = self._history.header().revision if last is None else last
         if after >= last:
             return Findings(last, last)
-        start, end = self._selection.start, self._selection.end
+        start = self._selection.start
+        end = self._selection.end
         request = pb.WatchCreateRequest(
             key=start, range_end=end, start_revision=after + 1, prev_kv=True, fragment=True
         )

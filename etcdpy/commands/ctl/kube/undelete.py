@@ -75,7 +75,8 @@ def _open_past(registry: Registry, wanted: Span | tuple[str, str], namespace: st
 
 def _run(registry: Registry, past: Past, manager: ControllerManager, options: Options) -> None:
     """Decide again after each wait, because Kubernetes may have taken or deleted more in the meantime."""
-    shown, is_stopped = None, False
+    shown = None
+    is_stopped = False
     problems = []
     while True:
         baseline, decision = _decide(registry, past, options)

@@ -64,7 +64,8 @@ def open_archive(history: History, options: Options, revision: int) -> Iterator[
             moment = Moment(time_ns=read_time(options, "to-time"))
         else:
             moment = Moment(revision=revision)
-        archive, current = connect_archive(options), history.header().revision
+        archive = connect_archive(options)
+        current = history.header().revision
         moment = replace(moment, cluster_revision=current)
         lineage = _find_moment(history, archive, unwrap(options.text("timeline")), moment, current)
         timeline = lineage.own
@@ -242,7 +243,8 @@ def choose_lineage(history: History, catalog: Catalog, timeline_id: str) -> Line
     if timeline_id or not candidates:
         named = Lineage(catalog, catalog.choose_timeline(timeline_id or None), Progress)
         candidates = [named, *(lineage for lineage in candidates if named.own in lineage.timelines[1:])]
-    possible, refusals = [], []
+    possible = []
+    refusals = []
     for lineage in candidates:
         try:
             check_position(history, lineage.own)

@@ -35,7 +35,8 @@ if TYPE_CHECKING:
 
 def rollback(arguments: Sequence[str], options: Options) -> None:
     """Restore the selected keys to their state at the target revision, or undo some revisions."""
-    selection, span = parse_selection(arguments, options), parse_span(options)
+    selection = parse_selection(arguments, options)
+    span = parse_span(options)
     with closing(open_writing_client(options)) as client:
         history = History(client, selection)
         try:

@@ -36,7 +36,8 @@ class OtherHistory(Exception):
 
 def check_position(history: History, timeline: TimelineCatalog) -> None:
     """Check a timeline's cluster id, last revision and Raft index. Raises OtherHistory or EtcdError."""
-    end, header = timeline.newest(), history.header()
+    end = timeline.newest()
+    header = history.header()
     if (archived_id := timeline.timeline.cluster_id) != header.cluster_id:
         raise OtherHistory(f"it is of cluster {archived_id:x}, and this is cluster {header.cluster_id:x}")
     if end is None:
@@ -45,7 +46,8 @@ def check_position(history: History, timeline: TimelineCatalog) -> None:
         raise OtherHistory(f"it goes up to revision {end.revision}, and the cluster is at {header.revision}")
     with suppress(PermissionDenied):  # some etcd releases restrict Status to root
         status = history.client.try_call(rpcs.STATUS, pb.StatusRequest())
-        index, revision = max(status.raftIndex, status.raftAppliedIndex), status.header.revision
+        index = max(status.raftIndex, status.raftAppliedIndex)
+        revision = status.header.revision
         # Every revision needs at least one Raft entry, so too few entries point to a restore, which resets
         # the index and may bump the revision.
         if revision >= end.revision and index - end.index < revision - end.revision:
@@ -82,7 +84,8 @@ def _compare_all(history: History, read: Read, revision: int, later: int, keys_m
     if history.selection == ALL_KEYS:
         return is_confirmed
     with suppress(PermissionDenied):
-        sample, size = side_by_side(ALL_KEYS.read(read), History(history.client, ALL_KEYS).pairs(later)), 0
+        sample = side_by_side(ALL_KEYS.read(read), History(history.client, ALL_KEYS).pairs(later))
+        size = 0
         for key, archived, live in islice(sample, SAMPLE_KEYS):
             is_confirmed |= _compare(key, archived, live, revision, later)
             size += 0 if live is None else live.ByteSize()

@@ -20,7 +20,8 @@ def merge(
     """Add the keys that the revisions have changed to the plan. Each state is sorted by key."""
     upcoming = next(nows, None)
     for key, before, after in side_by_side(befores, afters):
-        old, new = _content(before), _content(after)
+        old = _content(before)
+        new = _content(after)
         if old == new:
             continue
         while upcoming is not None and upcoming.key < key:

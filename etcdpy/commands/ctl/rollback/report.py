@@ -94,5 +94,6 @@ class RevertReport(RollbackReport):
         return f"Reverting {self._revisions()}"
 
     def _revisions(self) -> str:
-        first, last = self._span.first, self._span.last
+        first = self._span.first
+        last = self._span.last
         return f"revision {first}" if first == last else f"revisions {first} to {last}"

@@ -185,7 +185,8 @@ class ClientWatches:
     def _await_progress(self, watchers: set[ClientWatch]) -> None:
         self._unreported = watchers
         for watcher in watchers:
-            watcher.awaits_progress, watcher.is_progress_due = True, False
+            watcher.awaits_progress = True
+            watcher.is_progress_due = False
         if watchers:
             self.joined.request_progress(watchers)
         else:
@@ -195,7 +196,8 @@ class ClientWatches:
         """Record that a watch has reported progress or ended. After the last watch, reply to the client."""
         if watcher in self._unreported:
             self._unreported.remove(watcher)
-            watcher.awaits_progress = watcher.is_progress_due = False
+            watcher.awaits_progress = False
+            watcher.is_progress_due = False
             if not self._unreported:
                 self._answer_progress()
 
@@ -261,7 +263,8 @@ class ClientWatches:
                 self.joined.add(watcher)
 
     def _close(self) -> None:
-        watchers, self._watchers = list(self._watchers.values()), {}
+        watchers = list(self._watchers.values())
+        self._watchers = {}
         watchers += (request for request in self._queue if isinstance(request, ClientWatch))
         self._queue.clear()
         self._unreported = set()
@@ -288,9 +291,11 @@ class ClientWatch:
         self.next_revision = request.start_revision
         self.watch_id = request.watch_id
         self.header = pb.ResponseHeader()
-        self.is_accepted = self.is_open = False
+        self.is_accepted = False
+        self.is_open = False
         self.error: EtcdError | None = None
-        self.awaits_progress = self.is_progress_due = False
+        self.awaits_progress = False
+        self.is_progress_due = False
         self._has_missed_events = False
         self._watches = watches
         self._request = request

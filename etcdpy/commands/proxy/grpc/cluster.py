@@ -73,7 +73,8 @@ class ClusterClient(AsyncClient):
             self._watch_streams[object()] = stream  # for `has_lost_leader`
             stream = None
         if stream is None:
-            stream = self._watch_streams[kind] = ClusterStream(self.stream_caller_for(call), self.note)
+            stream = ClusterStream(self.stream_caller_for(call), self.note)
+            self._watch_streams[kind] = stream
         return stream
 
     def note(self, header: pb.ResponseHeader) -> None:

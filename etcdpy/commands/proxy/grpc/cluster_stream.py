@@ -96,7 +96,8 @@ class ClusterStream(WatchStream):
             await watch.changed.wait_for(lambda: watch.stage is Stage.ENDED, None)
 
     def on_open(self) -> None:
-        self._requests = self._responses = 0
+        self._requests = 0
+        self._responses = 0
         super().on_open()
 
     def on_response(self, response: pb.WatchResponse) -> None:

@@ -109,7 +109,8 @@ class Forwarding:
     # Unary RPCs.
 
     def _forward(self, rpc: rpcs.UnaryRpc[Any, Any], call: Call, data: bytes) -> None:
-        request, client = decode_request(rpc.request, data), call.client
+        request = decode_request(rpc.request, data)
+        client = call.client
         if rpc is rpcs.TXN and is_txn_read_only(request):
             self.run(call, self._read(call, request))
         elif rpc in WRITES:

@@ -77,7 +77,8 @@ class ReadSizes:
     @contextmanager
     def measuring(self, request: Read) -> Iterator[Callable[[Reservation], None]]:
         """Mark a request as in flight. Yield a function that passes its reservation to equal requests."""
-        key, found = _key(request), asyncio.get_running_loop().create_future()
+        key = _key(request)
+        found = asyncio.get_running_loop().create_future()
         self._in_flight.setdefault(key, found)
         try:
             yield found.set_result
@@ -106,7 +107,9 @@ class ReadSizes:
         limits = [one.limit for one in _ranges(request) if _is_list(one)]
         # Large responses raise the estimate for a key, up to about the largest value that a member accepts.
         unknown_bytes = min(VALUE_BYTES * self._list_bytes // LIST_BYTES, 4 * VALUE_BYTES)
-        expected = size = unknown_keys = 0
+        expected = 0
+        size = 0
+        unknown_keys = 0
         for found in _range_responses(sampled):
             if found.kvs:
                 keys = min(found.count, max(limits)) if min(limits) > 0 else found.count

@@ -122,7 +122,8 @@ class Proxy:
         methods = list(self._methods())
         if settings.logs_calls:
             methods = [self._logged(method) for method in methods]
-        member, port = RoutedProxy(self._cluster), settings.port
+        member = RoutedProxy(self._cluster)
+        port = settings.port
         self._router = Router(member, methods)
         limits = port_limits(port)
         probes = self._probes()
@@ -163,7 +164,8 @@ class Proxy:
     # HTTP.
 
     def _probes(self) -> dict[str, Handler]:
-        cluster, settings = self._cluster, self._settings
+        cluster = self._cluster
+        settings = self._settings
         own = MetricsEndpoint(
             (
                 process_families,
@@ -187,7 +189,8 @@ class Proxy:
         """Bind the listeners and start serving clients. Raises OSError."""
         await self._listeners.bind()
         await self._listeners.start()
-        registration, interval_s = self._settings.registration, self._settings.sync_interval_s
+        registration = self._settings.registration
+        interval_s = self._settings.sync_interval_s
         if registration is not None and registration.prefix:
             self._run(registration.keep(self._cluster, self._log))
         if interval_s:

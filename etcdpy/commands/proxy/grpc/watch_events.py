@@ -42,7 +42,8 @@ def _encode(events: list[kv.Event]) -> list[bytes]:
         data = event.SerializeToString()
         if parts and size + len(data) > BLOCK_BYTES:
             blocks.append(b"".join(parts))
-            parts, size = [], 0
+            parts = []
+            size = 0
         parts += (_EVENT, encode_varint(len(data)), data)
         size += len(data)
     return [*blocks, b"".join(parts)] if parts else blocks

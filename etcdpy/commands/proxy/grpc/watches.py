@@ -87,7 +87,8 @@ class ClusterWatch:
     """
 
     def __init__(self, watches: JoinedWatches, first: Watcher) -> None:
-        self.selection = selection = first.selection
+        selection = first.selection
+        self.selection = selection
         self.first = first
         self.stream = first.choose_stream()
         self.watchers = {first: None}
@@ -225,7 +226,8 @@ class JoinedWatches:
         That can be a client that has already left.
         """
         self._forget(watch)
-        watchers, watch.watchers = list(watch.watchers), {}
+        watchers = list(watch.watchers)
+        watch.watchers = {}
         for watcher in watchers:
             del self._by_watcher[watcher]
         for watcher in watchers:

@@ -27,7 +27,8 @@ if TYPE_CHECKING:
 
 def export(arguments: Sequence[str], options: Options) -> None:
     """Write the snapshot file atomically. Never overwrite an existing file."""
-    target, moment = Path(arguments[1]), read_moment(options)
+    target = Path(arguments[1])
+    moment = read_moment(options)
     _require_absent(target)
     catalog = open_catalog(arguments[0], options)
     timeline = catalog.choose_timeline(read_timeline_id(options))

@@ -43,13 +43,15 @@ def list_archive(arguments: Sequence[str], options: Options) -> None:
 
 def verify(arguments: Sequence[str], options: Options) -> None:
     """Verify all timelines, or the one in `--timeline`. Fail if any file is damaged or a replay fails."""
-    catalog, timeline_id = open_catalog(arguments[0], options), read_timeline_id(options)
+    catalog = open_catalog(arguments[0], options)
+    timeline_id = read_timeline_id(options)
     timelines = _all_timelines(catalog) if timeline_id is None else [catalog.choose_timeline(timeline_id)]
     if all(timeline.is_empty for timeline in timelines):
         raise CommandError(f"{catalog.archive.store.url} has no base yet, so nothing can be restored")
     with explained_failures(None), workspace() as directory:
         reports = [verify_timeline(timeline, directory, Progress) for timeline in timelines]
-    results, lines = [], []
+    results = []
+    lines = []
     for timeline, report in zip(timelines, reports, strict=True):
         counts = {"bases": report.bases, "segments": report.segments, "replayed_entries": report.entries}
         counts["bases_equal_to_replay"] = report.comparisons

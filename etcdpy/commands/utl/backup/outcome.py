@@ -66,7 +66,8 @@ def describe_replay(catalog: Catalog, replay: Replay, extra_warnings: list[str])
     """Describe the chosen recovery target, with any warnings."""
     changes, warnings = _compare_accounts(replay)
     warnings += [*_warnings(catalog, replay), *extra_warnings]
-    mark, time = replay.mark, time_text(replay.mark.time_ns)
+    mark = replay.mark
+    time = time_text(replay.mark.time_ns)
     # The time may be later than the write: markers are written after a batch of entries or during catch-up.
     is_approximate = mark.is_approximate or mark.index != replay.index
     is_approximate |= replay.timeline.is_time_uncertain(mark.time_ns, mark.index)

@@ -53,7 +53,8 @@ def restore(arguments: Sequence[str], options: Options) -> None:
 
     A multi-member cluster needs all `EXPLICIT_FLAGS`. If any is missing, just print each member's command.
     """
-    url, moment = arguments[0], read_moment(options)
+    url = arguments[0]
+    moment = read_moment(options)
     is_alone = len(parse_initial_cluster(options.text("initial-cluster"))) <= 1
     if not is_alone and not EXPLICIT_FLAGS.issubset(options.given):
         _demand_explicit_flags(url, moment, options)
@@ -152,7 +153,8 @@ def backup_notes(replay: Replay) -> list[tuple[bytes, bytes]]:
     """Return the rows that record the parent timeline, its encryption and its retention."""
     timeline = replay.timeline
     retention_s = recorded_retention_s(timeline.log.last_header(), timeline.bases[-1])
-    origin, settings = Origin(timeline.id, replay.index), Settings(bool(recipients_of(replay)), retention_s)
+    origin = Origin(timeline.id, replay.index)
+    settings = Settings(bool(recipients_of(replay)), retention_s)
     return [(ORIGIN_KEY, origin.encode()), (SETTINGS_KEY, settings.encode())]
 
 

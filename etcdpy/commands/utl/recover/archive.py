@@ -122,7 +122,8 @@ class ArchiveSource(Source):
         return self._catalog.highest_revision()
 
     def read_entries(self, windows: Sequence[range]) -> Mapping[int, Fingerprint]:
-        log, found = self._timeline.log, {}
+        log = self._timeline.log
+        found = {}
         for window in windows:
             index = window.start
             while index < window.stop:
@@ -213,7 +214,8 @@ class ArchiveSource(Source):
 
     def _named_entries(self) -> dict[int, Fingerprint]:
         """Return the entries that the metadata describes. No segment may contain them."""
-        timeline, start = self._timeline, self._timeline.timeline
+        timeline = self._timeline
+        start = self._timeline.timeline
         points = [(start.start_index, start.start_term, start.anchor)]
         points += [(base.index, base.term, base.anchor) for base in timeline.bases]
         if (header := timeline.log.last_header()) is not None:

@@ -143,10 +143,12 @@ def read_cluster(
     options: Options, directories: Sequence[DirectorySource], replaced: Replaced | None
 ) -> Cluster:
     """Return the new cluster. Its member defaults to that of the replaced or the first directory."""
-    name, urls = options.text("name"), options.text("initial-advertise-peer-urls")
+    name = options.text("name")
+    urls = options.text("initial-advertise-peer-urls")
     if options.text("initial-cluster"):
         ((listed_name, listed_urls),) = parse_initial_cluster(options.text("initial-cluster")).items()
-        name, urls = name or listed_name, urls or ",".join(listed_urls)
+        name = name or listed_name
+        urls = urls or ",".join(listed_urls)
     if replaced is None:
         place = directories[0].facts.name if directories else ""
         own_ids = [directory.facts.member_id for directory in directories[:1]]
@@ -163,7 +165,8 @@ def read_cluster(
         urls = urls or ",".join(member.peer_urls)
     if place and not (name and urls):
         raise _bad(f"{place} does not name its member: pass --name and --initial-advertise-peer-urls")
-    name, urls = name or "default", urls or "http://localhost:2380"
+    name = name or "default"
+    urls = urls or "http://localhost:2380"
     values = {
         "name": name,
         "initial-advertise-peer-urls": urls,
@@ -222,7 +225,8 @@ def _read_wal_dirs(directories: Sequence[str], options: Options) -> dict[str, st
 
 
 def _find_layout(name: str, wal_dir: str, options: Options) -> Layout:
-    path, layout = Path(name), resolve_layout(name, wal_dir)
+    path = Path(name)
+    layout = resolve_layout(name, wal_dir)
     if not (path / "member").exists() and ((path / "snap").is_dir() or (path / "wal").is_dir()):
         layout = MemberLayout(path, Path(wal_dir) if wal_dir else path / "wal")
     if options.is_set("in-place") and not wal_dir:

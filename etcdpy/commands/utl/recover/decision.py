@@ -239,7 +239,8 @@ def _compare(own: Facts, other: Facts) -> _Pair:
     trusts_terms = not (_excludes(own, other) or _excludes(other, own))
     shared = 0
     for index in sorted(own.entries.keys() & other.entries.keys()):
-        first, second = own.entries[index], other.entries[index]
+        first = own.entries[index]
+        second = other.entries[index]
         is_equal = is_same_entry(first, second)
         if is_equal is False:
             return _Pair(own, other, is_related, shared, index)
@@ -268,7 +269,8 @@ def _excludes(own: Facts, other: Facts) -> bool:
 
 def _contradiction(pair: _Pair) -> Decision | None:
     """Return why two sources rule out every choice, if they do."""
-    own, other = pair.own, pair.other
+    own = pair.own
+    other = pair.other
     names = f"{own.name} and {other.name}"
     for label, first, second in (
         ("cluster", own.cluster_id, other.cluster_id),
@@ -294,7 +296,8 @@ def _contradiction(pair: _Pair) -> Decision | None:
 
 def _is_beaten(pair: _Pair) -> bool:
     """Return whether the logs differ, and Raft would keep the other one."""
-    own, other = pair.own, pair.other
+    own = pair.own
+    other = pair.other
     if pair.difference <= own.committed:
         return False
     return pair.difference <= other.committed or _rank(own) < _rank(other)
@@ -317,7 +320,9 @@ def _covers(pair: _Pair) -> bool:
 
 def _supersedes(pair: _Pair) -> bool:
     """Return whether a quorum has committed an entry in place of the rest of the other log."""
-    own, other, index = pair.own, pair.other, pair.difference
+    own = pair.own
+    other = pair.other
+    index = pair.difference
     if not other.committed <= pair.shared < index <= own.committed:
         return False
     # `--force-new-cluster` commits without a quorum.
@@ -333,7 +338,8 @@ def _explain(best: Facts, pairs: Sequence[_Pair]) -> Decision:
     covered = _covered(best, pairs)
     own_pairs = [pair for pair in pairs if pair.own is best]
     pair = next(one for one in own_pairs if one.other.name not in covered or _is_beaten(one))
-    other, names = pair.other, f"{best.name} and {pair.other.name}"
+    other = pair.other
+    names = f"{best.name} and {pair.other.name}"
     if not pair.is_related:
         reason = f"{names} share no history id and no request, so they may be from different clusters"
         return Decision(Code.UNRELATED, reason)

@@ -93,18 +93,21 @@ class DirectorySource(MemberSource):
         self._stack = stack
         self._needs_salvage = True  # until it is verified
         self._database = layout.backend
-        self._log_damage = self._database_damage = ""
+        self._log_damage = ""
+        self._database_damage = ""
         stack.enter_context(lock_for_reading(layout, options.seconds("timeout")))
         with Progress(f"Reading {name}", in_bytes=False):
             tail = self._read_tail()
             head = self._read_head(tail.snapshot_index)
-        member_id, cluster_id = tail.identity.member_id, tail.identity.cluster_id
+        member_id = tail.identity.member_id
+        cluster_id = tail.identity.cluster_id
         if member_id and head.identity not in (None, IDENTITY_IDS.pack(member_id, cluster_id)):
             raise CommandError(
                 f"{layout.backend} and the log in {layout.wal_dir} belong to different members: check "
                 "--from-wal-dir and --wal-dir, or move one of them away"
             )
-        self.members, self._snapshot_index = tail.members, tail.snapshot_index
+        self.members = tail.members
+        self._snapshot_index = tail.snapshot_index
         gave_way = bool(read_cause(wal.RealFiles(), layout.wal_dir).gave_way_to)
         self.is_fenced = (layout.wal_dir / FENCED_NAME).exists() and not gave_way
         notes = read_notes(layout.wal_dir, cluster_id)
@@ -324,7 +327,8 @@ def _read_intact_head(path: Path) -> _Head:
                     refuse(f"table {name.decode()} is missing")
                 check.check_table(name)
         with open_tables(path, file.fileno(), names, refuse) as view:
-            meta, last = dict(view.items(Bucket.META)), view.last(Bucket.KEY)
+            meta = dict(view.items(Bucket.META))
+            last = view.last(Bucket.KEY)
             return _Head(
                 int.from_bytes(meta.get(CONSISTENT_INDEX, b"")),
                 int.from_bytes(meta.get(TERM, b"")),

@@ -61,7 +61,8 @@ def read_intact_tail(layout: Layout) -> Tail:
 
 def read_damaged_tail(log: Log) -> Tail:
     """Return the end of what a salvage can read."""
-    metadata, snapshot = log.metadata, next(iter(log.snapshots), None)
+    metadata = log.metadata
+    snapshot = next(iter(log.snapshots), None)
     committed = max(log.commit, log.snapshot_index)
     after = max(min(committed, log.last_index) - COMPARED_ENTRIES, log.snapshot_index)
     return Tail(

@@ -25,7 +25,8 @@ if TYPE_CHECKING:
 
 BUCKETS: Final = (Bucket.AUTH, Bucket.AUTH_USERS, Bucket.AUTH_ROLES)
 _ROOT: Final = ROOT.encode()
-_ON, _OFF = b"\x01", b"\x00"
+_ON = b"\x01"
+_OFF = b"\x00"
 # The switch's table has so few states that each can be compared with the digest, up to this auth revision.
 _TRIED_REVISIONS: Final = 20_000
 
@@ -43,7 +44,10 @@ class Accounts:
     def __init__(self, report: Report) -> None:
         self._report = report
         self._suspect: set[Bucket] = set()
-        self.is_damaged = self.is_doubtful = self.has_lost_changes = self.has_lost_switch = False
+        self.is_damaged = False
+        self.is_doubtful = False
+        self.has_lost_changes = False
+        self.has_lost_switch = False
         self.highest_revision = 0
 
     def rebuild(self, tables: Mapping[Bucket, SmallTable], log: Log, position: int) -> None:
@@ -55,7 +59,8 @@ class Accounts:
             for bucket in BUCKETS:
                 if not tables[bucket].is_intact:
                     tables[bucket].accept(dict(replayed.items(bucket)))
-        switch, users = tables[Bucket.AUTH], tables[Bucket.AUTH_USERS]
+        switch = tables[Bucket.AUTH]
+        users = tables[Bucket.AUTH_USERS]
         if not switch.is_intact and not _solve_switch(switch):
             self._guess_switch(switch, users, log, position)
         for bucket, name in ((Bucket.AUTH_USERS, "users"), (Bucket.AUTH_ROLES, "roles")):
@@ -96,7 +101,8 @@ class Accounts:
         if self._suspect or self.is_doubtful or root_hash:  # tokens of earlier revisions must not stay valid
             revision = int.from_bytes(backend.get(Bucket.AUTH, REVISION_KEY) or b"")
             backend.put(Bucket.AUTH, REVISION_KEY, (max(revision, self.highest_revision) + 1).to_bytes(8))
-        is_on, stored = backend.get(Bucket.AUTH, ENABLED_KEY) == _ON, backend.get(Bucket.AUTH_USERS, _ROOT)
+        is_on = backend.get(Bucket.AUTH, ENABLED_KEY) == _ON
+        stored = backend.get(Bucket.AUTH_USERS, _ROOT)
         if not is_on and (self.is_damaged or (stored is not None and not is_verified)):
             self._report.warn("authentication is OFF, and it cannot be verified that it was off before")
         if is_on or root_hash:
@@ -105,7 +111,8 @@ class Accounts:
     def _keep_root(self, backend: Backend, stored: bytes | None, root_hash: bytes | None) -> None:
         root = _root_user(stored)
         if root_hash:
-            root.password, root.options.no_password = root_hash, False
+            root.password = root_hash
+            root.options.no_password = False
             self._report.warn("the user root has the password from --root-password-file")
         elif not root.password and (self.is_doubtful or stored is None):
             self._report.warn(

@@ -90,11 +90,15 @@ class Keys:
     """
 
     def __init__(self, scratch: Connection, tables: Tables, report: Report) -> None:
-        self._scratch, self._tables, self._report = scratch, tables, report
+        self._scratch = scratch
+        self._tables = tables
+        self._report = report
         scratch.executescript(_SCHEMA)
         seal = tables.catalog.seal
         self._has_all_sums = seal is not None and seal.is_complete
-        self.revision = self.unverified = self.rebuilt = 0
+        self.revision = 0
+        self.unverified = 0
+        self.rebuilt = 0
 
     def choose(self, log: Log) -> None:
         """Choose the record of each key, and report the losses."""
@@ -190,7 +194,9 @@ class Keys:
                 self._load_record(node, False)
 
     def _load_record(self, node: Node, is_used: bool) -> None:
-        revision, key, crc = node.key[:REVISION_BYTES], record_key(node.value), crc_of(node.value)
+        revision = node.key[:REVISION_BYTES]
+        key = record_key(node.value)
+        crc = crc_of(node.value)
         sums = [
             row[0] for row in self._scratch.execute("SELECT crc FROM sums WHERE revision = ?", (revision,))
         ]
@@ -264,7 +270,8 @@ class Keys:
 
     def _check_entry(self, key: bytes, entry: bytes) -> None:
         """If an index entry names a lost record, rebuild that record or note that it is wanted."""
-        revision, execute = entry[:REVISION_BYTES], self._scratch.execute
+        revision = entry[:REVISION_BYTES]
+        execute = self._scratch.execute
         if revision <= self._kept_revision(key):
             return
         query = "SELECT max(is_verified) FROM copies WHERE revision = ? AND key != ?"

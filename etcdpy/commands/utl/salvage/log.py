@@ -65,7 +65,10 @@ class Log:
         self._scratch = scratch
         scratch.execute("CREATE TABLE log (number INTEGER PRIMARY KEY, term, body)")
         self.metadata: Metadata | None = None
-        self.last_index = self.commit = self.snapshot_index = self._last_term = 0
+        self.last_index = 0
+        self.commit = 0
+        self.snapshot_index = 0
+        self._last_term = 0
         self.snapshots: list[raft_pb2.Snapshot] = []
         self.warnings: list[str] = []
         self.unchecked: set[int] = set()
@@ -74,7 +77,8 @@ class Log:
         self._commit_before_hole: int | None = None
         self._end_chains: tuple[int, ...] = ()
         self.has_bad_end = False
-        self._may_be_restored = self._follows_damage = False
+        self._may_be_restored = False
+        self._follows_damage = False
         self._replacements = Replacements(self._discard_from)
         names = list_segments(wal.RealFiles(), layout.wal_dir) if layout.wal_dir.is_dir() else []
         self.exists = bool(names)
@@ -124,7 +128,8 @@ class Log:
             frame = _frame_at(data, offset)
             if frame is None:
                 self._note_damage(path, offset)
-                offset, chains = _next_frame(data, offset), ()
+                offset = _next_frame(data, offset)
+                chains = ()
                 continue
             computed = tuple(extend(crc, frame.body) for crc in chains)
             following = None if frame.crc in computed else _frame_at(data, frame.end)
@@ -162,7 +167,8 @@ class Log:
         self._note_hole()
         if not self._follows_damage:
             self.warnings.append(f"{path} has a torn or damaged record at offset {offset}")
-        self._follows_damage = self.has_bad_end = True
+        self._follows_damage = True
+        self.has_bad_end = True
         # The record of a restore's snapshot precedes the first election.
         self._may_be_restored |= self._last_term <= BOOTSTRAP_TERM
 
@@ -190,14 +196,17 @@ class Log:
             self.doubtful.update(row[0] for row in rows)
         self._commit_before_hole = None
         self._scratch.execute("INSERT INTO log VALUES (?, ?, ?)", (entry.Index, entry.Term, body))
-        self.last_index, self._last_term = entry.Index, entry.Term
-        self._follows_damage = self.has_bad_end = False
+        self.last_index = entry.Index
+        self._last_term = entry.Term
+        self._follows_damage = False
+        self.has_bad_end = False
         if not is_checked:
             self.unchecked.add(entry.Index)
 
     def _read_mark(self, index: int, term: int) -> None:
         if term == BOOTSTRAP_TERM:
-            self._may_be_restored, self.restored_index = True, index
+            self._may_be_restored = True
+            self.restored_index = index
         # A snapshot of this member's own entries looks like a leader's if those entries are in a hole.
         is_at_end = index > self.last_index and self._commit_before_hole is None
         if is_at_end or self.term_at(index) is not None:

@@ -91,7 +91,8 @@ class Gaps:
         low, high = min(low, high), max(low, high)
         while self.ranges and self.ranges[-1][1] >= low:
             earlier_low, earlier_high = self.ranges.pop()
-            low, high = min(low, earlier_low), max(high, earlier_high)
+            low = min(low, earlier_low)
+            high = max(high, earlier_high)
         self.ranges.append((low, high))
 
 
@@ -144,9 +145,11 @@ class Pages:
 
         Only its leaf has the length and the revision, so the nodes have no key.
         """
-        pages, offset = _OVERFLOW_PAGE.unpack_from(self.page(number))[3], number * self.page_bytes + PAGE.size
+        pages = _OVERFLOW_PAGE.unpack_from(self.page(number))[3]
+        offset = number * self.page_bytes + PAGE.size
         data = self.read(offset, min(pages * self.page_bytes, _UNCONFIRMED_BYTES_MAX))
-        nodes, end = [], 0
+        nodes = []
+        end = 0
         with suppress(ValueError, IndexError):
             for tag in _RECORD_TAGS:
                 if data[end] == tag:
@@ -186,7 +189,8 @@ class Pages:
         if not PAGE.size < offset <= len(page) - NODE.size:
             return None
         size_low, size_high, flags, key_bytes = NODE.unpack_from(page, offset)
-        size, start = size_low | size_high << 16, offset + NODE.size + key_bytes
+        size = size_low | size_high << 16
+        start = offset + NODE.size + key_bytes
         key = page[start - key_bytes : start]
         if not 0 < key_bytes < len(END):
             return None
@@ -215,7 +219,8 @@ def _offsets(page: bytes) -> list[int]:
 
 def _children(page: bytes, low: bytes, high: bytes) -> list[tuple[int, bytes, bytes]]:
     """Return the page number and the key range of each child of a branch page."""
-    numbers, bounds = [], []
+    numbers = []
+    bounds = []
     for offset in _offsets(page):
         if PAGE.size < offset <= len(page) - NODE.size:
             first, second, third, key_bytes = NODE.unpack_from(page, offset)

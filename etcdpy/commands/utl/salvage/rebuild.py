@@ -117,7 +117,9 @@ class _Rebuilder:
     """The steps from the damaged files to the salvaged state."""
 
     def __init__(self, scratch: Connection, tables: Tables, log: Log) -> None:
-        self._scratch, self._tables, self._log = scratch, tables, log
+        self._scratch = scratch
+        self._tables = tables
+        self._log = log
         self.report = Report(scratch)
         self._keys = Keys(scratch, tables, self.report)
         self.small: dict[Bucket, SmallTable] = {
@@ -129,7 +131,8 @@ class _Rebuilder:
 
     def check_sources(self, source: Layout) -> None:
         """Refuse a log and a database that do not belong together."""
-        identity, metadata = self.small[Bucket.IDENTITY], self._log.metadata
+        identity = self.small[Bucket.IDENTITY]
+        metadata = self._log.metadata
         stored = identity.rows.get(IDENTITY_KEY)
         if metadata is None or stored is None or identity.digest is None or not identity.is_intact:
             return
@@ -188,7 +191,8 @@ class _Rebuilder:
     def _replay_whole_log(self, backend: Backend) -> State | None:
         """Return the state at `_needed_index`, or None if it lacks an intact record of the database."""
         state = offline_state(backend, LEASE_TTL_MIN_S)
-        log, last = self._log, self._needed_index()
+        log = self._log
+        last = self._needed_index()
         if any(index <= last for index in log.unchecked | log.doubtful) or not replay_exactly(
             state, log, last
         ):
@@ -202,7 +206,9 @@ class _Rebuilder:
 
     def _continue(self, backend: Backend, accounts: Accounts) -> State:
         """Load the intact parts of the database, and apply the log to them."""
-        log, small, report = self._log, self.small, self.report
+        log = self._log
+        small = self.small
+        report = self.report
         position = self._position
         if position is None:
             # The database includes at least the entries up to the raft snapshot, unless its pages are lost.
@@ -261,7 +267,9 @@ class _Rebuilder:
 
     def report_sources(self, source: Layout) -> None:
         """Add the warnings about the files as a whole."""
-        report, log, keys = self.report, self._log, self._keys
+        report = self.report
+        log = self._log
+        keys = self._keys
         report.warnings += log.warnings
         if not log.exists:
             report.warn(

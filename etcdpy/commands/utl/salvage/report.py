@@ -69,7 +69,9 @@ class Report:
     def clear(self) -> None:
         """Forget everything, because another source has replaced the damaged one."""
         self._scratch.execute("DELETE FROM losses")
-        self.warnings, self.unnamed, self.missing_entries = [], [], []
+        self.warnings = []
+        self.unnamed = []
+        self.missing_entries = []
         self.unverified = 0
 
     def losses(self) -> Iterator[Loss]:

@@ -45,14 +45,16 @@ class SmallTable:
         """Replace the rows if these match the digest. Return whether they do."""
         if digest_of(rows.items()) != self.digest:
             return False
-        self.rows, self.is_intact = rows, True
+        self.rows = rows
+        self.is_intact = True
         return True
 
 
 def read_small_table(tables: Tables, bucket: Bucket, report: Report) -> SmallTable:
     """Return the rows that match the table's digest, or else those that are well-formed."""
     seal = tables.catalog.seal
-    reached, adopted = list(tables.reached(bucket)), list(tables.adopted(bucket))
+    reached = list(tables.reached(bucket))
+    adopted = list(tables.adopted(bucket))
     nodes = reached + adopted
     table = SmallTable({}, None if seal is None else seal.digests[bucket], False)
     for version in chain((reached, nodes, adopted, []), tables.spare(bucket)):
@@ -109,8 +111,10 @@ def _flips(size: int) -> dict[int, tuple[int, int]]:
     """
     flips = {}
     for bit in (1 << shift for shift in range(8)):
-        plain, flipped = extend(0, b"\0"), extend(0, bytes((bit,)))
+        plain = extend(0, b"\0")
+        flipped = extend(0, bytes((bit,)))
         for distance in range(1, size + 1):
             flips[plain ^ flipped] = (distance, bit)
-            plain, flipped = extend(plain, b"\0"), extend(flipped, b"\0")
+            plain = extend(plain, b"\0")
+            flipped = extend(flipped, b"\0")
     return flips

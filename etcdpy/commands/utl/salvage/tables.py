@@ -43,8 +43,10 @@ class Tables:
     def __init__(
         self, scratch: Connection, pages: Pages, catalog: Catalog, on_read: Callable[[int], None]
     ) -> None:
-        self.pages, self.catalog = pages, catalog
-        self._scratch, self._on_read = scratch, on_read
+        self.pages = pages
+        self.catalog = catalog
+        self._scratch = scratch
+        self._on_read = on_read
         self.gaps: dict[Bucket, Gaps] = defaultdict(Gaps)
         self._reached: dict[Bucket, array[int]] = defaultdict(lambda: array("Q"))
         self._adopted: dict[Bucket, array[int]] = defaultdict(lambda: array("Q"))
@@ -91,7 +93,8 @@ class Tables:
             yield list(self._expand(bucket, self.pages.leaf(number)))
 
     def _walk(self, bucket: Bucket) -> None:
-        gaps, table = self.gaps[bucket], self.catalog.table(NAMES[bucket])
+        gaps = self.gaps[bucket]
+        table = self.catalog.table(NAMES[bucket])
         if table is None:
             gaps.add()
             return

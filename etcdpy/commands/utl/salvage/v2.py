@@ -32,7 +32,8 @@ def rebuild_v2(tables: Mapping[Bucket, SmallTable], log: Log, position: int, rep
     store = tables[Bucket.V2]
     if not _is_membership_readable(tables):
         for bucket in _MEMBERSHIP:
-            tables[bucket].rows, tables[bucket].is_intact = {}, False
+            tables[bucket].rows = {}
+            tables[bucket].is_intact = False
     if store.digest is None and store.is_intact:
         store.is_intact = _is_v2_readable(store.rows)
     damaged = [bucket for bucket in (*_MEMBERSHIP, Bucket.V2) if not tables[bucket].is_intact]
@@ -46,7 +47,9 @@ def rebuild_v2(tables: Mapping[Bucket, SmallTable], log: Log, position: int, rep
     has_base = earlier is not None or log.starts_empty
     is_exact = has_base and log.covers(start, position)
     if not has_base and snapshots and Bucket.V2 in damaged:
-        earlier, start, is_exact = snapshots[0], snapshots[0].metadata.index, True
+        earlier = snapshots[0]
+        start = snapshots[0].metadata.index
+        is_exact = True
     replay_into(memory, earlier, log.entries(start, position))
     for bucket in damaged:
         if is_exact or bucket is not Bucket.V2:

@@ -65,12 +65,14 @@ class Archiver:
 
     def __init__(self, environment: Environment) -> None:
         self._environment = environment
-        self._member = member = environment.member
+        member = environment.member
+        self._member = member
         self.backlog = Backlog(environment)
         self.report = Reporter(environment)
         self._timelines = Timelines(environment, self.backlog, self.report)
         self._bases = Bases(environment, self.backlog)
-        self._lifecycle = lifecycle = Lifecycle(self._give_up)
+        lifecycle = Lifecycle(self._give_up)
+        self._lifecycle = lifecycle
         self._upkeep = Upkeep(
             environment, self._bases, self.backlog.notes, self.report, lifecycle, self._base_made
         )
@@ -78,8 +80,13 @@ class Archiver:
         self._wall_clock = WallClock(environment.platform)
         self._freshness = Freshness(member, self.backlog, lifecycle)
         self.survey: Survey | None = None
-        self._started_at = self._advanced_at = member.clock()
-        self._retry_at = self._search_at = self._list_at = self._listed_at = self._uploaded_at = -math.inf
+        self._started_at = member.clock()
+        self._advanced_at = self._started_at
+        self._retry_at = -math.inf
+        self._search_at = -math.inf
+        self._list_at = -math.inf
+        self._listed_at = -math.inf
+        self._uploaded_at = -math.inf
         self._looked_bytes = 0
         self._lacking: tuple[int, float] | None = None  # (last index before the gap, time first seen)
         self._finishing: tuple[int, Callable[[], None]] | None = None
@@ -131,7 +138,8 @@ class Archiver:
     def make_base(self, done: BaseCallback) -> None:
         """Store a base that includes all acknowledged writes. Call `done` with the manifest or an error."""
         self._upkeep.request(done)
-        self._retry_at = self._list_at = -math.inf
+        self._retry_at = -math.inf
+        self._list_at = -math.inf
 
     @property
     def lacks_recipient(self) -> bool:
@@ -155,7 +163,8 @@ class Archiver:
 
     def _finish(self, done: Callable[[], None]) -> None:
         self.backlog.add_applied()
-        self._finishing, self._retry_at = (self.backlog.last_index, done), -math.inf
+        self._finishing = (self.backlog.last_index, done)
+        self._retry_at = -math.inf
         is_idle = self._lifecycle.is_active and not self._lifecycle.is_running("round")
         if is_idle and self.backlog.oldest_change() is not None:
             self._lifecycle.start("round", self._run_round())
@@ -177,7 +186,8 @@ class Archiver:
     @property
     def unarchived_age_s(self) -> float:
         """The age of the oldest change that cannot be restored. Without a base, no change can be restored."""
-        now, since = self._member.clock(), self.backlog.oldest_change()
+        now = self._member.clock()
+        since = self.backlog.oldest_change()
         since = min(now if since is None else since, self._audit.damaged_at)
         if self.survey is None or self.survey.base is None:
             since = min(since, self._started_at)
@@ -188,10 +198,15 @@ class Archiver:
     def families(self) -> Iterator[Family]:
         """Yield the metrics."""
         self._lifecycle.guard(self.backlog.add_applied)
-        survey, index, revision, base_ns = self.survey, 0, 0, 0
+        survey = self.survey
+        index = 0
+        revision = 0
+        base_ns = 0
         is_damaged = self._audit.damage is not None
         if survey is not None and survey.base is not None and not is_damaged:
-            index, revision, base_ns = survey.end.index, survey.end.revision, survey.base.time_ns
+            index = survey.end.index
+            revision = survey.end.revision
+            base_ns = survey.base.time_ns
             if self.backlog.oldest_change() is None:
                 index = self.backlog.last_index
         return self.report.families(
@@ -207,7 +222,9 @@ class Archiver:
 
     def _due_at(self) -> float:
         """Return the time at which this member next reads the end of the archive."""
-        backlog, limits, survey = self.backlog, self._environment.limits, self.survey
+        backlog = self.backlog
+        limits = self._environment.limits
+        survey = self.survey
         if survey is None or backlog.added_bytes - self._looked_bytes >= limits.segment_bytes:
             return -math.inf
         due_at = min(self._upload_at(), self._search_at, self._base_at())
@@ -230,7 +247,9 @@ class Archiver:
 
     def _upload_at(self) -> float:
         """Return when this member uploads the changes that are not known to be archived."""
-        member, since, interval_s = self._member, self.backlog.oldest_change(), self._environment.interval_s
+        member = self._member
+        since = self.backlog.oldest_change()
+        interval_s = self._environment.interval_s
         limits = self._environment.limits
         bytes_max = limits.segment_bytes if self.is_uploader else TAKEOVER_SHARE * limits.memory_bytes_max
         if self.backlog.size_bytes >= bytes_max:
@@ -256,7 +275,8 @@ class Archiver:
             self.survey.base is not None or not self._upkeep.is_making_base
         )
         if has_failed or not self._lifecycle.is_active or (is_archived and has_base):
-            self._finishing, self._retry_at = None, math.inf
+            self._finishing = None
+            self._retry_at = math.inf
             done()
 
     # ---- one round
@@ -278,7 +298,8 @@ class Archiver:
         await self._run_round()
 
     async def _run_round(self) -> None:
-        clock, has_failed = self._member.clock, False
+        clock = self._member.clock
+        has_failed = False
         try:
             await self._round()
         except (BackupError, NotReady) as error:
@@ -296,7 +317,8 @@ class Archiver:
         self._maybe_end_finishing(has_failed=has_failed)
 
     async def _round(self) -> None:
-        clock, backlog = self._member.clock, self.backlog
+        clock = self._member.clock
+        backlog = self.backlog
         self._looked_bytes = backlog.added_bytes
         takes_over = not self.is_uploader and clock() >= self._upload_at()
         needs_base = clock() >= self._base_at()
@@ -321,7 +343,8 @@ class Archiver:
             if damage is not None:
                 self._upkeep.repair(survey, damage)
         if is_due:
-            last_index, self._uploaded_at = backlog.last_index, clock()
+            last_index = backlog.last_index
+            self._uploaded_at = clock()
             try:
                 while self.is_uploader and backlog.archived_index < last_index:
                     await self._upload()
@@ -331,7 +354,9 @@ class Archiver:
 
     async def _look(self, *, lists: bool) -> Survey:
         """Read what the other members have written, and check that the timeline still matches our history."""
-        environment, now, before = self._environment, self._member.clock(), self.survey
+        environment = self._environment
+        now = self._member.clock()
+        before = self.survey
         found = None
         if before is not None:
             found = await environment.in_thread(look, environment.archive, before, lists=lists)
@@ -340,7 +365,8 @@ class Archiver:
             if found is None:
                 self._leave_timeline(before.timeline)
         if found is None or now >= self._search_at:
-            found, lists = await self._timelines.find(self.survey, self._bases.copied_end), True
+            found = await self._timelines.find(self.survey, self._bases.copied_end)
+            lists = True
             self._search_at = now + environment.limits.check_s
         if self.survey is not None and self.survey is not before and self.survey.timeline == found.timeline:
             found = replace(found, base=self.survey.base)  # this member has made a base meanwhile
@@ -360,7 +386,9 @@ class Archiver:
 
     def _accept(self, found: Survey, *, is_own_work: bool = False) -> None:
         """Record the new state of the timeline. A member that has extended it becomes the uploader."""
-        before, timeline, now = self.survey, found.timeline, self._member.clock()
+        before = self.survey
+        timeline = found.timeline
+        now = self._member.clock()
         if before is None or before.timeline != timeline:
             is_new = timeline == self._timelines.created
             self._lifecycle.advance("created a timeline" if is_new else "found a timeline")
@@ -374,8 +402,10 @@ class Archiver:
             found = replace(found, end=end)
             if end.index > before.end.index and not is_own_work:
                 self._lifecycle.advance("a peer has uploaded")
-                self._freshness.is_new_leader, self._advanced_at = False, now
-        notes, base_index = self.backlog.notes, 0 if found.base is None else found.base.index
+                self._freshness.is_new_leader = False
+                self._advanced_at = now
+        notes = self.backlog.notes
+        base_index = 0 if found.base is None else found.base.index
         notes.inherit_retention(found.retention_s)
         if notes.place and notes.place.is_in(timeline) and base_index < notes.base_index and not is_own_work:
             name = names.manifest_name(timeline.id, notes.base_index)
@@ -392,12 +422,14 @@ class Archiver:
             self.report.base_seen(found.base)
         if found.end.index != self.backlog.archived_index:
             self.backlog.archived_to(found.end.index)
-        notes.place, notes.base_index = Place(timeline.id, timeline.created_ns, found.end.index), base_index
+        notes.place = Place(timeline.id, timeline.created_ns, found.end.index)
+        notes.base_index = base_index
         notes.save()
 
     async def _upload(self) -> None:
         """Upload the next segment."""
-        environment, before = self._environment, self.survey
+        environment = self._environment
+        before = self.survey
         assert before is not None, "the timeline is known"
         if self._upkeep.is_closing_gap:
             raise NotReady
@@ -407,7 +439,8 @@ class Archiver:
             self._close_gap(before, str(error))
             raise NotReady from error
 
-        periods, retention_s = self._wall_clock.uncertain_times, self.backlog.notes.retention_s
+        periods = self._wall_clock.uncertain_times
+        retention_s = self.backlog.notes.retention_s
         header, damage = await environment.in_thread(
             _write_segment, environment, before, entries, marks, periods, retention_s
         )
@@ -426,7 +459,8 @@ class Archiver:
 
     def _close_gap(self, survey: Survey, reason: str) -> None:
         """Start a base to skip over entries that this member lacks, unless a peer uploads them first."""
-        member, index = self._member, survey.end.index
+        member = self._member
+        index = survey.end.index
         if self._lacking is None or self._lacking[0] != index:
             self._lacking = index, member.clock()
         is_alone = len(member.state.membership.members) == 1
@@ -436,7 +470,8 @@ class Archiver:
                 self.backlog.needed_from = self.backlog.last_index
 
     def _base_made(self, timeline: Timeline, base: BaseManifest, gap: Gap | None) -> None:
-        survey, self.backlog.needed_from = self.survey, 0
+        survey = self.survey
+        self.backlog.needed_from = 0
         if survey is not None and survey.timeline == timeline:
             end = survey.end if gap is None else End.of_base(base)
             self._accept(Survey(timeline, end, base), is_own_work=True)
@@ -452,7 +487,8 @@ def _write_segment(
     retention_s: int,
 ) -> tuple[SegmentHeader, Damage | None]:
     """Append entries to a timeline as one segment, and read the file back. Blocks."""
-    archive, previous = environment.archive, survey.end.header
+    archive = environment.archive
+    previous = survey.end.header
     environment.check_room(environment.limits.segment_bytes)
     accounts_index = None if previous is None else previous.accounts_index
     # An entry raises the revision by at most one, and logins and account changes do not raise it. So if every

@@ -36,7 +36,8 @@ class Audit:
 
     def reset(self) -> None:
         """Discard the recorded damage and the progress of the checks, and make the next check due."""
-        limits, member = self._environment.limits, self._member
+        limits = self._environment.limits
+        member = self._member
         self._checks = Checks(
             self._environment.archive,
             limits.read_requests_max,
@@ -44,7 +45,8 @@ class Audit:
             lambda: member.is_stopped,
         )
         self.damage: Damage | None = None
-        self.damaged_at, self._due_at = math.inf, -math.inf
+        self.damaged_at = math.inf
+        self._due_at = -math.inf
         self._is_lasting = False
 
     @property

@@ -30,7 +30,8 @@ if TYPE_CHECKING:
     from etcdpy.raft.messages import Entry
 
 # Memory overhead of an entry and of a batch, excluding their data.
-ENTRY_BYTES, BATCH_BYTES = 100, 300
+ENTRY_BYTES = 100
+BATCH_BYTES = 300
 # In a burst, the first `MARKS_BURST` batches get one mark each. Later batches share one mark until `MARK_S`
 # seconds have passed or the writes pause.
 MARK_S = 0.05
@@ -47,7 +48,8 @@ UNMARKED_SEGMENTS_MAX = 8
 
 # The index, the revision and the time after the member has applied a batch.
 _Step = tuple[int, int, int]
-_DATA, _INDEX = attrgetter("data"), attrgetter("index")
+_DATA = attrgetter("data")
+_INDEX = attrgetter("index")
 
 
 class NotReady(Exception):
@@ -63,7 +65,9 @@ class _Batch:
         self.since = since
         self.is_approximate = is_approximate
         self.entries: list[Entry] = []
-        self.size_bytes = self.revision = self.time_ns = 0
+        self.size_bytes = 0
+        self.revision = 0
+        self.time_ns = 0
 
     @property
     def mark(self) -> Mark:
@@ -82,17 +86,23 @@ class Backlog:
 
     def __init__(self, environment: Environment) -> None:
         self._environment = environment
-        self._member = member = environment.member
-        self._clock, self._unix_ns = member.clock, environment.platform.unix_ns
+        member = environment.member
+        self._member = member
+        self._clock = member.clock
+        self._unix_ns = environment.platform.unix_ns
         self._reader = CommittedReader(environment.platform.files, layout(member.config).wal_dir)
         self.notes = Notes(member)
         self.archived_index = self.notes.place.archived_index if self.notes.place else 0
-        self.added_bytes = self.size_bytes = self.needed_from = self._noted_bytes = 0
+        self.added_bytes = 0
+        self.size_bytes = 0
+        self.needed_from = 0
+        self._noted_bytes = 0
         self.is_catching_up = True
         self._batches: deque[_Batch] = deque()
         self._last_change: Sequence[Entry] = ()
         self._deferred: list[_Step] = []  # applied, but not yet copied from the raft log
-        self._marks_used_until, self._next_mark_ns = 0.0, 0
+        self._marks_used_until = 0.0
+        self._next_mark_ns = 0
         self._unloaded_since: float | None = None  # time of the oldest change that is not in memory
         self._begin_at(member.state.backend.consistent_index)
         self._hold_files()
@@ -109,7 +119,8 @@ class Backlog:
 
     def note_applied(self) -> None:
         """Record that a batch was applied. Under load, copying it from the raft log is deferred."""
-        member, now_ns = self._member, self._unix_ns()
+        member = self._member
+        now_ns = self._unix_ns()
         if member.state.damage.is_halted:  # see `add_applied`
             return
         is_due = now_ns >= self._next_mark_ns
@@ -132,7 +143,8 @@ class Backlog:
 
     def _add(self, high: int, revision: int, time_ns: int, earlier: Sequence[_Step] = ()) -> None:
         """Add the entries up to `high` under one mark; split them at `earlier` if they exceed a segment."""
-        member, low = self._member, self.last_index + 1
+        member = self._member
+        low = self.last_index + 1
         has_gap = low < member.node.first_index
         if member.state is not self._state or (has_gap and high >= low):
             if not member.node.has_unsaved_snapshot:
@@ -144,7 +156,8 @@ class Backlog:
             return
         if high < low:
             return
-        entries, now = member.node.entries(low, high), self._clock()
+        entries = member.node.entries(low, high)
+        now = self._clock()
         size = sum(map(len, map(_DATA, entries))) + ENTRY_BYTES * len(entries)
         if earlier and size > self._environment.limits.segment_bytes:
             for step in (*earlier, (high, revision, time_ns)):
@@ -158,10 +171,12 @@ class Backlog:
             size += BATCH_BYTES
         batch.entries += entries
         batch.size_bytes += size
-        batch.revision, batch.time_ns = revision, time_ns
+        batch.revision = revision
+        batch.time_ns = time_ns
         if is_change:
             self._last_change = batch.entries
-        self.last_index, self._revision = high, revision
+        self.last_index = high
+        self._revision = revision
         self.size_bytes += size
         self.added_bytes += size
         if self._needs_note_for_size:
@@ -235,13 +250,16 @@ class Backlog:
             EntryUnavailable: the member no longer has the first entry.
             NotReady: the entries are not yet written to the write-ahead log.
         """
-        after, segment_bytes = self.archived_index, self._environment.limits.segment_bytes
+        after = self.archived_index
+        segment_bytes = self._environment.limits.segment_bytes
         if after < self._boundary.index:
             noted = [mark for mark in self.notes.marks if after < mark.index <= self._boundary.index]
             marks = noted if noted and noted[-1].index == self._boundary.index else [*noted, self._boundary]
             entries = await self._read(after + 1, [mark.index for mark in marks])
             return entries, [mark for mark in marks if mark.index <= entries[-1].index]
-        entries, marks, size = [], [], 0
+        entries = []
+        marks = []
+        size = 0
         for batch in self._batches:
             if size >= segment_bytes and self.size_bytes - size >= segment_bytes:
                 break
@@ -257,7 +275,8 @@ class Backlog:
         Args:
             ends: the indexes that have a mark. The segment must end at one of them.
         """
-        member, segment_bytes = self._member, self._environment.limits.segment_bytes
+        member = self._member
+        segment_bytes = self._environment.limits.segment_bytes
         committed = min(member.applied_index, member.node.saved_index)
         term = member.node.term_at(committed)
         if term is None or committed < ends[-1]:
@@ -265,7 +284,9 @@ class Backlog:
         bytes_max = UNMARKED_SEGMENTS_MAX * segment_bytes + member.config.max_request_bytes
 
         def read() -> list[Entry]:
-            encoded, size, stops = [], 0, set(ends)
+            encoded = []
+            size = 0
+            stops = set(ends)
             for index, data in enumerate(self._reader.read(low, ends[-1], (committed, term)), low):
                 encoded.append(data)
                 size += len(data) + ENTRY_BYTES
@@ -289,7 +310,8 @@ class Backlog:
 
     def _note_mark(self) -> None:
         """Add the last mark to the notes, if enough time has passed or enough data was added."""
-        marks, last = self.notes.marks, self.last_mark
+        marks = self.notes.marks
+        last = self.last_mark
         if last.index <= (marks[-1].index if marks else self.archived_index):
             return
         since = self.oldest_change()

@@ -39,7 +39,9 @@ class _Copy(io.BytesIO):
 
     def __init__(self, reader: BaseReader, data: bytes) -> None:
         super().__init__(data)
-        self.head, self.revision, self.size_bytes = reader.head, reader.revision, reader.size_bytes
+        self.head = reader.head
+        self.revision = reader.revision
+        self.size_bytes = reader.size_bytes
 
 
 class _Upload:
@@ -133,7 +135,8 @@ class Bases:
         Raises:
             BackupError: the base was not stored.
         """
-        environment, timeline = self._environment, survey.timeline
+        environment = self._environment
+        timeline = survey.timeline
         if is_fresh:
             self.drop_copy()
             await environment.wait(self._commit_entry)  # resumes after the entry's whole batch is applied
@@ -147,7 +150,8 @@ class Bases:
         upload_id = names.random_id(environment.platform.randrange(1 << 64))
         state = replace(state, gap=gap, damage=damage, retention_s=self._backlog.notes.retention_s)
         begin = partial(environment.archive.begin_base, timeline, state, upload_id)
-        self._upload = upload = _Upload(begin, environment.check_room)
+        upload = _Upload(begin, environment.check_room)
+        self._upload = upload
         try:
             while piece := await self._read(reader):
                 await environment.in_thread(upload.write, piece)
@@ -175,10 +179,12 @@ class Bases:
         self._environment.publishing.propose(applied)
 
     async def _open(self) -> tuple[BaseReader, BaseState]:
-        environment, backlog = self._environment, self._backlog
+        environment = self._environment
+        backlog = self._backlog
         if environment.member.state.damage.is_disputed:
             raise BackupError("this member's data differs from a peer's, and no majority confirms it")
-        anchor, asked_ns = backlog.anchor(), environment.platform.unix_ns()
+        anchor = backlog.anchor()
+        asked_ns = environment.platform.unix_ns()
         try:
             reader = await environment.wait(environment.open_snapshot)
         except (ServerError, BackendError, OSError) as error:

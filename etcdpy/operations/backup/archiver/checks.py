@@ -33,21 +33,25 @@ class Checks:
         self, archive: Archive, requests_max: int, bytes_max: int, should_stop: Callable[[], bool]
     ) -> None:
         self._archive = archive
-        self._requests_max, self._bytes_max = requests_max, bytes_max
+        self._requests_max = requests_max
+        self._bytes_max = bytes_max
         self._should_stop = should_stop
         self._base: BaseManifest | None = None
         # The last entry whose segment header was checked, and the digest of the listing at that time.
-        self._checked_index, self._listing_digest = 0, b""
+        self._checked_index = 0
+        self._listing_digest = b""
         # What the current pass still has to read: files of the base, then the log after `_read_index`. The
         # end of a pass is fixed at its start, because the log may grow faster than the read budget can cover.
         self._unread_files: deque[FileReading] = deque()
-        self._read_index = self._pass_end = 0
+        self._read_index = 0
+        self._pass_end = 0
         self.has_read_all = False
 
     def run(self, survey: Survey) -> Damage | None:
         """Check all file sizes and the next part of the contents. Raises BackupError if the store fails."""
         assert survey.base is not None, "there is something to check"
-        archive, timeline_id = self._archive, survey.timeline.id
+        archive = self._archive
+        timeline_id = survey.timeline.id
         base_index = max([survey.base.index, *archive.base_indexes(timeline_id)])
         last_index = max(survey.end.index, base_index)
         try:
@@ -76,12 +80,15 @@ class Checks:
 
     def _begin_pass(self, base: BaseManifest, last_index: int) -> None:
         self._unread_files = deque(FileReading(base.name_of(file), file) for file in base.files)
-        self._read_index, self._pass_end, self.has_read_all = base.index, last_index, False
+        self._read_index = base.index
+        self._pass_end = last_index
+        self.has_read_all = False
 
     def _read_contents(self, catalog: TimelineCatalog, base: BaseManifest, last_index: int) -> None:
         if self.has_read_all:
             self._begin_pass(base, last_index)
-        requests = size = 0
+        requests = 0
+        size = 0
         while self._unread_files or self._read_index < self._pass_end:
             if requests >= self._requests_max or size >= self._bytes_max or self._should_stop():
                 return

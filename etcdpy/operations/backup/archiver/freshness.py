@@ -31,12 +31,15 @@ class Freshness:
         self._backlog = backlog
         self._lifecycle = lifecycle
         self._leader_found_at: float | None = None
-        self._ticked_at = self.confirmed_at = member.clock()
-        self._is_confirming = self.is_new_leader = False
+        self._ticked_at = member.clock()
+        self.confirmed_at = self._ticked_at
+        self._is_confirming = False
+        self.is_new_leader = False
 
     def tick(self, now: float) -> None:
         """Detect a leader change, and other reasons why this member may be applying old entries."""
-        member, backlog = self._member, self._backlog
+        member = self._member
+        backlog = self._backlog
         is_paused = now - self._ticked_at > PAUSE_S + member.config.heartbeat_interval_ms / 1000
         self._ticked_at = now
         if member.leader_found_at != self._leader_found_at:
@@ -53,4 +56,5 @@ class Freshness:
         self._is_confirming = False
         if error is None and not self._member.is_stopped:
             self._lifecycle.guard(self._backlog.add_applied)
-            self._backlog.is_catching_up, self.confirmed_at = False, requested_at
+            self._backlog.is_catching_up = False
+            self.confirmed_at = requested_at

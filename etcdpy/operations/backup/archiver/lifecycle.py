@@ -68,7 +68,8 @@ class Lifecycle:
         """Start a task. Its first step runs in a later iteration of the event loop."""
         assert self.is_active, f"{name} starts in phase {self.phase.name}"
         assert not self.is_running(name), f"{name} is running"
-        self._tasks[name] = task = asyncio.get_running_loop().create_task(coroutine)
+        task = asyncio.get_running_loop().create_task(coroutine)
+        self._tasks[name] = task
         task.add_done_callback(lambda ended: None if ended.cancelled() else self.guard(ended.result))
 
     def guard(self, work: Callable[[], None]) -> None:

@@ -20,7 +20,8 @@ if TYPE_CHECKING:
     from etcdpy.server.core.member import Member
 
 _BASE_KEY = b"backup_base"
-_MARK_PREFIX, _MARKS_END = b"backup_mark/", b"backup_mark0"
+_MARK_PREFIX = b"backup_mark/"
+_MARKS_END = b"backup_mark0"
 _PLACE = Struct(">16sqQ")
 _MARK = Struct(">QQq?")
 
@@ -54,14 +55,14 @@ class Notes:
 
     def __init__(self, member: Member) -> None:
         self._member = member
-        self._backend = backend = member.state.backend
+        backend = member.state.backend
+        self._backend = backend
         self.place = Place.decode(backend.get(Bucket.IDENTITY, PLACE_KEY) or b"")
         rows = backend.items(Bucket.IDENTITY, _MARK_PREFIX, _MARKS_END)
         self.marks = [Mark(*_MARK.unpack(value)) for _, value in rows if len(value) == _MARK.size]
         self._saved_place, self._saved_marks = self.place, list(self.marks)
-        self.base_index = self._saved_base_index = int.from_bytes(
-            backend.get(Bucket.IDENTITY, _BASE_KEY) or b""
-        )
+        self.base_index = int.from_bytes(backend.get(Bucket.IDENTITY, _BASE_KEY) or b"")
+        self._saved_base_index = self.base_index
         self.origin = Origin.read(backend)
         self._saved_settings = Settings.read(backend)
         self.settings = self._saved_settings.updated(member.config)
@@ -87,8 +88,11 @@ class Notes:
         if state.applier.is_busy or backend.lack_of_room is not None:
             return
         if backend is not self._backend:  # a database from another member has no notes
-            self._backend, self._saved_place, self._saved_marks = backend, None, []
-            self._saved_settings, self._saved_base_index = Settings(), 0
+            self._backend = backend
+            self._saved_place = None
+            self._saved_marks = []
+            self._saved_settings = Settings()
+            self._saved_base_index = 0
         if self.base_index != self._saved_base_index:
             self._saved_base_index = self.base_index
             backend.put(Bucket.IDENTITY, _BASE_KEY, self.base_index.to_bytes(8))
@@ -99,7 +103,8 @@ class Notes:
             name, created_ns, index = self._saved_place = self.place
             backend.put(Bucket.IDENTITY, PLACE_KEY, _PLACE.pack(name.encode(), created_ns, index))
         if self.marks != self._saved_marks:
-            saved, wanted = set(self._saved_marks), set(self.marks)
+            saved = set(self._saved_marks)
+            wanted = set(self.marks)
             for mark in sorted(saved - wanted):
                 backend.delete(Bucket.IDENTITY, _key(mark))
             for mark in sorted(wanted - saved):

@@ -32,15 +32,21 @@ class Reporter:
 
     def __init__(self, environment: Environment) -> None:
         self._environment = environment
-        self._log, self._clock = environment.member.log, environment.member.clock
-        self.failures = self.gaps = self._gap_ns = 0
-        self.damage_ns = self._checked_ns = self._read_ns = 0
+        self._log = environment.member.log
+        self._clock = environment.member.clock
+        self.failures = 0
+        self.gaps = 0
+        self._gap_ns = 0
+        self.damage_ns = 0
+        self._checked_ns = 0
+        self._read_ns = 0
         self._pruning_failures = 0  # since the last success
         self._failing: dict[str, float] = {}  # when each task was last reported
         self._lacked_recipient = False
         self._empty_bootstrap_ns = 0
         self._other_recipients: set[tuple[str, ...]] = set()  # those of the last comparison
-        self._behind_at = self._gave_up_at = -math.inf
+        self._behind_at = -math.inf
+        self._gave_up_at = -math.inf
 
     def tick(self, age_s: float, *, lacks_recipient: bool) -> None:
         if lacks_recipient and not self._lacked_recipient:

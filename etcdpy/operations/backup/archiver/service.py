@@ -61,8 +61,10 @@ class Backup:
     _member: Member
 
     def __init__(self, config: Config, log: Logger) -> None:
-        self._archive = archive = open_archive(config)
-        retention, recipients = duration_text(config.backup_retention_s), list(archive.recipients.names)
+        archive = open_archive(config)
+        self._archive = archive
+        retention = duration_text(config.backup_retention_s)
+        recipients = list(archive.recipients.names)
         log.info("backup is enabled", url=archive.store.url, retention=retention, recipients=recipients)
         for warning in find_warnings(config, archive):
             log.warn(warning)
@@ -78,8 +80,9 @@ class Backup:
 
     def attach(self, runtime: Runtime, platform: Platform) -> None:
         """Create the archiver for a member that has not started yet."""
-        self._member = member = runtime.member
-        runtime.background.observer = self.archiver = Archiver(
+        member = runtime.member
+        self._member = member
+        runtime.background.observer = Archiver(
             Environment(
                 member=member,
                 publishing=runtime.background.publishing,
@@ -92,11 +95,14 @@ class Backup:
                 check_room=partial(_check_room, member.config, directory_of(member.config)),
             )
         )
+        self.archiver = runtime.background.observer
         self.methods = backup_methods(runtime.api, self.archiver)
 
     async def stop(self) -> None:
         """Upload the last changes before the member stops. Wait at most `STOP_S` for the store."""
-        member, finished, closed = self._member, asyncio.Event(), asyncio.Event()
+        member = self._member
+        finished = asyncio.Event()
+        closed = asyncio.Event()
         if not member.is_stopped:
             self.archiver.finish(finished.set)
             try:
@@ -142,7 +148,8 @@ def directory_of(config: Config) -> Path | None:
 
 
 def find_warnings(config: Config, archive: Archive) -> list[str]:
-    directory, found = directory_of(config), []
+    directory = directory_of(config)
+    found = []
     if directory is None and not archive.recipients and "backup-recipient" not in config.declined:
         found.append(
             "the backup is not encrypted, and contains all values and password hashes; set --backup-recipient"

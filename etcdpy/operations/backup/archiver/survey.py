@@ -242,7 +242,8 @@ def _follow(archive: Archive, timeline_id: str, end: End) -> End | None:
 
 
 def _list(archive: Archive, known: Survey) -> Survey:
-    timeline_id, end = known.timeline.id, known.end
+    timeline_id = known.timeline.id
+    end = known.end
     after = end.header.first_index if end.header else 0
     if last := max(archive.segment_indexes(timeline_id, max(after - 1, 0)), default=0):
         header = end.header if end.header and last == after else archive.read_header(timeline_id, last)

@@ -69,7 +69,8 @@ class Timelines:
 
     def __init__(self, environment: Environment, backlog: Backlog, report: Reporter) -> None:
         self._environment = environment
-        self._member = member = environment.member
+        member = environment.member
+        self._member = member
         self._backlog = backlog
         self._report = report
         self.created: Timeline | None = None
@@ -81,7 +82,8 @@ class Timelines:
         self._lost_id = ""  # the timeline that was reported as missing
         self._was_alone = len(member.state.membership.members) == 1
         self._is_forced = member.config.force_new_cluster
-        self._is_probed = self._is_creating = False
+        self._is_probed = False
+        self._is_creating = False
         # For timelines that cannot be compared: (end indexes, time they last changed, start of the wait).
         self._uncertain: tuple[list[int], float, float] | None = None
 
@@ -96,8 +98,11 @@ class Timelines:
             listing = await self._list()
             found, uncertain = await self._compare(listing.own, known)
             if found is not None:
-                self._uncertain, self._is_forced, self._is_creating = None, False, False
-                self._claim, self._lost_id = None, ""
+                self._uncertain = None
+                self._is_forced = False
+                self._is_creating = False
+                self._claim = None
+                self._lost_id = ""
                 self.release_at = self._member.clock() + CLAIM_S if self._claims else math.inf
                 await self._look_for_missed_data(found.timeline, listing)
                 return found
@@ -138,7 +143,8 @@ class Timelines:
             self._is_probed = True
 
     async def _list(self) -> TimelineListing:
-        environment, place = self._environment, self._backlog.notes.place
+        environment = self._environment
+        place = self._backlog.notes.place
         archive = environment.archive
         expected = [one.id for one in (self.created, self._claim) if one is not None]
         expected += [one.parent for one in self._claims] + ([place.timeline_id] if place else [])
@@ -238,7 +244,8 @@ class Timelines:
 
     def _wait_for_claims(self) -> None:
         """Raise ClaimPending for a while if another member is about to create the timeline."""
-        now, before = self._member.clock(), self._claims_seen_at
+        now = self._member.clock()
+        before = self._claims_seen_at
         self._claims_seen_at = {one: before.get(one, now) for one in self._claims if one != self._claim}
         is_alone = len(self._member.state.membership.members) == 1
         if not is_alone and any(now - since < CLAIM_WAIT_S for since in self._claims_seen_at.values()):
@@ -271,21 +278,24 @@ class Timelines:
 
     async def _create(self, listing: TimelineListing, start: End | None) -> None:
         """Create the timeline if this member holds the claim or has no peers. Otherwise create the claim."""
-        environment, member = self._environment, self._member
+        environment = self._environment
+        member = self._member
         await self.probe()
         # A request that failed may still take effect, so a retry uses the same timeline.
         if self.created is None or not self._is_creating:
             await self._compare_settings(listing.all)
-            self.created, self._is_creating = self._new_timeline(listing, start), True
+            self.created = self._new_timeline(listing, start)
+            self._is_creating = True
         timeline = self.created
         if self._claim not in listing.claims and len(member.state.membership.members) > 1:
-            timeline = self._claim = Timeline(
+            timeline = Timeline(
                 id=listing.free_id,
                 cluster_id=member.cluster_id,
                 created_ns=timeline.created_ns,
                 reason=CLAIM,
                 parent=timeline.id,
             )
+            self._claim = timeline
         await environment.in_thread(environment.archive.create_timeline, timeline)
 
     async def _compare_settings(self, timelines: list[Timeline]) -> None:
@@ -298,14 +308,17 @@ class Timelines:
                 self._report.compare_recipients(found)
 
     def _new_timeline(self, listing: TimelineListing, start: End | None) -> Timeline:
-        platform, member, backlog = self._environment.platform, self._member, self._backlog
+        platform = self._environment.platform
+        member = self._member
+        backlog = self._backlog
         if start is None:
             mark = backlog.last_mark
             term = member.node.term_at(mark.index)
             if term is None:
                 raise NotReady
             start = End(mark.index, term, mark.revision, backlog.anchor())
-        place, origin = backlog.notes.place, backlog.notes.origin
+        place = backlog.notes.place
+        origin = backlog.notes.origin
         parent, parent_index = (place.timeline_id, place.archived_index) if place else origin or ("", 0)
         if self._is_forced:
             reason = FORCED

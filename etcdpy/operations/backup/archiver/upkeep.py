@@ -55,7 +55,8 @@ class Upkeep:
         on_base: Callable[[Timeline, BaseManifest, Gap | None], None],
     ) -> None:
         self._environment = environment
-        self._member = member = environment.member
+        member = environment.member
+        self._member = member
         self._bases = bases
         self._notes = notes
         self._requests: list[BaseCallback] = []
@@ -63,13 +64,16 @@ class Upkeep:
         self._on_base = on_base
         self._lifecycle = lifecycle
         self.is_closing_gap = False
-        self._retry_at = self._next_base_at = self._prune_at = -math.inf
+        self._retry_at = -math.inf
+        self._next_base_at = -math.inf
+        self._prune_at = -math.inf
         self._retry_s = 0.0
         self._needs_new_index = False  # a damaged manifest may occupy the name of the last attempt
         self._pruned_base = ""  # name of the newest base, if nothing can be pruned until the next base
         self._known_ends: KnownEnds = {}
         # Totals over the segments that this member has seen, for the average size of an entry.
-        self._entries = self._entry_bytes = 0
+        self._entries = 0
+        self._entry_bytes = 0
         self._other_settings_index = 0
         # The last readings of the wall clock and the member's clock that agreed, and when the wall clock
         # jumped ahead.
@@ -95,7 +99,8 @@ class Upkeep:
             self.repair(survey, damage)
         elif self._may_start_base and (reason := self._reason_for_base(survey, last_index)):
             self._lifecycle.start("base", self._make_base(survey, reason))
-        base, is_due = survey.base, now >= self._prune_at
+        base = survey.base
+        is_due = now >= self._prune_at
         if is_due and base and base.name != self._pruned_base and not self._lifecycle.is_running("prune"):
             self._prune_at = now + min(PRUNE_S, self._base_s / 4)
             self._lifecycle.start("prune", self._prune(base))
@@ -144,7 +149,8 @@ class Upkeep:
         return min(BASE_S, max(self._notes.settings.retention_s, BASE_PAUSE * self._environment.interval_s))
 
     def _reason_for_base(self, survey: Survey, last_index: int) -> str:
-        environment, base = self._environment, survey.base
+        environment = self._environment
+        base = survey.base
         if base is None:
             return "the timeline has no base"
         if last_index <= base.index or self._member.clock() < self._next_base_at:
@@ -171,7 +177,8 @@ class Upkeep:
         damage: Damage | None = None,
         requests: Sequence[BaseCallback] = (),
     ) -> None:
-        clock, interval_s = self._member.clock, self._environment.interval_s
+        clock = self._member.clock
+        interval_s = self._environment.interval_s
         started_at = clock()
         is_fresh = damage is not None or bool(requests) or self._needs_new_index
         try:
@@ -181,14 +188,16 @@ class Upkeep:
             base = await self._bases.make(survey, gap, damage, is_fresh=is_fresh)
         except BackupError as error:
             self._retry_s = min(max(2 * self._retry_s, interval_s), RETRY_S_MAX)
-            self._retry_at, self.is_closing_gap = clock() + self._retry_s, False
+            self._retry_at = clock() + self._retry_s
+            self.is_closing_gap = False
             self._needs_new_index |= isinstance(error, DamagedError)
             self._report.failed("make a base", error)
             for done in requests:
                 done(error)
             return
         self._retry_s, self._next_base_at = 0.0, clock() + BASE_PAUSE * interval_s
-        self.is_closing_gap = self._needs_new_index = False
+        self.is_closing_gap = False
+        self._needs_new_index = False
         self._report.succeeded("make a base")
         self._report.base_made(base, gap, reason, clock() - started_at)
         self._on_base(survey.timeline, base, gap)
@@ -197,18 +206,22 @@ class Upkeep:
 
     def _trusted_ns(self) -> int:
         """Return the time for pruning. Forward clock jumps make files look old, so ignore them for a day."""
-        now_ns, now = self._environment.platform.unix_ns(), self._member.clock()
+        now_ns = self._environment.platform.unix_ns()
+        now = self._member.clock()
         expected_ns = self._agreed[0] + int((now - self._agreed[1]) * NS_PER_S)
         if now_ns - expected_ns > JUMP_S_MAX * NS_PER_S and now - self._jumped_at < JUMP_IGNORED_S:
             self._jumped_at = min(self._jumped_at, now)
             self._member.log.warn("the clock has jumped ahead; pruning of the backup ignores that for a day")
             return expected_ns
-        self._agreed, self._jumped_at = (now_ns, now), math.inf
+        self._agreed = (now_ns, now)
+        self._jumped_at = math.inf
         return now_ns
 
     async def _prune(self, newest: BaseManifest) -> None:
-        environment, member = self._environment, self._member
-        length_ns, pause_ns_max = int(self._notes.settings.retention_s * NS_PER_S), int(BASE_S * NS_PER_S)
+        environment = self._environment
+        member = self._member
+        length_ns = int(self._notes.settings.retention_s * NS_PER_S)
+        pause_ns_max = int(BASE_S * NS_PER_S)
         retention = Retention(self._trusted_ns(), length_ns, pause_ns_max)
         try:
             files = await environment.in_thread(

@@ -164,7 +164,8 @@ def _summary(seen: Observations, quorum: Quorum, *, is_failing: bool) -> str:
 
 
 def _row(member: SeenMember, quorum: Quorum) -> MemberRow:
-    status, metrics = member.status, member.metrics
+    status = member.status
+    metrics = member.metrics
     role = "learner" if member.is_learner else "leader" if member.id == quorum.leader_id else "voter"
     program = "" if metrics is None else "etcd "
     if metrics is not None and metrics.is_etcdpy:

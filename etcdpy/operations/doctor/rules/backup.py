@@ -59,7 +59,8 @@ def check_backup(seen: Observations) -> Iterator[Finding]:
     yield from _check_bootstrap(seen)
     yield from _check_files(seen)
     yield from _check_flags(seen)
-    current, age_s = _current_backups(seen), unarchived_age_s(seen)
+    current = _current_backups(seen)
+    age_s = unarchived_age_s(seen)
     if age_s is not None and _is_lagging(age_s, current):
         yield Finding(
             Severity.WARNING,
@@ -101,7 +102,8 @@ def check_backup(seen: Observations) -> Iterator[Finding]:
 
 def describe_backup(seen: Observations) -> Iterator[str]:
     """Yield notes on the state of the archive, and on the drawbacks of a backup learner."""
-    current, age_s = _current_backups(seen), unarchived_age_s(seen)
+    current = _current_backups(seen)
+    age_s = unarchived_age_s(seen)
     if age_s is not None:
         revision = max(backup.archived_revision for _, backup in current)
         reach = f"The backup reaches revision {revision}" if revision else "The backup has no base yet"

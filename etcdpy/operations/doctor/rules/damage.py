@@ -21,7 +21,8 @@ _HARDWARE: Final = "Check its disk and its memory."
 def check_damage(seen: Observations) -> Iterator[Finding]:
     """Report databases that are damaged, were repaired within a day, or have not been checked for long."""
     for member in seen.members:
-        metrics, integrity = member.metrics, member.integrity
+        metrics = member.metrics
+        integrity = member.integrity
         if integrity.is_outvoted:  # its finding includes the damage
             continue
         if metrics is None:

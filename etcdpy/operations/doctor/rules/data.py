@@ -120,9 +120,11 @@ def _compare_revisions(members: list[SeenMember]) -> Iterator[Finding]:
     """Compare the revisions of members that stayed at the same applied index during the examination."""
     groups: defaultdict[int, defaultdict[int, list[SeenMember]]] = defaultdict(lambda: defaultdict(list))
     for member in members:
-        contact, status = member.contact, member.status
+        contact = member.contact
+        status = member.status
         if contact is not None and status is not None and contact.is_confirmed:
-            index, revision = status.raftAppliedIndex, status.header.revision
+            index = status.raftAppliedIndex
+            revision = status.header.revision
             if (contact.applied_before, contact.revision_before) == (index, revision):
                 groups[index][revision].append(member)
     for by_revision in groups.values():
@@ -152,7 +154,8 @@ def check_sizes(seen: Observations) -> Iterator[Finding | Unchecked]:
     for member in seen.members:
         if member.status is None:
             continue
-        size, quota = member.status.dbSize, quota_bytes(member)
+        size = member.status.dbSize
+        quota = quota_bytes(member)
         if quota == 0:
             yield Unchecked("quota", "it is not reported", member.label)
         elif 0 < FULL_SHARE * quota <= size:
@@ -163,7 +166,8 @@ def check_sizes(seen: Observations) -> Iterator[Finding | Unchecked]:
     urls = tuple(one.contact.url for one in fragmented if one.contact and not _refuses_defrag(one))
     for member in fragmented:
         assert member.status is not None
-        size, free = member.status.dbSize, member.status.dbSize - member.status.dbSizeInUse
+        size = member.status.dbSize
+        free = member.status.dbSize - member.status.dbSizeInUse
         text = f"{human_bytes(free)} of the {human_bytes(size)} of {member.label} are free pages."
         remedy = (
             "The volume needs space for a copy, and etcd serves nothing meanwhile. Defragment one member "
@@ -198,14 +202,16 @@ def check_history(seen: Observations) -> Iterator[Finding]:
     if any(re.search("[1-9]", retention) for retention in retentions):
         return
     for member in seen.members:
-        status, metrics = member.status, member.metrics
+        status = member.status
+        metrics = member.metrics
         if status is None or metrics is None:
             continue
         revisions = status.header.revision - max(metrics.compact_revision, 0)
         old = revisions - metrics.keys  # a lower bound on the revisions that replaced or deleted a value
         if metrics.compact_revision > 0:
             since = metrics.compacted_at or metrics.started_at or seen.now
-            is_due, when = old >= STALE_REVISIONS and seen.now - since > DAY_S, "not been compacted for a day"
+            is_due = old >= STALE_REVISIONS and seen.now - since > DAY_S
+            when = "not been compacted for a day"
         else:
             is_large = status.dbSizeInUse >= _least_bytes(member, HISTORY_BYTES_MIN)
             is_due = old >= UNCOMPACTED_REVISIONS or (is_large and old > metrics.keys + 1)

@@ -44,14 +44,17 @@ def check_outvoted(seen: Observations) -> Iterator[Finding]:
         if integrity.is_damaged:
             text += " Its database is damaged."
         if integrity.is_damaged and not integrity.obstacle:
-            level, remedy = Severity.WARNING, "Wait: it is being repaired. Check its disk and its memory."
+            level = Severity.WARNING
+            remedy = "Wait: it is being repaired. Check its disk and its memory."
         elif integrity.obstacle_code == NOT_COMPARED.code:
-            level, remedy = Severity.WARNING, f"Wait: {integrity.obstacle}. That needs the other members."
+            level = Severity.WARNING
+            remedy = f"Wait: {integrity.obstacle}. That needs the other members."
         else:
             obstacle = integrity.obstacle.partition(_PAGE_REFERENCE)[0]
             reason = f", because {obstacle}" if obstacle else ""
             advice = _CHOOSE if integrity.obstacle_code == NO_MAJORITY.code else _CHOOSE_FOR_OUTVOTED
-            level, remedy = Severity.FAILING, f"It is not being repaired{reason}. {advice}"
+            level = Severity.FAILING
+            remedy = f"It is not being repaired{reason}. {advice}"
         yield Finding(level, "outvoted-member", text, remedy, (member.id,))
 
 

@@ -106,7 +106,8 @@ def check_leaders(seen: Observations) -> Iterator[Finding | Unchecked]:
 
 def check_identities(seen: Observations) -> Iterator[Finding]:
     """Report two processes that share a member id, and endpoints that are not in the member list."""
-    contacts, sides = own_contacts(seen), find_sides(seen)
+    contacts = own_contacts(seen)
+    sides = find_sides(seen)
     for one, other in combinations(contacts, 2):
         if one.member_id == other.member_id and _are_two_processes(one, other):
             yield Finding(
@@ -135,7 +136,8 @@ def check_identities(seen: Observations) -> Iterator[Finding]:
 def _are_two_processes(one: Contact, other: Contact) -> bool:
     if one.metrics is None or other.metrics is None:
         return False
-    first, second = one.metrics, other.metrics
+    first = one.metrics
+    second = other.metrics
     return abs((first.started_at or 0) - (second.started_at or 0)) > START_JITTER_S or (
         len({first.flags.get("listen-client-urls"), second.flags.get("listen-client-urls")} - {None}) > 1
     )

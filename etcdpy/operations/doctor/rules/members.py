@@ -38,7 +38,8 @@ def check_members(seen: Observations) -> Iterator[Finding | Unchecked]:
     """Report each member that is down, waiting, cut off or lagging, or that cannot be examined."""
     refused = refused_members(seen)
     for member in seen.members:
-        state, contact = state_of(member, seen), member.contact
+        state = state_of(member, seen)
+        contact = member.contact
         if member.id in refused or state is MemberState.STRAY or is_halted(member):
             continue  # the rules in `identity`, `damage` or `writes` report this member
         if _may_need_snapshot(member, state, seen) and is_leader_disputed(seen):
@@ -184,7 +185,8 @@ def check_learners(seen: Observations) -> Iterator[Finding]:
             continue
         state = state_of(member, seen)
         if not find_quorum(seen).is_confirmed:
-            text, remedy = "is a learner.", "Without a quorum it can be neither promoted nor removed."
+            text = "is a learner."
+            remedy = "Without a quorum it can be neither promoted nor removed."
         elif state is MemberState.WORKS and _can_vote(member, seen):
             text = "is a learner that has caught up, but does not vote."
             remedy = f"Promote it: etcdpyctl member promote {member.id:x}"

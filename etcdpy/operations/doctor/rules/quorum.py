@@ -145,7 +145,8 @@ def find_sides(seen: Observations) -> list[list[Contact]]:
 
 def _has_left(contact: Contact, confirmed: list[Contact]) -> bool:
     """Return whether a member considers itself leader and sole voter, while other members have a quorum."""
-    own_id, voters = contact.member_id, [one.ID for one in contact.listed if not one.isLearner]
+    own_id = contact.member_id
+    voters = [one.ID for one in contact.listed if not one.isLearner]
     leads_alone = voters == [own_id] and contact.view.leader_id == own_id
     return leads_alone and any(_omits(contact, one) and one.view.leader_id != own_id for one in confirmed)
 

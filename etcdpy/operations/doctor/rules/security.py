@@ -146,7 +146,8 @@ def _is_internal(member: SeenMember, advertised: Iterable[str], seen: Observatio
     """Return whether a member is in a container network, and advertises only names of containers."""
     if member.metrics is None or not member.metrics.has_container_network:
         return False
-    urls, contact = valid_urls(advertised), member.contact
+    urls = valid_urls(advertised)
+    contact = member.contact
     reached = valid_urls([contact.url] if contact is not None and contact.failure is None else [])
     if not seen.has_container_network and {url.host for url in reached} & {url.host for url in urls}:
         return False  # a name that works outside of containers belongs to a machine

@@ -64,7 +64,8 @@ def parse_env(text: str, show_line: Callable[[int], None]) -> KeyFile:
     if found := _FORBIDDEN.search(text):
         problem = f"the character U+{ord(found[0]):04X} is not allowed; remove it, and save the file as UTF-8"
         raise FileError(line_at(text, found.start()), problem)
-    file, position = KeyFile(), 0
+    file = KeyFile()
+    position = 0
     _check_next_length(text, position)
     for binding in parse_stream(io.StringIO(text)):
         source = binding.original.string  # begins with the preceding blank lines

@@ -38,7 +38,8 @@ def parse_etcdctl(text: str, show_line: Callable[[int], None]) -> KeyFile:
             _record(tokens, start, _HEADER_FIELDS)
         elif field == "kvs":
             for pair in _pairs(tokens, start, _ETCD_FIELDS):
-                name, line = base64_bytes(pair["key"]), pair["key"].line
+                name = base64_bytes(pair["key"])
+                line = pair["key"].line
                 file.add(line, name, base64_bytes(pair["value"]) if "value" in pair else b"")
                 if _number(pair, "lease"):
                     file.skipped.add(name)
@@ -56,7 +57,8 @@ def parse_etcdctl(text: str, show_line: Callable[[int], None]) -> KeyFile:
 def parse_consul(text: str, show_line: Callable[[int], None]) -> KeyFile:
     """Parse a list of entries, whose keys are text and whose values are base64. Raises FileError."""
     tokens = _export_tokens(text, "[", "consul kv export")
-    file, flagged = KeyFile(prefix=b""), 0
+    file = KeyFile(prefix=b"")
+    flagged = 0
     for pair in _pairs(tokens, next(tokens), _CONSUL_FIELDS):
         line = pair["key"].line
         if "value" not in pair:
