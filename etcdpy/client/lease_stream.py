@@ -242,7 +242,9 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
     def after_fork(self) -> None:
         """Forget the parent's leases, without running their callbacks."""
         super().after_fork()
-        self._leases, self._released, self._is_timer_running = {}, WeakValueDictionary(), False
+        self._leases = {}
+        self._released = WeakValueDictionary()
+        self._is_timer_running = False
 
     # The timer.
 

@@ -119,7 +119,8 @@ def renew(directory: Path, members: Sequence[str], hosts: Sequence[str], user: i
             _create_authority(directory)
         authority = _read_authority(directory)
         for member in members:
-            own, folder = x509.DNSName(member), directory / member
+            own = x509.DNSName(member)
+            folder = directory / member
             folder.mkdir(exist_ok=True)
             folder.chmod(0o755)
             _inherit_owner(folder)

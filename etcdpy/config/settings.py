@@ -95,9 +95,11 @@ class Config(
 
     def __post_init__(self) -> None:
         if self.backup_url == NONE:
-            self.backup_url, self.declined = "", self.declined | {"backup-url"}
+            self.backup_url = ""
+            self.declined = self.declined | {"backup-url"}
         if self.backup_recipient == (NONE,):
-            self.backup_recipient, self.declined = (), self.declined | {"backup-recipient"}
+            self.backup_recipient = ()
+            self.declined = self.declined | {"backup-recipient"}
         if self.data_dir == DATA_DIR_DEFAULT:
             self.data_dir = self.data_dir.parent / f"{self.name}.etcd"
         self.compaction_batch_limit = max(self.compaction_batch_limit, 0)

@@ -90,7 +90,8 @@ class PeriodicActions:
             self._timer = self._loop.call_later(due_at - self._loop.time(), self._run)
 
     def _run(self) -> None:
-        self._timer, now = None, self._loop.time()
+        self._timer = None
+        now = self._loop.time()
         try:
             for one in self._actions:
                 if now >= one.due_at - one.early_s:

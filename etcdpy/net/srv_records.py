@@ -81,7 +81,8 @@ class DnsResolver:
     def _configure(self, kind: type[Resolver]) -> Resolver:
         resolver = kind(configure=self._server is None)
         if self._server is not None:
-            resolver.nameservers, resolver.port = [self._server[0]], self._server[1]
+            resolver.nameservers = [self._server[0]]
+            resolver.port = self._server[1]
         return resolver
 
 

@@ -187,7 +187,8 @@ class Log:
         assert snapshot.index > self.committed, (snapshot.index, self.committed)
         self._remove(0, len(self._entries))
         self._term_starts = []
-        self.compacted_index, self.compacted_term = snapshot.index, snapshot.term
+        self.compacted_index = snapshot.index
+        self.compacted_term = snapshot.term
         self.last_index = snapshot.index
         self.committed = self.last_index
         self.stable = self.last_index

@@ -96,7 +96,8 @@ class _Input:
         if left >= size:
             return True
         if not left:
-            self._data, self._position = b"", 0  # free the consumed buffer, which may be large
+            self._data = b""  # free the consumed buffer, which may be large
+            self._position = 0
         if left + self._chunk_bytes < size:
             return False
         if left:

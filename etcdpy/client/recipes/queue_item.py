@@ -191,14 +191,17 @@ class BaseQueueItem(UniqueEntry):
                 f"the item {delivery.id.decode()} of {self._name!r} exceeds `max_message_bytes`: {error.text}"
             )
             failure = ResourceExhausted(text, error.code)
-            self._is_too_large, self._error = True, describe_error(failure)
+            self._is_too_large = True
+            self._error = describe_error(failure)
             raise failure from None
         owner, item, entry = (found.kv for found in reads_of(txn.parse(done)))
         if owner is None or owner.value != _token(claim) or item is None:
             claim.check_key(entry)
             return False
         claim.check()
-        self.value, self.id, self.deliveries = item.value, delivery.id.decode(), delivery.count
+        self.value = item.value
+        self.id = delivery.id.decode()
+        self.deliveries = delivery.count
         self._turn_revision = owner.create_revision
         if not claim.is_write_uncertain:
             self._spare_names.append(claim.key.removeprefix(self._prefix))

@@ -123,7 +123,8 @@ class QueueKeys:
         cursor, slots, *_ = reads_of(done)
         state = QueueState(done.header.revision, b"", 0, {}, set())
         if cursor.kv is not None:
-            state.cursor, state.cursor_revision = cursor.kv.value, cursor.kv.mod_revision
+            state.cursor = cursor.kv.value
+            state.cursor_revision = cursor.kv.mod_revision
         for kv in slots:
             slot, _, kind = kv.key.removeprefix(self._slots).partition(b"/")
             if kind == b"item":

@@ -197,7 +197,8 @@ class Caller:
                     else:
                         response = await self._first_response(target, rpc, request, _left(deadline), metadata)
                 except (grpc.RpcError, Unavailable, ValueError) as raw:
-                    error, is_refused = self._error_of_attempt(raw, deadline), is_unprocessed(raw)
+                    error = self._error_of_attempt(raw, deadline)
+                    is_refused = is_unprocessed(raw)
                 else:
                     if self.namespace is not None:
                         self.namespace.leave(response)

@@ -282,13 +282,14 @@ class SyncTransport:
         if method is None:
             with self._lock:
                 make = getattr(self._channel(endpoint), shape)
-                method = self._methods[endpoint.text, rpc] = make(
+                method = make(
                     rpc.path,
                     request_serializer=rpc.request.SerializeToString,
                     response_deserializer=rpc.response.FromString,
                     # As in generated stubs, so that grpcio prepares the path only once
                     _registered_method=True,
                 )
+                self._methods[endpoint.text, rpc] = method
         return method
 
     def _channel(self, endpoint: Endpoint) -> grpc.Channel:

@@ -190,7 +190,8 @@ class Follower:
         if not self._is_async:
             self._is_forked = True
         elif not self.has_ended:
-            self.has_ended, self.error = True, ForkError("the view belongs to the parent process")
+            self.error = ForkError("the view belongs to the parent process")
+            self.has_ended = True
 
     def resume_if_forked(self) -> None:
         """After a fork, start following again and wait up to `dial_timeout` for current contents."""

@@ -275,7 +275,8 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         if watch.next_revision == 0:
             watch.next_revision = header.revision + 1
         if watch.header is None:  # keep the original values when the watch resumes on a new stream
-            watch.header, watch.start_revision = header, watch.next_revision
+            watch.header = header
+            watch.start_revision = watch.next_revision
         watch.changed.notify()
 
     def _handle_cancelled(self, watch: WatchState, response: pb.WatchResponse) -> None:

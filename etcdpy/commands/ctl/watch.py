@@ -63,7 +63,8 @@ class WatchArguments:
                 raise CommandError("`range_end` and `--prefix` are mutually exclusive", EXIT_BAD_ARGUMENTS)
             end = text_bytes(self.keys[1])
         if self.options.is_set("prefix"):
-            key, end = key or b"\0", prefix_end(key)
+            end = prefix_end(key)
+            key = key or b"\0"
         return pb.WatchCreateRequest(
             key=key,
             range_end=end,

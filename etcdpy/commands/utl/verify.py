@@ -149,7 +149,9 @@ def _check_keys(view: Reader, report: Report) -> None:
         for findings in check.steps():
             report.findings.update(dict.fromkeys(findings))
             progress.advance_to(check.rows)
-    report.records, report.has_all_sums = view.entries(Bucket.KEY), view.has_all_sums
+    records = view.entries(Bucket.KEY)
+    report.has_all_sums = view.has_all_sums
+    report.records = records
     report.applied_index = int.from_bytes(view.get(Bucket.META, CONSISTENT_INDEX) or b"", "big")
 
 

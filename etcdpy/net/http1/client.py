@@ -340,7 +340,8 @@ class _ClientConnection(FlowControl):
             self.is_reusable = self._parser.should_keep_alive()
             self._complete()
         else:
-            self._headers, self.status = {}, 0  # "100 Continue"
+            self._headers = {}  # "100 Continue"
+            self.status = 0
 
     # Event loop callbacks.
 

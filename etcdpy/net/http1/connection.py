@@ -383,7 +383,10 @@ class ServerConnection(FlowControl):
         if self._task is not None:
             self._task.cancel()
         self._requests.clear()
-        self._parser = self._receiving = self._raw_body = None  # break reference cycles
+        # Break reference cycles.
+        self._parser = None
+        self._receiving = None
+        self._raw_body = None
         self._server.remove(self)
         self._on_closed(self)
 

@@ -196,7 +196,9 @@ class Engine:
         """End all streams after the transport was closed; `on_reset` is called for each."""
         self.close(ErrorCode.CANCEL, "connection lost")
         self.sender.output.clear()
-        self._table = self._usual_table = ()  # break the reference cycles through the frame methods
+        # Break the reference cycles through the frame methods.
+        self._table = ()
+        self._usual_table = ()
         self._handler.detach()
 
     def receive_data(

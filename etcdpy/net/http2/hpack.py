@@ -486,7 +486,8 @@ class Encoder:
 
     def _insert(self, pair: tuple[str, str], size: int) -> None:
         self._evict_to(self._bytes_max - size)
-        self._serial_by_pair[pair] = self._serial_by_name[pair[0]] = self._inserted
+        self._serial_by_pair[pair] = self._inserted
+        self._serial_by_name[pair[0]] = self._inserted
         self._entries.append((pair, size))
         self._inserted += 1
         self._bytes += size

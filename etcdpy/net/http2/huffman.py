@@ -137,7 +137,8 @@ def _build_steps() -> tuple[list[tuple[int, str]], frozenset[int]]:
                     target = dead
                     break
                 if symbol is not None:
-                    bits, emitted = "", chr(symbol)
+                    bits = ""
+                    emitted = chr(symbol)
             steps.append((number[bits] if target < 0 else target, emitted))
     steps.extend([(dead, "")] * 16)
     return steps, frozenset(number["1" * count] for count in range(8))

@@ -145,7 +145,9 @@ class RequestCache:
             self._template_bytes = 0
         if others not in self._templates:
             self._template_bytes += _list_bytes(fields)
-        self._templates[others] = self._latest = Template(list(others), name, position)
+        template = Template(list(others), name, position)
+        self._templates[others] = template
+        self._latest = template
 
 
 def _list_bytes(fields: list[Field]) -> int:

@@ -118,11 +118,13 @@ class Tunnel:
             )
         if sys.platform == "linux":  # an abstract socket leaves no file behind if the process is killed
             name = f"etcdpy-{secrets.token_hex(16)}"
-            self.target, path = f"unix-abstract:{name}", f"\0{name}"
+            self.target = f"unix-abstract:{name}"
+            path = f"\0{name}"
         else:
             directory = tempfile.mkdtemp(prefix="etcdpy-")
             stack.callback(shutil.rmtree, directory, ignore_errors=True)
-            self.target, path = f"unix:{directory}/tls", f"{directory}/tls"
+            self.target = f"unix:{directory}/tls"
+            path = f"{directory}/tls"
         return path
 
     async def _connect(self) -> Streams:

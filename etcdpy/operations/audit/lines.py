@@ -63,7 +63,8 @@ class Heads:
         if unix_ms != self._unix_ms:
             unix_s = unix_ms // 1000
             if unix_s != self._unix_s:
-                self._unix_s, self._second = unix_s, time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(unix_s))
+                self._second = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(unix_s))
+                self._unix_s = unix_s
             self._unix_ms = unix_ms
             self._head = f'{{"ts":"{self._second}.{str(unix_ms % 1000).zfill(3)}Z"{self._member}'
         return self._head

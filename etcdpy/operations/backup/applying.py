@@ -149,7 +149,8 @@ class Replayer:
         self._flush()
         finish_compactions(self.state)
         self._flush()
-        self._rows, self._live_bytes = 0, self.state.backend.live_bytes
+        self._rows = 0
+        self._live_bytes = self.state.backend.live_bytes
 
     def _apply_request(self, entry: Entry) -> None:
         data = entry.data

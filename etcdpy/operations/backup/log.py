@@ -233,7 +233,8 @@ class ArchivedLog:
                 if previous is not None:
                     self._check_link(previous, segment)
                 yield header, body
-                previous, index = segment, header.last_index + 1
+                previous = segment
+                index = header.last_index + 1
 
     def _check_link(self, previous: Segment, segment: Segment) -> None:
         if decision.is_same_history(self._bases, previous, segment):

@@ -62,7 +62,8 @@ class Findings:
     async def _run(self, token: str | None) -> dict[str, object]:
         async with self._slots:
             if time.monotonic() - self._ports_since > HANDSHAKES_S:
-                self._ports, self._ports_since = {}, time.monotonic()
+                self._ports = {}
+                self._ports_since = time.monotonic()
             return await asyncio.wrap_future(threads.start(self._examine, asyncio.get_running_loop(), token))
 
     def _examine(self, loop: asyncio.AbstractEventLoop, token: str | None) -> dict[str, object]:

@@ -97,7 +97,8 @@ class LocalSource:
     def _status(self) -> pb.StatusResponse:
         member = self._member
         status = pb.StatusResponse.FromString(member.status())
-        status.header.cluster_id, status.header.member_id = member.cluster_id, member.member_id
+        status.header.cluster_id = member.cluster_id
+        status.header.member_id = member.member_id
         status.header.revision = member.state.store.revision
         return status
 

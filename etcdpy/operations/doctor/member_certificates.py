@@ -54,7 +54,8 @@ class MemberCertificates:
         contents = self._files.read()
         if contents is self._contents:
             return
-        self._contents, by_path = contents, {one.path: one for one in contents}
+        self._contents = contents
+        by_path = {one.path: one for one in contents}
         for flag, paths in self._paths.items():
             cert, key, *cas = (by_path[path] for path in paths)
             with suppress(BadTls):  # as on the ports, unusable files leave the previous ones in use

@@ -88,7 +88,8 @@ def fast_decode_put(data: bytes, position: int = 0, end: int = 0) -> DecodedPut 
     end = end or len(data)
     try:
         while position < end:
-            tag, number = data[position], data[position + 1]
+            tag = data[position]
+            number = data[position + 1]
             position += 2
             if number > 127:
                 number, position = decode_varint(data, position - 1)

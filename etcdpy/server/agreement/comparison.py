@@ -218,7 +218,8 @@ class Comparison:
                 self._compare_mark(peer, answer)
             done()
 
-        peer.is_asked, peer.asked_at = True, self._member.clock()
+        peer.is_asked = True
+        peer.asked_at = self._member.clock()
         self._calls.compare(peer.id, Question(self.standing.own_report()), answered)
 
     def _compare_mark(self, peer: Peer, answer: Answer) -> None:
@@ -235,7 +236,9 @@ class Comparison:
             return
         offset = ours.digest - theirs.digest
         has_equal_records = peer.mark is None or offset == peer.offset
-        peer.mark, peer.offset, peer.is_level = ours, offset, ours.revision == theirs.revision
+        peer.mark = ours
+        peer.offset = offset
+        peer.is_level = ours.revision == theirs.revision
         if not (peer.is_level and has_equal_records):
             self._differs(peer, Difference(ours.applied, ours.revision), is_in_marks=True)
         elif peer.is_proven:

@@ -85,7 +85,8 @@ class HashRound:
         if own is None:
             self._done(self)
             return
-        self.own, self._compact_revision = own.hash, own.compact_revision
+        self.own = own.hash
+        self._compact_revision = own.compact_revision
         self._ask(self._member_ids)
 
     def _ask(self, member_ids: list[int]) -> None:

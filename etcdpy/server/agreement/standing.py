@@ -129,7 +129,8 @@ class Standing:
 
     def forget_agreements(self, index: int) -> None:
         """Count a peer as agreeing only if all records are equal at this index or later."""
-        self._agreed, self._counts_from = {}, max(index, self._counts_from)
+        self._agreed = {}
+        self._counts_from = max(index, self._counts_from)
 
     def state_replaced(self) -> None:
         """Forget what was known about the old database."""

@@ -69,7 +69,9 @@ class _Batch:
                     self.rows_ahead += ROWS_MAX + 1 - part.rows_left
                     break
             self._entries.popleft()
-            self._lookups, self.fetched_index, self.rows_ahead = None, entry.index, 0
+            self._lookups = None
+            self.fetched_index = entry.index
+            self.rows_ahead = 0
         self.is_paused = bool(self._entries)
 
 

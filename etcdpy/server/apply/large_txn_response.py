@@ -53,7 +53,8 @@ class LargeTxnResponse:
                 kvs += one.reader.read()
             for kv in kvs:
                 answer.kvs.add().MergeFromString(kv)
-            answer.count, answer.more = one.reader.count, one.reader.has_more
+            answer.count = one.reader.count
+            answer.more = one.reader.has_more
         self.close()
         return response.SerializeToString()
 

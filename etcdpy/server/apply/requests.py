@@ -148,7 +148,8 @@ def split_request(data: bytes) -> tuple[str, bytes, AuthInfo] | None:
             if tag == _HEADER_TAG and info is None:
                 info = _decode_user(data, start, position)
             elif not kind and tag in _KINDS_BY_TAG:
-                kind, body = _KINDS_BY_TAG[tag], data[start:position]
+                kind = _KINDS_BY_TAG[tag]
+                body = data[start:position]
             else:
                 return None
     except (ValueError, IndexError):

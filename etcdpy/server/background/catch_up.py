@@ -83,7 +83,8 @@ class CatchUp:
             return
         assert (entries[0].index, entries[-1].index) == (low, low + len(entries) - 1), (low, len(entries))
         previous_term = entries[0].term if low == previous else follower.term
-        follower.index, follower.term = entries[-1].index, entries[-1].term
+        follower.index = entries[-1].index
+        follower.term = entries[-1].term
         if low == previous:
             del entries[0]
         if entries:

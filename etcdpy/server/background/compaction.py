@@ -112,8 +112,11 @@ class Compactions:
         state = member.state
         began = member.clock()
         if self._started_at is None:
-            self._started_at, self._started_revision = began, state.store.compactor.revision
-            self._measured_at, self._measured_index, self._writes_per_s = began, member.applied_index, 0.0
+            self._started_at = began
+            self._started_revision = state.store.compactor.revision
+            self._measured_at = began
+            self._measured_index = member.applied_index
+            self._writes_per_s = 0.0
         if state.store.compactor is self._stuck or state.damage.is_halted:
             self._answer(DataLoss(STUCK_TEXT))
             return False
@@ -148,7 +151,8 @@ class Compactions:
         state = self._member.state
         if now - self._measured_at >= RATE_S_MIN:
             self._writes_per_s = (member.applied_index - self._measured_index) / (now - self._measured_at)
-            self._measured_at, self._measured_index = now, member.applied_index
+            self._measured_at = now
+            self._measured_index = member.applied_index
         is_behind = state.store.compactor.revision > self._started_revision
         is_filling = 0 < BUSY_QUOTA_SHARE_MAX * state.quota.limit_bytes <= state.backend.live_bytes
         if is_behind or is_filling or self._callbacks or self._volumes.writable_bytes is not None:
@@ -191,7 +195,8 @@ class Compactions:
             fetched()
 
     def _fetched(self, began: float) -> None:
-        self._is_sleeping, self._fetch_s = False, self._member.clock() - began
+        self._is_sleeping = False
+        self._fetch_s = self._member.clock() - began
         self.resume()
 
     def _finish(self, started_at: float) -> None:

@@ -82,7 +82,8 @@ class RaftSnapshots:
         if now < self._evict_at:
             return
         end = min([self._evict_to, *(follower.match for follower in node.status().progress_by_id.values())])
-        self._evict_at, self._evict_to = now + self._limits.log_age_s, min(node.applied, node.saved_index)
+        self._evict_at = now + self._limits.log_age_s
+        self._evict_to = min(node.applied, node.saved_index)
         is_large = node.log_bytes >= self._limits.aging_log_bytes_min
         if is_large and end >= node.first_index and node.has_compacted_entries:
             self._evict(end)

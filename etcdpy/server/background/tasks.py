@@ -193,7 +193,8 @@ class BackgroundTasks:
     def _keep_house(self, now: float) -> None:
         member = self._member
         self._housekeeping_at = now + self._housekeeping_s
-        self._written_bytes, self._applied_index = self._log_metrics.written_bytes, member.applied_index
+        self._written_bytes = self._log_metrics.written_bytes
+        self._applied_index = member.applied_index
         self.has_changes = True
         self.repair.tick(now)
         member.history_id.tick(now)

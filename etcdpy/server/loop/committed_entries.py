@@ -201,7 +201,8 @@ class CommittedEntries:
             self._apply_conf_change(entry, entry.index <= self._covered_index)
         while member.applied_index < changes[-1].index:
             entry = self.waiting.popleft()
-            member.applied_index, member.applied_term = entry.index, entry.term
+            member.applied_index = entry.index
+            member.applied_term = entry.term
 
     def _record(self, started_at: float, entries: int) -> None:
         member = self._member

@@ -431,7 +431,8 @@ class RaftLoop:
         member.metrics.installing_snapshot = 1
         member.state = self._install_snapshot(snapshot)
         member.metrics.installing_snapshot = 0
-        member.applied_index, member.applied_term = snapshot.index, snapshot.term
+        member.applied_index = snapshot.index
+        member.applied_term = snapshot.term
         self.committed.skip_to(snapshot.index)
         self._state_replaced()
 

@@ -161,12 +161,15 @@ class Repair:
 
     def _forget(self) -> None:
         if self._wanted is not None:
-            self.obstacle, self._wanted, self._failures = None, None, FailedTransfers()
+            self.obstacle = None
+            self._wanted = None
+            self._failures = FailedTransfers()
 
     def _polled(self, reports: Mapping[int, PeerHealth | None]) -> None:
         member = self._member
         damage = self._member.state.damage
-        self._is_polling, self._poll_at = False, member.clock() + POLL_INTERVAL_S
+        self._is_polling = False
+        self._poll_at = member.clock() + POLL_INTERVAL_S
         if member.is_stopped or damage.is_healthy or self.received is not None or self._wanted is None:
             return
         health = {member_id: one.health for member_id, one in reports.items() if one is not None}
@@ -343,7 +346,8 @@ class Repair:
         node = self._member.node
         decision = decide_arrival(request, sender, head.index, has_unsaved_snapshot=node.has_unsaved_snapshot)
         if isinstance(decision, Use):
-            self.received, self._received_at = head, self._member.clock()
+            self.received = head
+            self._received_at = self._member.clock()
         elif isinstance(decision, Delete):
             self._refused_index = 0 if request.is_waiting_for(sender) else head.index
             self._databases.clean(head.index)

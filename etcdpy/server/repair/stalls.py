@@ -42,7 +42,8 @@ class RecentStalls:
             self.hand_overs = 0
         self.held_s = held_s
         if is_stalled:
-            self._longest_s, self._forget_at = max(self._longest_s, held_s), now + MEMORY_S
+            self._longest_s = max(self._longest_s, held_s)
+            self._forget_at = now + MEMORY_S
 
     def end_flush(self) -> None:
         """Record that the flush holds back no more writes."""

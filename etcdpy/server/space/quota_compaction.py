@@ -78,7 +78,8 @@ class HistorySearch:
 
     def extend(self) -> None:
         """Extend a finished search to the revisions written since it started."""
-        self._position, self.last_revision = encode_main(self.last_revision + 1), self.store.revision
+        self._position = encode_main(self.last_revision + 1)
+        self.last_revision = self.store.revision
 
     def step(self, rows_max: int) -> bool:
         """Read a page of links and their records. Return whether there are more."""

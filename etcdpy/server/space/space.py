@@ -66,7 +66,8 @@ class Space:
         """Start the tasks that are due. Called at each housekeeping."""
         written = self._log_metrics.written_bytes
         if now >= self._measure_at or written >= self._measure_at_bytes or not self._is_ample():
-            self._measure_at, self._measure_at_bytes = now + QUIET_MEASURE_S, written + QUIET_MEASURE_BYTES
+            self._measure_at = now + QUIET_MEASURE_S
+            self._measure_at_bytes = written + QUIET_MEASURE_BYTES
             self.volumes.tick(now)
             self._member.state.backend.is_space_short = self._is_short()
         self.allowance.tick()

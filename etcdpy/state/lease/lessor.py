@@ -334,7 +334,8 @@ class Lessor:
         self._timing.stalls = Stalls()
         self._promotions += 1
         timing = self._timing
-        timing.promotion, timing.resumed_at = self._promotions, now + extend_s
+        timing.promotion = self._promotions
+        timing.resumed_at = now + extend_s
         self._deadlines.clear()
         self._checkpoints.clear()
         self._unqueued = self.leases()

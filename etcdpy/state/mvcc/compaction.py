@@ -124,7 +124,8 @@ class Compaction:
 
     def step(self, limit: int) -> bool:
         """Read about `limit` rows and remove the obsolete records. Return whether work remains."""
-        self._rows_max, self._budget = limit, StepBudget(bytes_max=PAGE_BYTES)
+        self._rows_max = limit
+        self._budget = StepBudget(bytes_max=PAGE_BYTES)
         self.unfetched = None
         has_more = next(self._steps, False)
         self._hashes.add_digests(self.revision, self._digests)

@@ -310,7 +310,8 @@ class RangeReader:
         elif self.may_put_off and self._store.backend.is_cold:
             records = self._values.uncached_records(entries)
             if len(records) > _DIRECT_RECORDS_MAX:
-                self._is_chunk_fetched, self._unfetched = True, partial(fetch_records, records, bytes_max)
+                self._is_chunk_fetched = True
+                self._unfetched = partial(fetch_records, records, bytes_max)
         return self._is_chunk_fetched
 
     def _puts_off_index(self, rows_max: int) -> bool:

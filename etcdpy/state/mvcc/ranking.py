@@ -124,7 +124,8 @@ class Ranking:
         rows = min(rows_max, self.size - len(self._merged))
         self._merged += islice(merging, rows)
         if len(self._merged) == self.size:
-            self._runs, self._kept = [self._merged], self.size
+            self._runs = [self._merged]
+            self._kept = self.size
             self._merging = None
             self._merged = []
         return rows

@@ -60,7 +60,8 @@ class UsageScan:
             self._start_key(store, key, entry, compacted)
             if not self._finish_key(store, compacted) or budget.spend():
                 # Reread the rest of the page in the next step, because its entries may change meanwhile.
-                self._position, self._page_rows = key + AFTER, 2 * number
+                self._position = key + AFTER
+                self._page_rows = 2 * number
                 return True
         self._page_rows = 2 * page_rows
         return self._position is not None

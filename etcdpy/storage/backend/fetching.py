@@ -137,7 +137,8 @@ class Fetcher:
             threads.pool.shutdown()
 
     def _run(self, fetch: _Fetch, database: Database, lookups: Lookups) -> None:
-        fetch.lookups, reads = 0, disk_reads()
+        fetch.lookups = 0
+        reads = disk_reads()
         # Damaged rows can cause any error. The event loop reports it if it needs those rows.
         with suppress(Exception):
             if not (fetch.is_over or self._is_closed):

@@ -61,7 +61,8 @@ class Shelves:
 
     def _sorted_keys(self, number: int) -> list[bytes]:
         if number != self._sorted_number:
-            self._sorted_number, self._sorted = number, sorted(self.parts[number])
+            self._sorted = sorted(self.parts[number])
+            self._sorted_number = number
         return self._sorted
 
     def _split(self, number: int) -> None:

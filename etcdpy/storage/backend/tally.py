@@ -113,8 +113,11 @@ class Tally:
         data = txn.get(_NAME)
         stored = _STORED.unpack(data) if data is not None and len(data) == _STORED.size else ()
         if stored[:2] == _fingerprint(txn, buckets[_KEY]):
-            self.peak_bytes, self._records_bytes, self._packed_bytes = stored[2], stored[3], stored[4]
-            self._leaf_bytes, self._leaf_rows = stored[5], stored[6]
+            self.peak_bytes = stored[2]
+            self._records_bytes = stored[3]
+            self._packed_bytes = stored[4]
+            self._leaf_bytes = stored[5]
+            self._leaf_rows = stored[6]
         else:
             with txn.cursor(buckets[_KEY]) as cursor:
                 for key, value in cursor.iternext():

@@ -356,7 +356,8 @@ class Log:
             recovery.read_segment(scan)
         recovered = recovery.finish(directory)
         assert scan.record.crc is not None, f"{scan.path} has no CRC record"
-        self._offset, self._crc = scan.record.offset, scan.record.crc
+        self._offset = scan.record.offset
+        self._crc = scan.record.crc
         self._metadata = recovered.metadata
         self._hard_state = recovery.hard_state_bytes
         self.last_index = recovery.last_index

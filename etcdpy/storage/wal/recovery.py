@@ -229,7 +229,8 @@ class Recovery:
             # entered the entries' term, but never saved a vote in that term. The corrected hard state is
             # written to the log, because a lower term after these entries would look like corruption.
             state = raft_pb2.HardState(term=self._terms[-1], vote=0, commit=state.commit)
-            self.hard_state, self.hard_state_bytes = state, state.SerializeToString()
+            self.hard_state_bytes = state.SerializeToString()
+            self.hard_state = state
         return Recovered(self.metadata, state, self.encoded, next_snapshot=self._next_snapshot)
 
     def _corrupt(self, reason: str) -> CorruptRecord:

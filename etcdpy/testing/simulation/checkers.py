@@ -57,7 +57,8 @@ class DurableLog:
             del self.terms[entries[0].index :]
             self.terms += [entry.term for entry in entries]
         if hard_state is not None:
-            self.term, self.vote = hard_state.term, hard_state.vote
+            self.term = hard_state.term
+            self.vote = hard_state.vote
 
     def has(self, index: int, term: int) -> bool:
         """Return whether the entry is on disk."""
@@ -217,7 +218,9 @@ class RaftChecker:
                 raise Violation(f"{node.id:x} comes back without the committed {entry}, which it had synced")
         terms = self._committed_terms(node.first_index - 1)
         terms += [node.term_at(index) or 0 for index in range(node.first_index, node.last_index + 1)]
-        before.terms, before.term, before.vote = terms, node.term, node.vote
+        before.terms = terms
+        before.term = node.term
+        before.vote = node.vote
 
 
 class ProgressChecker:

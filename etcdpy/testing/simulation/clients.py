@@ -240,7 +240,8 @@ def _request(
         compare.target = pb.Compare.VALUE
         compare.value = call.expected
     put = txn.success.add().request_put
-    put.key, put.value = call.key, call.value or b""
+    put.key = call.key
+    put.value = call.value or b""
     txn.failure.add().request_range.key = call.key
     return "txn", whole
 

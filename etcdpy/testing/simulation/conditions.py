@@ -163,10 +163,14 @@ class Conditions:
         """Inject mostly partitions, on a network on which a new learner catches up early in the run."""
         world = self._world
         network = self._world.network
-        network.loss, network.resets = min(network.loss, 0.005), min(network.resets, 0.003)
-        network.delay_s, network.jitter_s = min(network.delay_s, 0.002), min(network.jitter_s, 0.002)
+        network.loss = min(network.loss, 0.005)
+        network.resets = min(network.resets, 0.003)
+        network.delay_s = min(network.delay_s, 0.002)
+        network.jitter_s = min(network.jitter_s, 0.002)
         world.limits = replace(world.limits, inflight_messages_max=32)
-        self.only_pauses, self.pause_s, self.timeout_s = False, 0.1, min(self.timeout_s, 1.0)
+        self.only_pauses = False
+        self.pause_s = 0.1
+        self.timeout_s = min(self.timeout_s, 1.0)
         self.fault_s = 2.0
         self.weights = {name: min(weight, 1) for name, weight in self.weights.items()}
         self.weights["partition"] = WEIGHTS_MAX["partition"]
@@ -183,5 +187,6 @@ class Conditions:
         network.repeat = 0.01
         self.only_pauses = False
         self.pause_s = 0.3
-        self.fault_s, self.weights = 2.0, {"reset": 1}
+        self.fault_s = 2.0
+        self.weights = {"reset": 1}
         self.configure(election_timeout_ms=10 * HEARTBEAT_MS, pre_vote=True)

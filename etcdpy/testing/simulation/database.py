@@ -49,7 +49,9 @@ class Database:
         """Return an independent copy of the database."""
         other = Database()
         other.buckets = [dict(bucket) for bucket in self.buckets]
-        other.index, other.term, other.digest = self.index, self.term, self.digest
+        other.index = self.index
+        other.term = self.term
+        other.digest = self.digest
         other.live_bytes = self.live_bytes
         other.peak_bytes = other.live_bytes
         return other

@@ -223,7 +223,9 @@ class SimDisk:
     def write(self, path: Path, content: bytes) -> None:
         """Replace a file's content and treat it as synced. Only tests call this method."""
         directory = self._directory(path.parent)
-        directory.names[path.name] = directory.durable[path.name] = SimFile(bytearray(content))
+        file = SimFile(bytearray(content))
+        directory.names[path.name] = file
+        directory.durable[path.name] = file
 
     def rename(self, source: Path, target: Path) -> None:
         self._spend()

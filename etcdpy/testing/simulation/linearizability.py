@@ -150,7 +150,8 @@ class _Search:
         # A state that has failed also fails with fewer deletes left.
         fewest_deletes: dict[tuple[int, bytes | None], int] = {}
         while stack:
-            pending, value, deletes = state = stack.pop()
+            state = stack.pop()
+            pending, value, deletes = state
             if not pending:
                 return True
             if deletes < fewest_deletes.get((pending, value), inf):

@@ -132,7 +132,8 @@ class GatewayCall(Call):
             self._reserve(self.copies * size)
         else:
             self.counts.sent(size)
-            self._long_reply, self.copies = self.range_json, 2  # the second copy is in the transport's buffer
+            self._long_reply = self.range_json
+            self.copies = 2  # the second copy is in the transport's buffer
 
     def continue_long_reply(self, parts: Sequence[bytes]) -> None:
         """Add the next bytes of the response started by `start_long_reply`."""

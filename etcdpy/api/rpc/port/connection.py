@@ -422,7 +422,9 @@ class Connection(asyncio.Protocol):
             self._set_socket_bytes(0)
             self.grpc.add_request_bytes(-self._unread_stream_bytes)
             cancel_in_steps(self.grpc, list(self.grpc.calls.values()))
-            self._engine = self.grpc = None  # break reference cycles to free the buffers now
+            # Break reference cycles to free the buffers now.
+            self._engine = None
+            self.grpc = None
 
     @property
     def idle_since(self) -> float | None:

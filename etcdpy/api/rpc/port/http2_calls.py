@@ -121,8 +121,10 @@ class GrpcConnection:
         """Running calls by stream id."""
         self.batching_calls: list[Http2Call] = []
         """Calls with batched messages that have not been passed to the engine yet."""
-        self.abandoned_calls = self.abandoned_bytes = 0
-        """The calls that have ended before their work, and their part of `request_bytes`."""
+        self.abandoned_calls = 0
+        """The calls that have ended before their work."""
+        self.abandoned_bytes = 0
+        """Their part of `request_bytes`."""
         self.http = Http2Requests()
         # TLS connections also serve HTTP. The connection sets these after the handshake.
         self.serves_http = False

@@ -111,7 +111,8 @@ class Listeners:
             Port(router, self._deadlines, http2_limits(config), own_limits, http, self._loop, report)
             for http, own_limits in ((self.http, limits), (self._metrics_http, metrics_limits))
         )
-        self.http.memory, self._metrics_http.memory = self.port.memory, self._metrics_port.memory
+        self.http.memory = self.port.memory
+        self._metrics_http.memory = self._metrics_port.memory
         self._metrics_servers: list[asyncio.Server] = []
         self._servers: list[asyncio.Server] = []
         self._paths: list[str] = []

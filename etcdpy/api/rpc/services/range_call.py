@@ -194,7 +194,8 @@ class RangeCall:
         client = call.client
         is_admitted = self._is_admitted or client.admits(Need.READ, READ_BYTES)
         reader = store.open_range(request)
-        reader.may_put_off, rows_max = is_admitted, reader.rows_max
+        reader.may_put_off = is_admitted
+        rows_max = reader.rows_max
         if not is_admitted:
             shorten_first_step(reader, request)
         try:

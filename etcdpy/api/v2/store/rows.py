@@ -93,7 +93,8 @@ def read_rows(rows: V2Rows) -> tuple[int, list[Node], list[V2Event], int]:
         for key, value in rows.items():
             fields = json.loads(value)
             if key == META_KEY:
-                index, next_row = int(fields["index"]), int(fields["nextRow"])
+                index = int(fields["index"])
+                next_row = int(fields["nextRow"])
             elif key.startswith(_EVENT):
                 events.append(parse_event(fields))
             else:

@@ -195,5 +195,6 @@ def transaction(changes: Sequence[Change]) -> pb.TxnRequest:
         if change.action is WriteKind.DELETE:
             operation.request_delete_range.key = change.key
         else:
-            operation.request_put.key, operation.request_put.value = change.key, change.value
+            operation.request_put.key = change.key
+            operation.request_put.value = change.value
     return request

@@ -185,7 +185,8 @@ class ArchiveSearch:
                 with Progress(label, end.index - base.index, in_bytes=False) as progress:
                     for header, entries in self._timeline.log.entries(base.index, end.index):
                         rows.extend(reversed(self._apply(replay, header, entries)))
-                        index, revision = entries[-1].index, replay.store.revision
+                        index = entries[-1].index
+                        revision = replay.store.revision
                         progress.advance(len(entries))
             except (DamagedError, WrongKeyError) as error:
                 problem = self._explain(error)

@@ -184,5 +184,6 @@ def _fields(change: Change, options: Options) -> dict[str, object]:
     if (author := change.author) is not None:
         fields["time"] = format_time(author.time_ns)
         fields["approximate"] = author.is_approximate
-        fields["user"], fields["member"] = author.user or None, author.member or None
+        fields["user"] = author.user or None
+        fields["member"] = author.member or None
     return fields

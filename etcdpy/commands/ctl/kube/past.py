@@ -185,7 +185,8 @@ class NamedPast(Past):
         history.check_past("deleted-at", self.deleted_at)
         search = DeletionSearch(history, self._registry.layout)
         found = search.run(lambda deletions: bool(self.deleted_at or (deletions and deletions[0].began)))
-        self.timeline, deletions = found.timeline, search.deletions()
+        deletions = search.deletions()
+        self.timeline = found.timeline
         self.notes += found.notes
         if self.deleted_at:
             ending = (one.revision for one in deletions if one.ended == self.deleted_at)

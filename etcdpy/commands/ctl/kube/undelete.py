@@ -87,7 +87,8 @@ def _run(registry: Registry, past: Past, manager: ControllerManager, options: Op
                 if shown is not None:
                     report.say("The cluster has changed since that preview.\n")
                 steps.preview(registry.history, watch, report, options, is_one_by_one=True)
-                shown, problems = decision, report.problems
+                shown = decision
+                problems = report.problems
             report.problems = problems
             if options.is_set("dry-run"):
                 advice = f"To make these changes:\n  {report.command}"

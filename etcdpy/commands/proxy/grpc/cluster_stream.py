@@ -51,8 +51,10 @@ class ClusterStream(WatchStream):
         self._is_requesting = False
         self._asked = asyncio.Event()
         self._answered = asyncio.Event()
-        self._requests = self._responses = 0
-        """The numbers of progress requests and responses since the stream was last opened."""
+        self._requests = 0
+        """The number of progress requests since the stream was last opened."""
+        self._responses = 0
+        """The number of responses to them."""
         self._earlier_requests: dict[WatchState, int] = {}
         """For each watch, the number of progress requests that were sent before its creation."""
 

@@ -208,7 +208,8 @@ class RenewalStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAlive
     def on_open(self) -> None:
         # grpcio loses the status of a stream that ends during a write. After an error, a single request
         # therefore finds out whether the member refuses it, for example because of its token.
-        self._is_probing, self._endpoint = self.last_error is not None, self.caller.current_endpoint
+        self._is_probing = self.last_error is not None
+        self._endpoint = self.caller.current_endpoint
         for renewal in islice(self._unanswered, 1 if self._is_probing else None):
             self._send_renewal(renewal)
 

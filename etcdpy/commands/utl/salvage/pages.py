@@ -88,7 +88,7 @@ class Gaps:
 
     def add(self, low: bytes = b"", high: bytes = END) -> None:
         """Add a range. Ranges arrive in order; one that does not is merged with all that it precedes."""
-        low, high = min(low, high), max(low, high)
+        low, high = sorted((low, high))
         while self.ranges and self.ranges[-1][1] >= low:
             earlier_low, earlier_high = self.ranges.pop()
             low = min(low, earlier_low)

@@ -380,7 +380,8 @@ class Archiver:
     def _leave_timeline(self, timeline: Timeline) -> None:
         self.report.lost_timeline(timeline)
         self._lifecycle.advance("lost the timeline")
-        self.survey, self._started_at = None, self._member.clock()
+        self.survey = None
+        self._started_at = self._member.clock()
         self._bases.drop_copy()
         self._audit.reset()
 
@@ -494,7 +495,8 @@ def _write_segment(
     # An entry raises the revision by at most one, and logins and account changes do not raise it. So if every
     # entry raised the revision, there are no logins or account changes to search for.
     if marks[-1].revision - survey.end.revision != len(entries):
-        entries, accounts_index = without_logins(entries), last_account_change(entries) or accounts_index
+        accounts_index = last_account_change(entries) or accounts_index
+        entries = without_logins(entries)
     header = archive.write_segment(
         survey.timeline.id,
         entries,

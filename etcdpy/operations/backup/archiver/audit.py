@@ -65,7 +65,8 @@ class Audit:
         """Record a damaged file."""
         self._report.damage_found(damage)
         if self.damage is None or self.damage.index < damage.index:
-            self.damage, self.damaged_at = damage, min(self.damaged_at, self._member.clock())
+            self.damage = damage
+            self.damaged_at = min(self.damaged_at, self._member.clock())
 
     def base_found(self, survey: Survey) -> None:
         if self.damage is None or survey.base is None:

@@ -110,7 +110,8 @@ class Backlog:
     def _begin_at(self, index: int) -> None:
         """Reset the backlog to begin after `index`, at startup or after the database was replaced."""
         self._state = self._member.state
-        self.last_index, self._revision = index, self._state.store.revision
+        self.last_index = index
+        self._revision = self._state.store.revision
         # The mark of the last entry that is not in memory.
         self._boundary = Mark(index, self._revision, self._unix_ns(), is_approximate=True)
         self._batches.clear()

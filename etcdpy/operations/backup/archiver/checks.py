@@ -58,7 +58,8 @@ class Checks:
             base = archive.read_manifest(timeline_id, base_index)
             archive.check_base_sizes(base)
             if base != self._base:
-                self._base, self._checked_index = base, base.index
+                self._base = base
+                self._checked_index = base.index
                 self._begin_pass(base, last_index)
             catalog = TimelineCatalog(archive, timeline_id, should_stop=self._should_stop)
             self._check_log(catalog, base, last_index)
@@ -76,7 +77,8 @@ class Checks:
         for _ in catalog.log.headers(self._checked_index if is_unchanged else base.index, last_index):
             if self._should_stop():
                 raise BackupError("the check was cancelled")
-        self._checked_index, self._listing_digest = last_index, _digest(catalog, base.index, last_index)
+        self._listing_digest = _digest(catalog, base.index, last_index)
+        self._checked_index = last_index
 
     def _begin_pass(self, base: BaseManifest, last_index: int) -> None:
         self._unread_files = deque(FileReading(base.name_of(file), file) for file in base.files)

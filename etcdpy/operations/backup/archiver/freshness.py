@@ -43,7 +43,8 @@ class Freshness:
         is_paused = now - self._ticked_at > PAUSE_S + member.config.heartbeat_interval_ms / 1000
         self._ticked_at = now
         if member.leader_found_at != self._leader_found_at:
-            self._leader_found_at, self.is_new_leader = member.leader_found_at, member.is_leader
+            self._leader_found_at = member.leader_found_at
+            self.is_new_leader = member.is_leader
             backlog.is_catching_up = True
         if is_paused or not member.leader_id or now - self.confirmed_at > UNCONFIRMED_S_MAX:
             backlog.is_catching_up = True

@@ -60,7 +60,8 @@ class Notes:
         self.place = Place.decode(backend.get(Bucket.IDENTITY, PLACE_KEY) or b"")
         rows = backend.items(Bucket.IDENTITY, _MARK_PREFIX, _MARKS_END)
         self.marks = [Mark(*_MARK.unpack(value)) for _, value in rows if len(value) == _MARK.size]
-        self._saved_place, self._saved_marks = self.place, list(self.marks)
+        self._saved_place = self.place
+        self._saved_marks = list(self.marks)
         self.base_index = int.from_bytes(backend.get(Bucket.IDENTITY, _BASE_KEY) or b"")
         self._saved_base_index = self.base_index
         self.origin = Origin.read(backend)
@@ -100,7 +101,8 @@ class Notes:
             self._saved_settings = self.settings
             backend.put(Bucket.IDENTITY, SETTINGS_KEY, self.settings.encode())
         if self.place is not None and self.place != self._saved_place:
-            name, created_ns, index = self._saved_place = self.place
+            name, created_ns, index = self.place
+            self._saved_place = self.place
             backend.put(Bucket.IDENTITY, PLACE_KEY, _PLACE.pack(name.encode(), created_ns, index))
         if self.marks != self._saved_marks:
             saved = set(self._saved_marks)

@@ -195,7 +195,8 @@ class Upkeep:
             for done in requests:
                 done(error)
             return
-        self._retry_s, self._next_base_at = 0.0, clock() + BASE_PAUSE * interval_s
+        self._retry_s = 0.0
+        self._next_base_at = clock() + BASE_PAUSE * interval_s
         self.is_closing_gap = False
         self._needs_new_index = False
         self._report.succeeded("make a base")
