@@ -109,10 +109,10 @@ class AuthCalls(Calls):
         response = await self._send(rpcs.ROLE_GET, pb.AuthRoleGetRequest(role=role))
         return [
             Permission(
-                _ACCESS_BY_TYPE[int(one.permType)],
-                KeyRange(one.key, one.range_end) if one.range_end else one.key,
+                _ACCESS_BY_TYPE[int(permission.permType)],
+                KeyRange(permission.key, permission.range_end) if permission.range_end else permission.key,
             )
-            for one in response.perm
+            for permission in response.perm
         ]
 
     @sync_or_async

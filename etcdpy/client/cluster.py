@@ -105,7 +105,7 @@ class ClusterCalls(Calls):
     async def member_list(self, *, linearizable: bool = True) -> list[Member]:
         """Return all members. With `linearizable=False`, return the contacted member's local list."""
         response = await self._send(rpcs.MEMBER_LIST, pb.MemberListRequest(linearizable=linearizable))
-        return [_member(one) for one in response.members]
+        return [_member(member) for member in response.members]
 
     @sync_or_async
     async def member_add(self, peer_urls: Iterable[str], *, learner: bool = False) -> Member:
@@ -117,19 +117,19 @@ class ClusterCalls(Calls):
     async def member_remove(self, member_id: int) -> list[Member]:
         """Remove a member and return the remaining ones."""
         response = await self._send(rpcs.MEMBER_REMOVE, pb.MemberRemoveRequest(ID=member_id))
-        return [_member(one) for one in response.members]
+        return [_member(member) for member in response.members]
 
     @sync_or_async
     async def member_update(self, member_id: int, peer_urls: Iterable[str]) -> list[Member]:
         """Change the peer URLs of a member."""
         request = pb.MemberUpdateRequest(ID=member_id, peerURLs=list(peer_urls))
-        return [_member(one) for one in (await self._send(rpcs.MEMBER_UPDATE, request)).members]
+        return [_member(member) for member in (await self._send(rpcs.MEMBER_UPDATE, request)).members]
 
     @sync_or_async
     async def member_promote(self, member_id: int) -> list[Member]:
         """Promote a learner to a voting member."""
         response = await self._send(rpcs.MEMBER_PROMOTE, pb.MemberPromoteRequest(ID=member_id))
-        return [_member(one) for one in response.members]
+        return [_member(member) for member in response.members]
 
     @sync_or_async
     async def sync_endpoints(self) -> tuple[str, ...]:
@@ -138,8 +138,12 @@ class ClusterCalls(Calls):
         If the client is using a read replica, the replica's URLs come first, so that it stays there.
         """
         response = await self._send(rpcs.MEMBER_LIST, pb.MemberListRequest(linearizable=True))
-        in_use = [one for one in response.members if one.isLearner and response.header.member_id == one.ID]
-        voters = [one for one in response.members if not one.isLearner]
+        in_use = [
+            member
+            for member in response.members
+            if member.isLearner and response.header.member_id == member.ID
+        ]
+        voters = [member for member in response.members if not member.isLearner]
         urls = tuple(url for member in in_use + voters for url in member.clientURLs)
         if urls:
             self._caller.set_endpoints(urls)
@@ -206,7 +210,7 @@ class ClusterCalls(Calls):
 
     async def _alarms(self) -> list[Alarm]:
         response = await self._send(rpcs.ALARM, pb.AlarmRequest(action=pb.AlarmRequest.GET), repeatable=True)
-        return [Alarm(one.memberID, _ALARM_BY_TYPE[int(one.alarm)]) for one in response.alarms]
+        return [Alarm(alarm.memberID, _ALARM_BY_TYPE[int(alarm.alarm)]) for alarm in response.alarms]
 
     @sync_or_async
     async def disarm(self, *alarms: Alarm) -> list[Alarm]:

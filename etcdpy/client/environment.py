@@ -109,7 +109,7 @@ def _read_endpoints() -> tuple[str, ...]:
 
 
 def _parse_endpoints(text: str) -> tuple[str, ...]:
-    return tuple(Endpoint.parse(one).text for one in split_list(text))
+    return tuple(Endpoint.parse(endpoint).text for endpoint in split_list(text))
 
 
 def _parse(flag: str, parse: Callable[[str], T], default: T) -> T:

@@ -240,7 +240,7 @@ class LeaseCalls(Calls):
     @sync_or_async
     async def leases(self) -> list[int]:
         """Return the ids of all leases."""
-        return [one.ID for one in (await self._send(rpcs.LEASE_LEASES, pb.LeaseLeasesRequest())).leases]
+        return [lease.ID for lease in (await self._send(rpcs.LEASE_LEASES, pb.LeaseLeasesRequest())).leases]
 
     def _start_renewing(self, lease: int, ttl: int, since: float) -> Lease | AsyncLease:
         handle = self._lease_stream.add(lease, ttl, since)

@@ -178,7 +178,9 @@ def txn(
         then, otherwise: operations built by `op.get`, `op.put`, `op.delete` and `op.txn`.
     """
     request = pb.TxnRequest()
-    request.compare.extend(one.message for one in _as_list(when, Compare, "conditions of `compare`"))
+    request.compare.extend(
+        condition.message for condition in _as_list(when, Compare, "conditions of `compare`")
+    )
     operations: list[KeyOperation[object]] = []
     for branch, into in ((then, request.success), (otherwise, request.failure)):
         for operation in _as_list(branch, KeyOperation, "`op.get`, `op.put`, `op.delete` and `op.txn`"):

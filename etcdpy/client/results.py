@@ -202,7 +202,9 @@ def delete_result(response: pb.DeleteRangeResponse) -> DeleteResult:
 def txn_result(response: pb.TxnResponse) -> TxnResult:
     """Convert a Txn response. Nested results have incomplete headers, because etcd sends them that way."""
     return TxnResult(
-        header_from(response.header), response.succeeded, [_result(one) for one in response.responses]
+        header_from(response.header),
+        response.succeeded,
+        [_result(operation_response) for operation_response in response.responses],
     )
 
 

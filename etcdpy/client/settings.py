@@ -73,7 +73,7 @@ class Tls:
         from etcdpy.net.tls.files import read_as_pem  # `cryptography` is slow to import
 
         given = (self.ca if self.verify else None, self.cert, self.key)
-        ca, cert, key = read_as_pem(*(None if one == b"" else one for one in given))
+        ca, cert, key = read_as_pem(*(None if file == b"" else file for file in given))
         return replace(self, ca=ca, cert=cert, key=key)
 
 
@@ -320,7 +320,7 @@ def parse_endpoints(text: str | Iterable[str]) -> tuple[str, ...]:
     """Return the endpoints from a comma-separated string or from a sequence of strings."""
     if isinstance(text, str):
         return split_list(text)
-    return tuple(endpoint for one in text if (endpoint := unwrap(one)))
+    return tuple(endpoint for word in text if (endpoint := unwrap(word)))
 
 
 def _split_scheme(text: str) -> tuple[str, str]:

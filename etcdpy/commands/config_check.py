@@ -59,7 +59,9 @@ class Findings:
 
 def report(settings: Config | ConfigError, messages: Sequence[DeferredLog]) -> bool:
     """Print any problems with the settings, including a load error. Return whether the settings are valid."""
-    found = Findings([_line(one.message, one.fields) for one in messages if one.level == "warn"])
+    found = Findings(
+        [_line(message.message, message.fields) for message in messages if message.level == "warn"]
+    )
     if isinstance(settings, ConfigError):
         found.errors.append(_error_line(settings))
     else:
@@ -123,7 +125,7 @@ def _check_addresses(config: Config, found: Findings) -> None:
         if url.port
     ]
     for (flag, url), (other_flag, other) in combinations(listeners, 2):
-        hosts = [one.host.replace("localhost", "127.0.0.1") for one in (url, other)]
+        hosts = [compared.host.replace("localhost", "127.0.0.1") for compared in (url, other)]
         is_covered = any(map(is_wildcard, hosts)) and (":" in hosts[0]) == (":" in hosts[1])
         overlap = flag != other_flag if hosts[0] == hosts[1] else is_covered
         if url.port == other.port and overlap and not config.socket_reuse_port:
@@ -155,7 +157,7 @@ def _check_backup(config: Config, found: Findings) -> None:
 def _check_writable(flag: str, path: Path, found: Findings, *, is_directory: bool = True) -> None:
     """Check that a path is writable, or can be created along with its parent directories."""
     path = path.absolute()
-    existing = next(one for one in (path, *path.parents) if os.path.lexists(one))
+    existing = next(ancestor for ancestor in (path, *path.parents) if os.path.lexists(ancestor))
     needs_directory = is_directory or existing != path
     if existing.is_dir() != needs_directory:
         cause = "is not a directory" if needs_directory else "is a directory"

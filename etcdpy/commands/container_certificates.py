@@ -182,14 +182,16 @@ def _read_authority(directory: Path) -> Authority:
         raise CannotIssue(f"{CA_KEY_FILE} is not a PEM key without a passphrase. {advice}") from None
     if not isinstance(key, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey):
         raise CannotIssue(f"{CA_KEY_FILE} must be an ECDSA or RSA key")
-    matching = [one for one in certificates if one.public_key() == key.public_key()]
+    matching = [certificate for certificate in certificates if certificate.public_key() == key.public_key()]
     if not matching:
         raise CannotIssue(f"{CA_KEY_FILE} is not the key of {CA_FILE}. {advice}")
-    certificate = max(matching, key=lambda one: one.not_valid_after_utc)
+    certificate = max(matching, key=lambda certificate: certificate.not_valid_after_utc)
     if certificate.not_valid_after_utc <= _now():
         raise CannotIssue(f"{CA_FILE} expired on {certificate.not_valid_after_utc:%F}; replace the CA")
     # The members get only the certificates, even if the file also contains the key.
-    return Authority(key, certificate, b"".join(one.public_bytes(PEM) for one in certificates))
+    return Authority(
+        key, certificate, b"".join(certificate.public_bytes(PEM) for certificate in certificates)
+    )
 
 
 def _builder(name: str, key: ec.EllipticCurvePrivateKey, *, is_ca: bool) -> x509.CertificateBuilder:

@@ -46,7 +46,7 @@ def _reason_to_keep_own() -> str:
     from etcdpy.server.startup.bootstrap import STAGING_NAME  # slow to import
 
     try:
-        has_data = any(one.name.startswith((STAGING_NAME, *DATA_PREFIXES)) for one in OWN.iterdir())
+        has_data = any(entry.name.startswith((STAGING_NAME, *DATA_PREFIXES)) for entry in OWN.iterdir())
     except FileNotFoundError:
         return ""
     except OSError as error:

@@ -55,7 +55,7 @@ def _member(config: Config) -> Cases:
     if kind != "simple":
         yield "auth-token-ttl", "without simple tokens; for JWTs, add ttl= to --auth-token"
     known = JWT_OPTIONS if kind == "jwt" else ()
-    if unknown := [name for one in options if (name := one.partition("=")[0]) not in known]:
+    if unknown := [name for option in options if (name := option.partition("=")[0]) not in known]:
         yield "auth-token", f"in the options that this type of token lacks: {', '.join(unknown)}"
 
 

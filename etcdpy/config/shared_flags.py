@@ -46,7 +46,9 @@ class SharedFlag(NamedTuple):
 def reported_values(config: Config) -> dict[str, str]:
     """Return the values that a member reports, by flag name."""
     values = {name: flag.report(config) for name, flag in SHARED_FLAGS.items()}
-    return {name: str(one).lower() if isinstance(one, bool) else str(one) for name, one in values.items()}
+    return {
+        name: str(value).lower() if isinstance(value, bool) else str(value) for name, value in values.items()
+    }
 
 
 def _boolean(text: str) -> str:

@@ -256,7 +256,7 @@ URLS: ValueType[tuple[Url, ...]] = ValueType(
 
 def parse_join_urls(text: str) -> tuple[Url, ...]:
     """Parse `--join` URLs. Credentials are an error here, whereas other URL flags silently drop them."""
-    if any("@" in one and not one.strip().startswith("unix") for one in text.split(",")):
+    if any("@" in url and not url.strip().startswith("unix") for url in text.split(",")):
         raise BadValue("URLs must not contain credentials; use --join-password-file or ETCD_JOIN_PASSWORD")
     return parse_url_list(text)
 

@@ -18,7 +18,10 @@ def printable(text: str, *, keep: str = "") -> str:
     """
     if text.isprintable():
         return text
-    return "".join(one if one.isprintable() or one in keep else _escape(one) for one in text)
+    return "".join(
+        character if character.isprintable() or character in keep else _escape(character)
+        for character in text
+    )
 
 
 def _escape(letter: str) -> str:

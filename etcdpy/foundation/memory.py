@@ -109,7 +109,7 @@ def _group_directories(root: Path, controller: str) -> Iterator[Path]:
         for top, mount_point in _mounts(root, _V1 if controllers else _V2, controller):
             if group.is_relative_to(top):
                 below = group.relative_to(top)
-                yield from (root / mount_point.lstrip("/") / one for one in (below, *below.parents))
+                yield from (root / mount_point.lstrip("/") / cgroup for cgroup in (below, *below.parents))
 
 
 def _mounts(root: Path, version: str, controller: str) -> Iterator[tuple[str, str]]:

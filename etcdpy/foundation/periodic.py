@@ -85,19 +85,19 @@ class PeriodicActions:
     def _set_timer(self) -> None:
         self._cancel_timer()
         if self._actions:
-            self.ready_at = min([one.due_at - one.early_s for one in self._actions])
-            due_at = min([one.due_at for one in self._actions])
+            self.ready_at = min([action.due_at - action.early_s for action in self._actions])
+            due_at = min([action.due_at for action in self._actions])
             self._timer = self._loop.call_later(due_at - self._loop.time(), self._run)
 
     def _run(self) -> None:
         self._timer = None
         now = self._loop.time()
         try:
-            for one in self._actions:
-                if now >= one.due_at - one.early_s:
+            for action in self._actions:
+                if now >= action.due_at - action.early_s:
                     # Runs that were missed during a pause are not made up for.
-                    is_late = now > one.due_at + one.early_s
-                    one.due_at = (now if is_late else one.due_at) + one.interval_s
-                    one.action()
+                    is_late = now > action.due_at + action.early_s
+                    action.due_at = (now if is_late else action.due_at) + action.interval_s
+                    action.action()
         finally:  # an exception in one action must not stop the timer
             self._set_timer()

@@ -119,5 +119,9 @@ class ConnectionMemory:
         alone would let many small connections displace a busy client.
         """
         free = max(0, self._target_bytes - self._fixed_bytes)
-        large = [one for one in reversed(self._fixed) if one.counted_bytes * len(self._fixed) > free // 2]
-        return sorted(large, key=lambda one: (one.has_login, one.counted_bytes <= self.bytes_max // 8))
+        large = [
+            holder for holder in reversed(self._fixed) if holder.counted_bytes * len(self._fixed) > free // 2
+        ]
+        return sorted(
+            large, key=lambda holder: (holder.has_login, holder.counted_bytes <= self.bytes_max // 8)
+        )

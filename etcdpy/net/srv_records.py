@@ -59,9 +59,9 @@ class DnsResolver:
         except (dns.exception.DNSException, OSError) as error:
             raise LookupFailed(f"lookup {name}: {error}") from error
         return sorted(
-            SrvRecord(one.priority, one.weight, one.target.to_text(), one.port)
-            for one in answer
-            if isinstance(one, SRV)
+            SrvRecord(record.priority, record.weight, record.target.to_text(), record.port)
+            for record in answer
+            if isinstance(record, SRV)
         )
 
     async def address(self, host: str, port: int) -> Address:
@@ -70,7 +70,7 @@ class DnsResolver:
             found = await asyncio.get_running_loop().getaddrinfo(host, port, proto=socket.IPPROTO_TCP)
         except (OSError, UnicodeError) as error:
             raise LookupFailed(f"lookup {host}: {error}") from error
-        found.sort(key=lambda one: one[0] != socket.AF_INET)
+        found.sort(key=lambda address_info: address_info[0] != socket.AF_INET)
         return str(found[0][4][0]), port
 
     async def _query(self, name: str) -> dns.resolver.Answer:
@@ -115,7 +115,9 @@ async def find_client_endpoints(
         except LookupFailed as error:
             failures.append(str(error))
             continue
-        found += [(f"{scheme}://{one.target.removesuffix('.')}:{one.port}", one) for one in records]
+        found += [
+            (f"{scheme}://{record.target.removesuffix('.')}:{record.port}", record) for record in records
+        ]
     if len(failures) == len(CLIENT_SERVICES):
         raise LookupFailed(f"dns lookup errors: {' and '.join(failures)}")
     return found

@@ -84,7 +84,7 @@ class WebProxy:
 def has_proxy(host: str, port: int) -> bool:
     """Return whether `HTTPS_PROXY` is set and applies to a server. A Unix socket has no `host`."""
     exceptions = (*_ALWAYS_DIRECT, *split_list(_variable("NO_PROXY").lower()))
-    is_direct = not host or any(_matches(one, host, port) for one in exceptions)
+    is_direct = not host or any(_matches(exception, host, port) for exception in exceptions)
     return bool(_variable("HTTPS_PROXY")) and not is_direct
 
 

@@ -45,8 +45,8 @@ def _handle_propose(core: Core, message: Message) -> None:
     """Append proposals forwarded by a follower, and this member's own configuration changes."""
     # Decode all configuration changes first, so that a malformed change raises before any state is modified.
     changes = [
-        None if one.type is EntryType.NORMAL else codec.decode_conf_change(one.data)
-        for one in message.entries
+        None if entry.type is EntryType.NORMAL else codec.decode_conf_change(entry.data)
+        for entry in message.entries
     ]
     _check_proposal(core)
     entries = []

@@ -300,7 +300,12 @@ class PeerApi:
             done(503, b"not a primary lessor")
 
         def renew() -> None:
-            done(200, renewal_batches.encode([self._runtime.api.renew_lease_now(one) for one in lease_ids]))
+            done(
+                200,
+                renewal_batches.encode(
+                    [self._runtime.api.renew_lease_now(lease_id) for lease_id in lease_ids]
+                ),
+            )
 
         def caught_up(error: Exception | None) -> None:
             if error is None:

@@ -245,7 +245,7 @@ class Cluster:
             if (newest := max(terms, default=0)) and terms.count(newest) == 1:
                 return running[terms.index(newest)]
             time.sleep(LOOK_SECONDS)
-        raise NoLeaderFound("\n".join(f"{one.name}:\n{one.log_tail(5)}" for one in self.members))
+        raise NoLeaderFound("\n".join(f"{member.name}:\n{member.log_tail(5)}" for member in self.members))
 
     def followers(self) -> list[ClusterMember]:
         """Return the running members except the leader. Raises NoLeaderFound."""
@@ -272,7 +272,7 @@ class Cluster:
             self.kill(member)
 
     def _arguments(self, member: ClusterMember) -> list[str]:
-        initial_cluster = ",".join(f"{one.name}={one.peer_url}" for one in self.members)
+        initial_cluster = ",".join(f"{peer.name}={peer.peer_url}" for peer in self.members)
         return [
             f"--name={member.name}",
             f"--data-dir={self.directory / member.name}",

@@ -73,7 +73,7 @@ def parse_rule(line: str) -> CountedRule:
 
 
 def list_rules(self: Firewall, chain: str) -> list[CountedRule]:
-    return [parse_rule(one.text) for one in self.rules(chain)]
+    return [parse_rule(listed.text) for listed in self.rules(chain)]
 
 
 def init_counted_rule(self: CountedRule, packets: int, bytes: int, text: str) -> None:
@@ -159,7 +159,9 @@ network_places: Final = property(_places)
 def _connect_network_of(command: Sequence[str]) -> Network | None:
     """Find the open network that a command prefix enters, connect the host machine to it, and return it."""
     for network in list(Network._open):
-        if any(tuple(command[: len(one.command)]) == one.command for one in network.namespaces):
+        if any(
+            tuple(command[: len(namespace.command)]) == namespace.command for namespace in network.namespaces
+        ):
             _connect_machine(network)
             return network
     return None

@@ -215,7 +215,7 @@ class Helper:
             shutil.rmtree(directory, ignore_errors=True)
 
     def _adopt(self, order: dict[str, Any]) -> None:
-        self._directories = [one for one in self._directories if Path(one).exists()]
+        self._directories = [directory for directory in self._directories if Path(directory).exists()]
         self._directories.append(order["directory"])
 
     def _launch(self, order: dict[str, Any]) -> int:

@@ -257,7 +257,7 @@ class ForwardedCalls:
                 self._schedule()
 
         self._sent_batches[attempt] = None
-        request = Post(renewal_batches.PATH, renewal_batches.encode([one.lease_id for one in batch]))
+        request = Post(renewal_batches.PATH, renewal_batches.encode([renewal.lease_id for renewal in batch]))
         attempt.cancel = self._link.post(self._leader_id, request, parse, batch[0].deadline - now, answered)
 
     def _finish_batch(self, batch: list[_Renewal], ttls: tuple[int, ...]) -> None:

@@ -199,7 +199,9 @@ class PeerTls:
         names = list(filter(is_host_name, hosts))
 
         async def has_listed_name() -> bool:
-            return any(one in names or one.endswith(wildcards) for one in await self._resolver.names(address))
+            return any(
+                name in names or name.endswith(wildcards) for name in await self._resolver.names(address)
+            )
 
         async def is_address_of(name: str) -> bool:
             return address in await self._resolver.addresses(name)

@@ -140,7 +140,10 @@ class Statistics:
 
     def leader_fields(self) -> dict[str, object]:
         """Return the response of `/v2/stats/leader`."""
-        followers = {format_id(one): self._followers[one].fields() for one in sorted(self._followers)}
+        followers = {
+            format_id(follower_id): self._followers[follower_id].fields()
+            for follower_id in sorted(self._followers)
+        }
         return {"leader": format_id(self._member.member_id), "followers": followers}
 
 

@@ -63,7 +63,11 @@ def encode_instance(instance: Instance) -> bytes:
 def decode_instance(value: bytes) -> Instance:
     """Decode a stored instance. As in Go, field names are case-insensitive."""
     parsed = json.loads(value)
-    fields = {name.lower(): one for name, one in parsed.items()} if isinstance(parsed, dict) else {}
+    fields = (
+        {name.lower(): field_value for name, field_value in parsed.items()}
+        if isinstance(parsed, dict)
+        else {}
+    )
     address = fields.get("addr")
     if not isinstance(address, str) or not address:
         raise ValueError('an instance is a JSON object with an address in "Addr"')

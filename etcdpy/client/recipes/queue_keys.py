@@ -148,7 +148,7 @@ class QueueKeys:
         ]
         if not returned:
             return None
-        id, slot, kv = min(returned, key=lambda one: one[0])
+        id, slot, kv = min(returned, key=lambda candidate: candidate[0])
         return Delivery(id, slot, kv.version + 1, [compare.mod_revision(kv.key, "==", kv.mod_revision)])
 
     def searches(self, state: QueueState) -> Iterator[op.KeyOperation[GetResult]]:
@@ -165,12 +165,12 @@ class QueueKeys:
         """Return the first never-delivered item in the result of a search."""
         delivered = {kv.value for kv in state.delivered.values()}
         ids = (kv.key.removeprefix(self.items) for kv in found)
-        id = next((one for one in ids if one not in delivered), None)
+        id = next((item_id for item_id in ids if item_id not in delivered), None)
         if id is None:
             return None
         slots = (b"%d" % number for number in itertools.count())
         used = {*state.delivered, *state.owned, *state.delayed}
-        slot = next(one for one in slots if one not in used)
+        slot = next(slot for slot in slots if slot not in used)
         # The cursor must not pass an item that was added after these reads.
         passed = KeyRange(self.items + state.cursor, self.items + id + b"\0")
         conditions = [

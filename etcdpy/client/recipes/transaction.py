@@ -82,7 +82,7 @@ class BaseTransaction:
         self._revision = self._revision or revision
         if revision != self._revision:  # a concurrent read has chosen another revision meanwhile
             _, found = await read_keys(self._client, names, revision=self._revision)
-        self._fetched.update((name, one.kv) for name, one in zip(names, found, strict=True))
+        self._fetched.update((name, result.kv) for name, result in zip(names, found, strict=True))
 
     def _next_attempt(self) -> Self:
         """Return the transaction for the retry after a conflict."""

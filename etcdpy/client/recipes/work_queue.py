@@ -103,7 +103,7 @@ class BaseWorkQueue:
         # Count the items of dead letters, because an operator may have deleted such an item itself.
         dead = [self._keys.items + id for id in self._keys.state_from(done).dead]
         _, found = await read_keys(self._client, dead, count_only=True)
-        return reads_of(done)[-1].count - sum(one.count for one in found)
+        return reads_of(done)[-1].count - sum(result.count for result in found)
 
     @sync_or_async
     async def dead_letters(self) -> list[DeadLetter]:

@@ -275,7 +275,7 @@ class AsyncTransport:
     def _retire_outdated(self) -> None:
         for endpoint in self._routes.take_outdated() & self._channels.keys():
             self._retired.append(self._channels.pop(endpoint))
-            self._methods = {key: one for key, one in self._methods.items() if key[0] != endpoint.text}
+            self._methods = {key: method for key, method in self._methods.items() if key[0] != endpoint.text}
             self.run_in_background(self._close_if_failing(self._retired[-1]), "retire")
 
     async def _close_if_failing(self, channel: grpc.aio.Channel) -> None:

@@ -147,11 +147,13 @@ class Caller:
     def remove_endpoint(self, endpoint: Endpoint) -> None:
         """Remove an endpoint, unless it is the only one."""
         with self._endpoints_lock:
-            self._endpoints[:] = [one for one in self._endpoints if one != endpoint] or [endpoint]
+            self._endpoints[:] = [other for other in self._endpoints if other != endpoint] or [endpoint]
 
     def find_endpoint(self, text: str) -> Endpoint:
         """Return the client's endpoint with this text, or else parse the text. Raises BadEndpoint."""
-        return next((one for one in self._endpoints if one.text == text), None) or Endpoint.parse(text)
+        return next(
+            (endpoint for endpoint in self._endpoints if endpoint.text == text), None
+        ) or Endpoint.parse(text)
 
     # RPCs.
 

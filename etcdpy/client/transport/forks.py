@@ -97,10 +97,10 @@ def cancel_call(call: Any, pid: int) -> None:
 
 def abandon(*objects: object) -> None:
     """Keep objects from ever being finalized, even when the interpreter exits."""
-    for one in objects:
+    for inherited in objects:
         import ctypes  # only forked children need this import
 
-        ctypes.pythonapi.Py_IncRef(ctypes.py_object(one))
+        ctypes.pythonapi.Py_IncRef(ctypes.py_object(inherited))
 
 
 def reset_if_forked() -> None:

@@ -29,7 +29,7 @@ class MemberFollower:
         self._caller = caller
         self._interval_s = interval_s
         given = [Endpoint.parse(text) for text in caller.settings.endpoints]
-        self._needs_tls = any(one.is_secure(caller.settings.tls) for one in given)
+        self._needs_tls = any(endpoint.is_secure(caller.settings.tls) for endpoint in given)
         self._is_cluster_local = any(map(_is_local, given))
         self._added: set[Endpoint] = set()
         self._foreign: set[Endpoint] = set()
@@ -66,7 +66,7 @@ class MemberFollower:
         self._foreign.intersection_update(advertised)
         for endpoint in advertised:
             if endpoint in self._foreign or any(
-                Endpoint.parse(one).target == endpoint.target for one in caller.endpoints
+                Endpoint.parse(known).target == endpoint.target for known in caller.endpoints
             ):
                 continue
             if await self._reaches_cluster(endpoint, response.header.cluster_id):

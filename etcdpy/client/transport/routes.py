@@ -74,7 +74,7 @@ class Routes:
         if isinstance(self._tls, WatchedTls):
             from etcdpy.net.tls.files import READ_BYTES_MAX  # `cryptography` is slow to import
 
-            self._watched = WatchedFiles([Path(str(one)) for one in self._files if one], READ_BYTES_MAX)
+            self._watched = WatchedFiles([Path(str(file)) for file in self._files if file], READ_BYTES_MAX)
         self._stamps = self._read_stamps()
         self._loaded: Tls | None = None
         """The most recent usable contents of the TLS files."""
@@ -126,7 +126,7 @@ class Routes:
     def _load(self) -> Tls:
         if self._watched is None:
             return self._tls.load()
-        names = [name for name, one in zip(("ca", "cert", "key"), self._files, strict=True) if one]
+        names = [name for name, file in zip(("ca", "cert", "key"), self._files, strict=True) if file]
         contents: dict[str, Any] = dict(zip(names, self._watched.read(), strict=True))
         return replace(self._tls, **contents).load()
 
@@ -173,7 +173,7 @@ class Routes:
         from etcdpy.net.tls.tunnel import Tunnel
 
         tls = self._tls
-        ca, cert, key = (None if one == b"" else one for one in self._files)
+        ca, cert, key = (None if file == b"" else file for file in self._files)
         if ca is None and not any(map(os.environ.get, ("SSL_CERT_FILE", "SSL_CERT_DIR"))):
             ca = os.environ.get("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH") or None  # trust the same roots as grpcio
         is_strict, observer = (tls.is_strict, tls.observer) if isinstance(tls, TunneledTls) else (True, None)

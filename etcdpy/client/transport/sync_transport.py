@@ -253,13 +253,15 @@ class SyncTransport:
         with self._lock:
             for endpoint in self._routes.take_outdated() & self._channels.keys():
                 self._retired.append(self._channels.pop(endpoint))
-                self._methods = {key: one for key, one in self._methods.items() if key[0] != endpoint.text}
-                calls = [one for one, text in self._calls.copy().items() if text == endpoint.text]
+                self._methods = {
+                    key: method for key, method in self._methods.items() if key[0] != endpoint.text
+                }
+                calls = [call for call, text in self._calls.copy().items() if text == endpoint.text]
                 self.run_in_background(self._close_after_calls(self._retired[-1], calls), "retire")
 
     async def _close_after_calls(self, channel: grpc.Channel, calls: list[object]) -> None:
         """Close a retired channel once these RPCs have ended. It would otherwise reconnect forever."""
-        while not self._closing.is_set() and any(one in self._calls for one in calls):
+        while not self._closing.is_set() and any(call in self._calls for call in calls):
             await self.sleep(RETIRE_S)
         with self._lock:
             if channel in self._retired:

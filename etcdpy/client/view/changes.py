@@ -152,7 +152,7 @@ class BaseChanges(Generic[T, K]):
             self._backlog_bytes = 0
         if transitions is None:
             transitions = differences(before, after)
-        return ChangeSet([_change(*one) for one in transitions], after) if transitions else None
+        return ChangeSet([_change(*transition) for transition in transitions], after) if transitions else None
 
     def _close(self) -> None:
         with self._follower.lock:

@@ -82,7 +82,9 @@ class ViewSnapshot(Mapping[Any, T], Generic[T, K]):
     def errors(self) -> dict[K, Exception]:
         """The keys whose values could not be decoded, mapped to the exception that `decode` raised."""
         if self._errors is None:
-            self._errors = {one.name: one.error for one in self._entries().values() if one.error is not None}
+            self._errors = {
+                entry.name: entry.error for entry in self._entries().values() if entry.error is not None
+            }
         return dict(self._errors)
 
     def kv(self, key: Key) -> KeyValue | None:
@@ -122,7 +124,7 @@ class ViewSnapshot(Mapping[Any, T], Generic[T, K]):
     def __iter__(self) -> Iterator[K]:
         if self._sorted is None:
             entries = self._entries()
-            self._sorted = [one.name for key in sorted(entries) if (one := entries[key]).has_value]
+            self._sorted = [entry.name for key in sorted(entries) if (entry := entries[key]).has_value]
         return iter(self._sorted)
 
     def __len__(self) -> int:

@@ -170,7 +170,7 @@ class BaseWatch:
             if received is None:
                 return None
             self._advance(received.revision, is_in_order=received.is_in_order)
-        return Batch(received.revision, [event(one) for one in received.events])
+        return Batch(received.revision, [event(message) for message in received.events])
 
     def _pop_event(self) -> Event | None:
         """Return the next received event. `revision` advances only with the last event of a revision."""
@@ -180,7 +180,7 @@ class BaseWatch:
                 received = self._stream.pop_batch(self._state)
                 if received is None:
                     return None
-                pending.extend(event(one) for one in received.events)
+                pending.extend(event(message) for message in received.events)
                 if not pending:
                     self._advance(received.revision, is_in_order=received.is_in_order)
             found = pending.popleft()

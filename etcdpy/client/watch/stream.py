@@ -339,7 +339,9 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
     def _handle_events(self, watch: WatchState, response: pb.WatchResponse) -> None:
         if watch.namespace is not None:
             watch.namespace.leave_events(response.events)
-        watch.fragments += [one for one in response.events if one.kv.mod_revision >= watch.next_revision]
+        watch.fragments += [
+            event for event in response.events if event.kv.mod_revision >= watch.next_revision
+        ]
         if response.fragment:
             return
         events, watch.fragments = watch.fragments, []

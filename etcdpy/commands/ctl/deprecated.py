@@ -36,7 +36,7 @@ def command_tree() -> Command:
         "snapshot": replace(SNAPSHOT, commands=(*SNAPSHOT.commands, *moved)),
         "defrag": _defrag(),
     }
-    return replace(ROOT, commands=tuple(changed.get(one.name, one) for one in ROOT.commands))
+    return replace(ROOT, commands=tuple(changed.get(command.name, command) for command in ROOT.commands))
 
 
 def _moved(path: str, flags: tuple[Flag, ...]) -> Command:

@@ -40,7 +40,7 @@ def doctor(arguments: Sequence[str], options: Options) -> None:
         access = Access(settings, hash_timeout_s=max(client.command_timeout, HASH_TIMEOUT_S_MIN))
     report = judge(gather(access))
     # Suggested commands set their own `--endpoints`, to exclude stopped members and other clusters.
-    flags = [one for one in connection_flags(options) if not one.startswith("--endpoints=")]
+    flags = [flag for flag in connection_flags(options) if not flag.startswith("--endpoints=")]
     program = Program(flags, "ETCDCTL_ENDPOINTS" in os.environ)
     if printer.format == "json":
         printer.show(Output(json=lambda: report_json(report, program)))

@@ -40,8 +40,10 @@ def _cells(row: MemberRow) -> list[str]:
 
 def _findings(report: Report, program: Program) -> Iterator[str]:
     groups: defaultdict[tuple[str, str, str], list[Finding]] = defaultdict(list)
-    for one in report.findings:
-        groups[f"{one.level.name} {one.code}", one.advice, program.command(one, report)].append(one)
+    for reported in report.findings:
+        groups[
+            f"{reported.level.name} {reported.code}", reported.advice, program.command(reported, report)
+        ].append(reported)
     for (heading, advice, command), findings in groups.items():
         yield _paragraph(f"{heading}: {' '.join(finding.text for finding in findings)}", "    ")
         reference = f"See {page_of(findings[0].code)}"
@@ -55,8 +57,8 @@ def _findings(report: Report, program: Program) -> Iterator[str]:
 
 def _unchecked(report: Report) -> Iterator[str]:
     groups: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
-    for one in report.unchecked:
-        groups[one.check, one.reason].append(one.member)
+    for unchecked in report.unchecked:
+        groups[unchecked.check, unchecked.reason].append(unchecked.member)
     for (check, reason), members in groups.items():
         names = f" of {', '.join(members)}" if any(members) else ""
         yield _paragraph(f"Not checked: {check}{names}, because {reason}.", "    ")

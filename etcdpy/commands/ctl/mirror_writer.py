@@ -39,7 +39,7 @@ class MirrorWriter:
         start = 0
         while start < len(groups):
             end = self._find_end(groups, start)
-            request = pb.TxnRequest(success=[one for group in groups[start:end] for one in group])
+            request = pb.TxnRequest(success=[operation for group in groups[start:end] for operation in group])
             try:
                 self._send(request)
             except EtcdError as error:
@@ -48,7 +48,7 @@ class MirrorWriter:
                 if TEXT_TOO_MANY_OPERATIONS in error.text:
                     self._ops_max = len(request.success) // 2
                 else:
-                    self._bytes_max = sum(one.ByteSize() for one in request.success) // 2
+                    self._bytes_max = sum(operation.ByteSize() for operation in request.success) // 2
             else:
                 self.written += len(request.success)
                 start = end
@@ -59,8 +59,8 @@ class MirrorWriter:
         size = 0
         for index in range(start, len(groups)):
             group = groups[index]
-            added = {one.request_put.key or one.request_delete_range.key for one in group}
-            size += sum(one.ByteSize() for one in group)
+            added = {operation.request_put.key or operation.request_delete_range.key for operation in group}
+            size += sum(operation.ByteSize() for operation in group)
             is_full = len(keys) + len(group) > self._ops_max or size > self._bytes_max
             # A transaction cannot write a key twice.
             if index > start and (is_full or not keys.isdisjoint(added)):

@@ -243,7 +243,9 @@ def _endpoints(
 ) -> Output:
     return Output(
         simple=lambda: _comma_separated(table),
-        json=lambda: [{"Endpoint": url, json_name: json_format.message_json(one)} for url, one in results],
+        json=lambda: [
+            {"Endpoint": url, json_name: json_format.message_json(response)} for url, response in results
+        ],
         fields=lambda in_hex: fields(results, in_hex),
         table=lambda: table,
     )

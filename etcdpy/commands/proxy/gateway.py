@@ -139,8 +139,8 @@ async def _resolve(host: str, purpose: str) -> list[str]:
         found = await asyncio.get_running_loop().getaddrinfo(host, None, proto=socket.IPPROTO_TCP)
     except (OSError, UnicodeError) as error:
         raise CommandError(f"failed to resolve {purpose} host: {host}") from error
-    found.sort(key=lambda one: one[0] != socket.AF_INET)
-    return [str(one[4][0]) for one in found]
+    found.sort(key=lambda address_info: address_info[0] != socket.AF_INET)
+    return [str(address_info[4][0]) for address_info in found]
 
 
 START: Final = define_command(

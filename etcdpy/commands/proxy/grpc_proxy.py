@@ -176,7 +176,7 @@ async def serve(options: Options, port: Config, log: Logger) -> signal.Signals:
     found = await endpoints.find_endpoints(options, options.text("cacert"), log)
     received = process.stop_signal()
     try:
-        proxy = Proxy(read_settings(options, port, tuple(one.url for one in found)), log)
+        proxy = Proxy(read_settings(options, port, tuple(server.url for server in found)), log)
         await proxy.start()
     except (OSError, BadCertificate, BadEndpoint, ValueError) as error:
         raise CommandError(error_text(error)) from error

@@ -114,7 +114,7 @@ class Forwarder:
         target.is_active = False
         fields = {"interval": timedelta(seconds=self._retry_delay), "error": error_text(error)}
         self._log.warn("deactivated endpoint", address=str(target), **fields)
-        if not any(one.is_active for one in self._targets):
+        if not any(other.is_active for other in self._targets):
             self._log.warn("no endpoint is active; connections of clients are closed")
         self._run(self._reactivate(target))
 

@@ -105,6 +105,6 @@ def _user_parts(data: bytes) -> list[bytes]:
 
 def _role_parts(data: bytes) -> list[bytes]:
     return sorted(
-        b"%d %d %b%b" % (one.permType, len(one.key), one.key, one.range_end)
-        for one in Role.FromString(data).keyPermission
+        b"%d %d %b%b" % (permission.permType, len(permission.key), permission.key, permission.range_end)
+        for permission in Role.FromString(data).keyPermission
     )

@@ -93,7 +93,7 @@ def create_data_directory(layout: Layout, sources: Iterable[Layout] = ()) -> Ite
     is_wal_inside = layout.wal_dir.resolve() == (member_dir / "wal").resolve() and not has_member_dir
     wal_parent = staging_dir / MEMBER_DIRECTORY if is_wal_inside else layout.wal_dir / STAGING_NAME
     staging = Layout(staging_dir, wal_parent / "wal")
-    needed = {one for path in (staging.snap_dir, wal_parent) for one in (path, *path.parents)}
+    needed = {directory for path in (staging.snap_dir, wal_parent) for directory in (path, *path.parents)}
     created = [path for path in needed if not path.exists()]
     moved: list[Path] = []
     owner = future_owner(layout, sources)
@@ -228,12 +228,16 @@ def _is_occupied(path: Path, layout: Layout) -> bool:
     """Return whether `path` holds anything but new volumes at the layout's directories, and staged files."""
     if not path.is_dir():
         return path.exists()
-    own = {one.resolve() for last in (layout.snap_dir, layout.wal_dir) for one in (last, *last.parents)}
+    own = {
+        directory.resolve()
+        for last in (layout.snap_dir, layout.wal_dir)
+        for directory in (last, *last.parents)
+    }
     own -= {path.resolve(), *path.resolve().parents}  # a link may lead back
     return any(
-        one.resolve() not in own or _is_occupied(one, layout)
-        for one in path.iterdir()
-        if one.name != STAGING_NAME and one.name not in VOLUME_NAMES
+        entry.resolve() not in own or _is_occupied(entry, layout)
+        for entry in path.iterdir()
+        if entry.name != STAGING_NAME and entry.name not in VOLUME_NAMES
     )
 
 

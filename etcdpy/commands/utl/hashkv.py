@@ -63,7 +63,9 @@ def _has_usable_index(path: Path) -> bool:
     """Return whether we can open the file as a member's database and use its index, which saves memory."""
     is_in_data_directory = (path.parent.parent / LOCK_FILE_NAME).is_file()
     return (
-        is_in_data_directory and is_lmdb(path) and all(os.access(one, os.W_OK) for one in (path, path.parent))
+        is_in_data_directory
+        and is_lmdb(path)
+        and all(os.access(place, os.W_OK) for place in (path, path.parent))
     )
 
 

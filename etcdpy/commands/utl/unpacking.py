@@ -164,10 +164,12 @@ class _Unpacker:
         with self._explained("tar"):
             try:
                 with tarfile.open(fileobj=cast("IO[bytes]", _TarFile(file)), mode="r:") as archive:
-                    files = [one for one in archive.getmembers() if one.isfile()]
+                    files = [member for member in archive.getmembers() if member.isfile()]
                     if archive.offset + TAR_BLOCK_BYTES > size:  # the end-of-archive block is missing
                         raise EOFError
-                    return self._extract(file, {one.name: partial(archive.extractfile, one) for one in files})
+                    return self._extract(
+                        file, {member.name: partial(archive.extractfile, member) for member in files}
+                    )
             except tarfile.ReadError as error:
                 if size < TAR_BLOCK_BYTES or any(
                     word in str(error) for word in ("end of", "truncated", "empty")
@@ -180,9 +182,11 @@ class _Unpacker:
             if not zipfile.is_zipfile(file):  # a truncated zip file lacks its central directory
                 raise EOFError
             with zipfile.ZipFile(file) as archive:
-                files = [one for one in archive.infolist() if not one.is_dir()]
+                files = [member for member in archive.infolist() if not member.is_dir()]
                 try:
-                    return self._extract(file, {one.filename: partial(archive.open, one) for one in files})
+                    return self._extract(
+                        file, {member.filename: partial(archive.open, member) for member in files}
+                    )
                 except RuntimeError as error:  # encrypted, or an unsupported compression method
                     raise CommandError(f"cannot read {self.name}: unpack it first ({error})") from error
 
@@ -266,7 +270,7 @@ def _check_room(file: IO[bytes], size: int) -> None:
 
 
 def _compression_of(head: bytes) -> Compression | None:
-    return next((one for one in COMPRESSIONS if head.startswith(one.magics)), None)
+    return next((compression for compression in COMPRESSIONS if head.startswith(compression.magics)), None)
 
 
 def _is_tar(head: bytes) -> bool:

@@ -177,7 +177,7 @@ def open_logger(
     if not is_queued:
         return Logger(Level.parse(level), sinks, console=log_format == "console")
     queues = [
-        stream_queue(one.descriptor) if isinstance(one, StreamSink) else LineQueue(one) for one in sinks
+        stream_queue(sink.descriptor) if isinstance(sink, StreamSink) else LineQueue(sink) for sink in sinks
     ]
     log = Logger(Level.parse(level), queues, console=log_format == "console")
     for queue in queues:

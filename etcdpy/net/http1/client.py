@@ -121,7 +121,7 @@ class HttpClient:
 
     def has_idle_connection(self, url: str) -> bool:
         """Return whether a request to a URL would need no new connection."""
-        return any(not one.transport.is_closing() for one in self._idle[url])
+        return any(not connection.transport.is_closing() for connection in self._idle[url])
 
     def postpone_timeouts(self, before: float) -> None:
         """Restart the streams' timers that would fire before this time, so that they wake nothing in vain."""

@@ -124,7 +124,9 @@ class Http1Request(Request):
         if self.is_http10:
             self._connection.write(b"".join(pieces))
         else:
-            self._connection.write(b"".join([b"%x\r\n%b\r\n" % (len(one), one) for one in pieces if one]))
+            self._connection.write(
+                b"".join([b"%x\r\n%b\r\n" % (len(piece), piece) for piece in pieces if piece])
+            )
 
     async def write_in_parts(self, parts: list[bytes]) -> None:
         """Send the parts as one chunk."""

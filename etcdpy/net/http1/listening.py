@@ -40,7 +40,9 @@ async def bind_url(
         *config.listen_metrics_urls,
         *config.listen_peer_urls,
     )
-    neighbors = {one.host for one in listened if url.port and one.port == url.port and not one.is_unix}
+    neighbors = {
+        other.host for other in listened if url.port and other.port == url.port and not other.is_unix
+    }
     reuse_port = config.socket_reuse_port or None
     return await bind(factory, url.host, url.port, neighbors - {url.host}, reuse_port=reuse_port, **options)
 
@@ -64,14 +66,14 @@ async def bind(
     """
     check_port(port)
     if is_wildcard(host) and not neighbors:
-        hosts = [one for one, family in WILDCARDS.items() if is_local(family, (one, 0))]
+        hosts = [wildcard for wildcard, family in WILDCARDS.items() if is_local(family, (wildcard, 0))]
         if port == 0 and socket.has_dualstack_ipv6():
             port = _free_port()
     else:
         hosts = await existing_addresses(host)
         for neighbor in neighbors if len(hosts) > 1 else ():
             taken = await existing_addresses(neighbor)
-            hosts[1:] = [one for one in hosts[1:] if one not in taken]
+            hosts[1:] = [alias for alias in hosts[1:] if alias not in taken]
     create = partial(asyncio.get_running_loop().create_server, factory, start_serving=False, **options)
     with naming_address(f"tcp {join_host_port(host if is_wildcard(host) else hosts[0], port)}"):
         try:
@@ -147,7 +149,9 @@ async def existing_addresses(host: str) -> list[str]:
         return [host]
     usable = [
         str(address[0])
-        for family, _, _, _, address in sorted(found, key=lambda one: one[0] != socket.AF_INET)
+        for family, _, _, _, address in sorted(
+            found, key=lambda address_info: address_info[0] != socket.AF_INET
+        )
         if is_local(family, address) and _is_plain(str(address[0]))
     ]
     # `/etc/hosts` may give an address on several lines.

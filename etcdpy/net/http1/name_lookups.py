@@ -41,7 +41,7 @@ async def find_names(address: str) -> list[str]:
 
 def _addresses(host: str) -> list[str]:
     found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
-    return list(dict.fromkeys(str(one[4][0]) for one in found))
+    return list(dict.fromkeys(str(address_info[4][0]) for address_info in found))
 
 
 def _names(address: str) -> list[str]:

@@ -79,14 +79,14 @@ class HttpServer:
             connection.abort()
         elif connections_max is not None and (count > connections_max or self.memory.is_full):
             silent = [
-                (since, number, one)
-                for number, one in enumerate(self.connections)
-                if (since := one.silent_since) is not None and not one.transport.is_closing()
+                (since, number, candidate)
+                for number, candidate in enumerate(self.connections)
+                if (since := candidate.silent_since) is not None and not candidate.transport.is_closing()
             ]
-            for _, _, one in heapq.nsmallest(1 + connections_max // 128, silent):
-                self._evicted.add(one)
-                self.memory.remove(one)
-                one.abort()
+            for _, _, evicted in heapq.nsmallest(1 + connections_max // 128, silent):
+                self._evicted.add(evicted)
+                self.memory.remove(evicted)
+                evicted.abort()
 
     def remove(self, connection: ServerConnection) -> None:
         """Remove a closed connection."""
@@ -104,11 +104,13 @@ class HttpServer:
 
     def close_slow_readers(self, now: float) -> None:
         """If unsent bytes exceed the limit, close stalled connections, largest buffer first."""
-        unsent = [(one.unsent_bytes, one) for one in self.connections if one.checks_stalls]
+        unsent = [
+            (candidate.unsent_bytes, candidate) for candidate in self.connections if candidate.checks_stalls
+        ]
         total = sum(size for size, _ in unsent)
         if total <= self.limits.unsent_bytes_max:
             return
-        for size, connection in sorted(unsent, key=lambda one: one[0], reverse=True):
+        for size, connection in sorted(unsent, key=lambda pair: pair[0], reverse=True):
             if total <= self.limits.unsent_bytes_max:
                 break
             if connection.is_stuck(now, self.limits.closing_seconds):

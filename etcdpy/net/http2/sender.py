@@ -194,7 +194,7 @@ class Sender:
         return (
             not self.is_paused
             and self.send_window > 0
-            and any(one.send_window > 0 and not one.queued_bytes for one in self.streams.values())
+            and any(stream.send_window > 0 and not stream.queued_bytes for stream in self.streams.values())
         )
 
     # Sending responses. Each method returns False if the stream is already closed (after `on_reset`).

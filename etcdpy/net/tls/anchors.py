@@ -43,7 +43,7 @@ def anchor_pem(anchor: der.Certificate, usage: Usage, *, is_trusted: bool) -> by
 def _as_plain_ca(issuer: der.Certificate) -> der.Certificate:
     """Return a copy of `issuer` whose only extension is CA:TRUE. OpenSSL ignores an anchor's signature."""
     (_, signed), *signature = der.decode_sequence(issuer.data)
-    required = [one for one in der.decode_elements(signed) if one[0] != der.VERSION][:6]
+    required = [element for element in der.decode_elements(signed) if element[0] != der.VERSION][:6]
     fields = _join([_VERSION_3, *required, _ONLY_CA_TRUE])
     return der.decode_certificate(
         der.encode_element(der.SEQUENCE, _join([(der.SEQUENCE, fields), *signature]))
@@ -51,7 +51,7 @@ def _as_plain_ca(issuer: der.Certificate) -> der.Certificate:
 
 
 def _join(elements: list[der.Element]) -> bytes:
-    return b"".join(der.encode_element(*one) for one in elements)
+    return b"".join(der.encode_element(*element) for element in elements)
 
 
 def _is_usual(leaf: der.Certificate, issuer: der.Certificate, usage: Usage) -> bool:

@@ -53,8 +53,8 @@ def find_tolerable_path(
 ) -> tuple[CertificatePath, tuple[str, ...]]:
     """Return a path to a trusted certificate, and its flaws. A path without flaws is preferred."""
     leaf = sent[0]
-    for one in sent:
-        check_syntax(one)
+    for certificate in sent:
+        check_syntax(certificate)
     check_critical_extensions(leaf)
     public_key(leaf)
     check_validity([leaf], now)
@@ -83,7 +83,11 @@ def complete_chain(
     own: der.Certificate, trusted: Sequence[der.Certificate], now: datetime.datetime
 ) -> CertificatePath:
     """Return our certificate `own`, followed by any of its intermediate CAs that are in `trusted`."""
-    usable = [one for one in trusted if one.subject != one.issuer and one.not_before <= now <= one.not_after]
+    usable = [
+        authority
+        for authority in trusted
+        if authority.subject != authority.issuer and authority.not_before <= now <= authority.not_after
+    ]
     chain: CertificatePath = (own,)
     while longer := next(_Search((), usable).extend(chain), None):
         chain = longer
@@ -106,11 +110,15 @@ def _check_restrictions(path: Sequence[der.Certificate], usage: Usage, now: date
 
 def check_validity(certificates: Iterable[der.Certificate], now: datetime.datetime) -> None:
     """Raise `BadCertificate` if any certificate has expired or is not yet valid."""
-    for one in certificates:
-        if now > one.not_after:
-            raise BadCertificate(f"certificate {one} has expired at {one.not_after:%Y-%m-%dT%H:%M:%SZ}")
-        if now < one.not_before:
-            raise BadCertificate(f"certificate {one} is not valid before {one.not_before:%Y-%m-%dT%H:%M:%SZ}")
+    for certificate in certificates:
+        if now > certificate.not_after:
+            raise BadCertificate(
+                f"certificate {certificate} has expired at {certificate.not_after:%Y-%m-%dT%H:%M:%SZ}"
+            )
+        if now < certificate.not_before:
+            raise BadCertificate(
+                f"certificate {certificate} is not valid before {certificate.not_before:%Y-%m-%dT%H:%M:%SZ}"
+            )
 
 
 def extended_key_usages(certificate: der.Certificate) -> list[bytes]:
@@ -162,9 +170,9 @@ class _Search:
 def _is_in(certificate: der.Certificate, path: CertificatePath) -> bool:
     """Return whether `path` contains this certificate or a reissued version of it."""
     return any(
-        (one.raw_subject, one.public_key, one.alternative_names)
+        (other.raw_subject, other.public_key, other.alternative_names)
         == (certificate.raw_subject, certificate.public_key, certificate.alternative_names)
-        for one in path
+        for other in path
     )
 
 

@@ -91,7 +91,9 @@ class ReloadingContext(ssl.SSLContext):
         self._warnings: set[str] = set()
         self._reload_error = ""
         sources = {"cert": setup.cert, "key": setup.key, "ca": setup.ca}
-        self._paths = {name: Path(one) for name, one in sources.items() if isinstance(one, str | Path)}
+        self._paths = {
+            name: Path(source) for name, source in sources.items() if isinstance(source, str | Path)
+        }
         self._files = WatchedFiles(list(self._paths.values()), READ_BYTES_MAX, may_block=may_block)
         self._contents = self._files.read()
         # The system's CAs are read only once: they are many files, and may be on any mount.

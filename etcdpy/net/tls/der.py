@@ -83,7 +83,7 @@ class Certificate:
 
     def extension(self, oid: bytes) -> bytes | None:
         """Return the value of an extension, or None if the certificate does not have it."""
-        return next((one.value for one in self.extensions if one.oid == oid), None)
+        return next((extension.value for extension in self.extensions if extension.oid == oid), None)
 
     def sequence(self, oid: bytes) -> list[Element]:
         """Return the elements of a SEQUENCE extension, or an empty list if the extension is absent."""
@@ -110,8 +110,10 @@ def decode_certificate(data: bytes) -> Certificate:
     (_, serial), _, (_, issuer), (_, validity), (_, subject), public_key, *optional = fields
     not_before, not_after = map(_time, decode_elements(validity))
     listed = dict(optional).get(EXTENSIONS) if version >= 3 else None  # as in Go
-    extensions = tuple(_extension(one) for _, one in decode_sequence(listed)) if listed else ()
-    names = (decode_sequence(one.value) for one in extensions if one.oid == ALTERNATIVE_NAME_OID)
+    extensions = tuple(_extension(encoded) for _, encoded in decode_sequence(listed)) if listed else ()
+    names = (
+        decode_sequence(extension.value) for extension in extensions if extension.oid == ALTERNATIVE_NAME_OID
+    )
     return Certificate(
         data=data,
         version=version,
@@ -132,7 +134,7 @@ def name_text(name: Name) -> str:
     """Format the CN, O and OU attributes of a distinguished name for use in messages."""
     known = [(ATTRIBUTE_NAMES[oid], value) for oid, value in name if oid in ATTRIBUTE_NAMES]
     text = ",".join(f"{label}={decode_text(value, 'replace')}" for label, value in known)
-    return "".join(one if one.isprintable() else "?" for one in text[:200])
+    return "".join(character if character.isprintable() else "?" for character in text[:200])
 
 
 def decode_list_issuer(data: bytes) -> Name:
@@ -199,7 +201,7 @@ def _version(content: bytes) -> int:
 
 def _name(content: bytes) -> Name:
     groups = (decode_elements(group) for _, group in decode_elements(content))
-    attributes = (decode_elements(one) for group in groups for _, one in group)
+    attributes = (decode_elements(attribute) for group in groups for _, attribute in group)
     return tuple((oid, value) for (_, oid), value in attributes)
 
 

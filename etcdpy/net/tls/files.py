@@ -102,7 +102,9 @@ def read_key_pair(cert: Source, key: Source, warn: Warn = lambda text: None) -> 
         # Unlike `cryptography`, OpenSSL and Go also read three-prime RSA keys and EC keys from old tools.
         _check_match(cert_file, key_file, [_matches_in_openssl(pair, key_file)])
     else:
-        _check_match(cert_file, key_file, [_has_key(one, private.public_key()) for one in certificates])
+        _check_match(
+            cert_file, key_file, [_has_key(certificate, private.public_key()) for certificate in certificates]
+        )
     return pair
 
 
@@ -119,7 +121,7 @@ def read_as_pem(
 
 def certificates_pem(certificates: Iterable[der.Certificate]) -> bytes:
     """Return certificates as PEM."""
-    return b"".join(encode_pem("CERTIFICATE", one.data) for one in certificates)
+    return b"".join(encode_pem("CERTIFICATE", certificate.data) for certificate in certificates)
 
 
 def encode_pem(label: str, content: bytes) -> bytes:
@@ -208,8 +210,16 @@ def _certificates(file: _PemFile, use: bytes | None = None) -> tuple[der.Certifi
             if not any(decoded):
                 raise file.error(cause, remedy)
             file.warn(f"{cause}, which is skipped", remedy)  # as in Go
-    found = [(one, _marks(block)) for block, one in zip(blocks, decoded, strict=True) if one is not None]
-    trusted = tuple(one for one, marks in found if use is None or _is_trusted_for(use, one, marks, file))
+    found = [
+        (certificate, _marks(block))
+        for block, certificate in zip(blocks, decoded, strict=True)
+        if certificate is not None
+    ]
+    trusted = tuple(
+        certificate
+        for certificate, marks in found
+        if use is None or _is_trusted_for(use, certificate, marks, file)
+    )
     if not trusted:
         raise file.error("marks its CAs as trusted only for other uses", "give the CA of the other side")
     return trusted
@@ -241,7 +251,7 @@ def _certificate(file: _PemFile, block: _Block) -> der.Certificate | None:
 def _marks(block: _Block) -> dict[int, set[bytes]]:
     """Return the trusted and rejected purposes that OpenSSL appends to a certificate. Raises `ValueError`."""
     _, *marks = der.decode_elements(block.content or b"")
-    lists = (one for _, content in marks for one in der.decode_elements(content))
+    lists = (element for _, content in marks for element in der.decode_elements(content))
     return {
         tag: {oid for _, oid in der.decode_elements(uses)}
         for tag, uses in lists
@@ -251,7 +261,7 @@ def _marks(block: _Block) -> dict[int, set[bytes]]:
 
 def _private_key(file: _PemFile) -> tuple[str, bytes]:
     """Return the label and content of the first key. As in Go, the format is detected from the content."""
-    block = next((one for one in file.blocks if one.label.endswith("PRIVATE KEY")), None)
+    block = next((block for block in file.blocks if block.label.endswith("PRIVATE KEY")), None)
     if block is None:
         raise file.error(*_why_missing(file, "key"))
     if block.is_encrypted:

@@ -22,14 +22,17 @@ _NETSCAPE_CA_FOR_TLS = 0x04
 
 def find_flaws(path: Sequence[der.Certificate], sent: Sequence[der.Certificate]) -> Iterator[str]:
     """Yield a description of each flaw in an otherwise valid certificate path."""
-    for one in dict.fromkeys((*path, *sent)):
-        if one.serial < 0:
-            yield f"certificate {one} is malformed: its serial number is negative"
-    for one, issuer in pairwise(path):
-        if signature_hash(one) == "sha224":
-            yield f"certificate {one} is signed with SHA-224"
-        if one.raw_issuer != issuer.raw_subject:
-            yield f"certificate {one} writes the name of its CA {issuer} in another case, spacing or encoding"
+    for certificate in dict.fromkeys((*path, *sent)):
+        if certificate.serial < 0:
+            yield f"certificate {certificate} is malformed: its serial number is negative"
+    for certificate, issuer in pairwise(path):
+        if signature_hash(certificate) == "sha224":
+            yield f"certificate {certificate} is signed with SHA-224"
+        if certificate.raw_issuer != issuer.raw_subject:
+            yield (
+                f"certificate {certificate} writes the name of its CA {issuer} "
+                "in another case, spacing or encoding"
+            )
         if issuer.version == 3 and issuer.extension(der.BASIC_CONSTRAINTS) is None:
             yield f"the root CA {issuer} lacks CA:TRUE"
     if lacks_required_policy(path):

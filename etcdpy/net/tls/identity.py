@@ -52,7 +52,7 @@ def common_names_for_host(certificate: bytes, host: str) -> list[str]:
     subject = decode(certificate).subject
     names = [der.decode_text(value, "replace") for oid, value in subject if oid == COMMON_NAME_OID]
     # A wildcard must be followed by at least two labels.
-    return [one for one in names if matches_host(one, host) and not re.fullmatch(r"\*\.[^.]*", one)]
+    return [name for name in names if matches_host(name, host) and not re.fullmatch(r"\*\.[^.]*", name)]
 
 
 def alternative_names(certificate: bytes) -> tuple[list[str], list[str]]:
@@ -117,7 +117,10 @@ class RevocationLists:
         for certificate in sent:
             own = self._serials.get(name_key(certificate.issuer))
             # Serial numbers are unique only per issuer, so use only the issuer's list if there is one.
-            if any(certificate.serial in one for one in (self._serials.values() if own is None else [own])):
+            if any(
+                certificate.serial in serials
+                for serials in (self._serials.values() if own is None else [own])
+            ):
                 raise BadCertificate(f"certificate serial {certificate.serial:x} has been revoked")
             issuer = _revoked_issuer(certificate, self._revoked, self._valid)
             if issuer is not None:
@@ -136,14 +139,19 @@ class RevocationLists:
         revoked: list[der.Certificate] = []
         # Skip roots: a root cannot revoke itself, and may share its serial with a certificate it issued.
         found = [
-            one
-            for one in valid
-            if one.serial in self._serials.get(name_key(one.issuer), ()) and _is_issuer(one, one) is False
+            certificate
+            for certificate in valid
+            if certificate.serial in self._serials.get(name_key(certificate.issuer), ())
+            and _is_issuer(certificate, certificate) is False
         ]
         while found:
             revoked += found
-            valid = [one for one in valid if one not in found]
-            found = [one for one in valid if _revoked_issuer(one, revoked, valid) is not None]
+            valid = [certificate for certificate in valid if certificate not in found]
+            found = [
+                certificate
+                for certificate in valid
+                if _revoked_issuer(certificate, revoked, valid) is not None
+            ]
         self._trusted = trusted
         self._valid = valid
         self._revoked = revoked
@@ -162,9 +170,9 @@ def _read_lists(file: FileContent) -> dict[NameKey, set[int]]:
         # Skipping a list would let revoked certificates pass. NUL bytes are removed to detect UTF-16 too.
         if blocks and _UNREAD_LIST.search(_PEM_BLOCK.sub(b"", data).replace(b"\0", b"")):
             raise ValueError("a part of it is a damaged PEM block, or is in DER or UTF-16")
-        for one in blocks or [data]:
-            revoked = [entry.serial_number for entry in x509.load_der_x509_crl(one)]
-            serials.setdefault(name_key(der.decode_list_issuer(one)), set()).update(revoked)
+        for revocation_list in blocks or [data]:
+            revoked = [entry.serial_number for entry in x509.load_der_x509_crl(revocation_list)]
+            serials.setdefault(name_key(der.decode_list_issuer(revocation_list)), set()).update(revoked)
     except (ValueError, x509.InvalidVersion) as error:
         raise BadCertificate(f"{path} is not a revocation list: {error}") from error
     return serials
@@ -174,8 +182,10 @@ def _revoked_issuer(
     certificate: der.Certificate, revoked: Sequence[der.Certificate], valid: Sequence[der.Certificate]
 ) -> der.Certificate | None:
     """Return a revoked CA that may have issued the certificate, unless a valid CA provably issued it."""
-    found = next((one for one in revoked if _is_issuer(one, certificate) is not False), None)
-    return None if found is None or any(_is_issuer(one, certificate) for one in valid) else found
+    found = next(
+        (candidate for candidate in revoked if _is_issuer(candidate, certificate) is not False), None
+    )
+    return None if found is None or any(_is_issuer(candidate, certificate) for candidate in valid) else found
 
 
 def _is_issuer(authority: der.Certificate, certificate: der.Certificate) -> bool | None:

@@ -11,8 +11,8 @@ if TYPE_CHECKING:
 def with_issuers(first: der.Certificate, candidates: tuple[der.Certificate, ...]) -> list[der.Certificate]:
     """Return a certificate and its issuers, matched by name. For a renewed CA, use the latest expiry."""
     chain = [first]
-    while issuers := [one for one in candidates if one.subject == chain[-1].issuer]:
-        issuer = max(issuers, key=lambda one: one.not_after)
+    while issuers := [candidate for candidate in candidates if candidate.subject == chain[-1].issuer]:
+        issuer = max(issuers, key=lambda candidate: candidate.not_after)
         if issuer in chain:
             break
         chain.append(issuer)

@@ -55,7 +55,11 @@ def read_constraints(authority: der.Certificate) -> tuple[list[der.Element], lis
         raise ValueError("the name constraints are malformed")
     lists = dict(groups)
     permitted, excluded = (
-        [name for _, one in der.decode_elements(lists.get(tag, b"")) for name in der.decode_elements(one)[:1]]
+        [
+            name
+            for _, subtree in der.decode_elements(lists.get(tag, b""))
+            for name in der.decode_elements(subtree)[:1]
+        ]
         for tag in (_PERMITTED, _EXCLUDED)
     )
     if not permitted and not excluded:
@@ -81,10 +85,10 @@ def _is_range(value: bytes) -> bool:
 def _is_allowed(kind: int, name: bytes, permitted: list[der.Element], excluded: list[der.Element]) -> bool:
     if kind != der.IP_ADDRESS:
         _host_of(kind, name)  # Go rejects a malformed name even if no constraint covers its type
-    inside = [_is_within(kind, name, one) for tag, one in permitted if tag == kind]
+    inside = [_is_within(kind, name, base) for tag, base in permitted if tag == kind]
     if inside and not any(inside):
         return False
-    for constraint in (one for tag, one in excluded if tag == kind):
+    for constraint in (base for tag, base in excluded if tag == kind):
         # A wildcard name that covers an excluded name is excluded too.
         first, _, parent = (b"" if kind == der.IP_ADDRESS else _host_of(kind, name)).partition(b".")
         is_covered = first.startswith(b"*") and b"" != parent == constraint.lower().partition(b".")[2]

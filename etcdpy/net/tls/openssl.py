@@ -47,7 +47,7 @@ def system_authorities(use: bytes = der.SERVER_AUTH) -> tuple[der.Certificate, .
         with contextlib.suppress(OSError):
             paths += sorted(Path(directory).iterdir()) if directory else []
     found: list[der.Certificate] = []
-    for path in dict.fromkeys(Path(os.path.realpath(one)) for one in paths if os.path.isfile(one)):
+    for path in dict.fromkeys(Path(os.path.realpath(path)) for path in paths if os.path.isfile(path)):
         with contextlib.suppress(BadTls):
             found += read_authorities(path, use=use)
     if hasattr(ssl, "enum_certificates"):  # Windows keeps its CAs in a certificate store
@@ -76,7 +76,10 @@ def received_chain(connection: ssl.SSLObject | ssl.SSLSocket) -> tuple[bytes, ..
     if hasattr(connection, method):
         chain: list[bytes] = getattr(connection, method)()
     elif hasattr(private, method):
-        chain = [ssl.PEM_cert_to_DER_cert(one.public_bytes()) for one in getattr(private, method)() or ()]
+        chain = [
+            ssl.PEM_cert_to_DER_cert(certificate.public_bytes())
+            for certificate in getattr(private, method)() or ()
+        ]
     else:
         chain = []
     if not chain:

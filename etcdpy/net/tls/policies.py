@@ -51,13 +51,13 @@ def lacks_required_policy(path: Sequence[der.Certificate]) -> bool:
 
 def _continue(expected: set[bytes], certificate: der.Certificate, *, allows_any: bool) -> set[bytes]:
     """Return the policies that are valid for the path down to and including `certificate`."""
-    own = {der.decode_elements(one)[0][1] for _, one in certificate.sequence(der.POLICIES)}
+    own = {der.decode_elements(policy)[0][1] for _, policy in certificate.sequence(der.POLICIES)}
     valid = own - {_ANY} if _ANY in expected else own & expected
     return valid | expected if _ANY in own and allows_any else valid
 
 
 def _map(valid: set[bytes], authority: der.Certificate, *, is_allowed: bool) -> set[bytes]:
-    fields = (der.decode_elements(one) for _, one in authority.sequence(der.POLICY_MAPPINGS))
+    fields = (der.decode_elements(mapping) for _, mapping in authority.sequence(der.POLICY_MAPPINGS))
     pairs = [(source, target) for (_, source), (_, target), *_ in fields]
     if is_allowed and any(_ANY in pair for pair in pairs):
         raise BadCertificate(f"the CA {authority} maps anyPolicy")

@@ -114,7 +114,7 @@ class Setup:
 
 def file_stamps(sources: Iterable[Source | None]) -> Stamps:
     """Return the `file_stamp` of each source that is a file path."""
-    return tuple(file_stamp(one) for one in sources if isinstance(one, str | Path))
+    return tuple(file_stamp(source) for source in sources if isinstance(source, str | Path))
 
 
 def file_stamp(path: str | Path) -> Stamp:

@@ -32,12 +32,14 @@ _NULL = (0x05, b"")
 _PARSED_CURVES = tuple(map(bytes.fromhex, ("2b81040021", "2a8648ce3d030107", "2b81040022", "2b81040023")))
 _HASHES = (hashes.SHA256(), hashes.SHA384(), hashes.SHA512(), hashes.SHA224(), hashes.SHA1())
 # The OID suffixes below are listed in the same order as `_HASHES`.
-_RSA_HASHES = {_PKCS1 + bytes([last]): one for last, one in zip((11, 12, 13, 14, 5), _HASHES, strict=True)}
-_ECDSA_HASHES = {
-    _X962 + b"\x04" + bytes(last): one
-    for last, one in zip(((3, 2), (3, 3), (3, 4), (3, 1), (1,)), _HASHES, strict=True)
+_RSA_HASHES = {
+    _PKCS1 + bytes([last]): algorithm for last, algorithm in zip((11, 12, 13, 14, 5), _HASHES, strict=True)
 }
-_PSS_HASHES = {_SHA2 + bytes([last]): one for last, one in enumerate(_HASHES[:4], 1)}
+_ECDSA_HASHES = {
+    _X962 + b"\x04" + bytes(last): algorithm
+    for last, algorithm in zip(((3, 2), (3, 3), (3, 4), (3, 1), (1,)), _HASHES, strict=True)
+}
+_PSS_HASHES = {_SHA2 + bytes([last]): algorithm for last, algorithm in enumerate(_HASHES[:4], 1)}
 
 PublicKey = rsa.RSAPublicKey | ec.EllipticCurvePublicKey | ed25519.Ed25519PublicKey
 

@@ -69,7 +69,7 @@ def check_syntax(certificate: der.Certificate) -> None:
             raise ValueError("it names two different algorithms for its signature")
         check_key_encoding(certificate)
         _check_names(certificate)
-        if len({one.oid for one in certificate.extensions}) < len(certificate.extensions):
+        if len({extension.oid for extension in certificate.extensions}) < len(certificate.extensions):
             raise ValueError("an extension is repeated")
         for extension in certificate.extensions:
             _check_extension(extension)
@@ -85,14 +85,14 @@ def check_critical_extensions(certificate: der.Certificate) -> None:
         known.add(der.ALTERNATIVE_NAME_OID)
     if all(kind in KINDS for group in read_constraints(certificate) for kind, _ in group):
         known.add(NAME_CONSTRAINTS_OID)
-    if any(one.is_critical and one.oid not in known for one in certificate.extensions):
+    if any(extension.is_critical and extension.oid not in known for extension in certificate.extensions):
         raise BadCertificate(f"certificate {certificate} has a critical extension that is not supported")
 
 
 def _check_encoding(data: bytes, depth: int = _DEPTH_MAX) -> None:
     """Raise `ValueError` for encodings that are valid BER but not valid DER."""
     elements = der.decode_elements(data)
-    if sum(len(der.encode_element(*one)) for one in elements) != len(data):
+    if sum(len(der.encode_element(*element)) for element in elements) != len(data):
         raise ValueError("a length is not in DER")
     for tag, content in elements:
         if tag == der.BOOLEAN and content not in (b"\0", b"\xff"):
@@ -141,7 +141,11 @@ def _check_extension(extension: der.Extension) -> None:
     (tag, content), *_ = der.decode_elements(extension.value)
     _check_encoding(extension.value, depth=2)
     items = der.decode_elements(content) if tag == der.SEQUENCE else []
-    if tag != wanted or any(item_tag not in (None, one) for one, _ in items) or not _has_fields(oid, items):
+    if (
+        tag != wanted
+        or any(item_tag not in (None, found_tag) for found_tag, _ in items)
+        or not _has_fields(oid, items)
+    ):
         raise ValueError(f"the extension with the identifier {oid.hex()} is invalid")
     if oid == der.EXTENDED_KEY_USAGE:
         for _, usage in items:

@@ -155,9 +155,9 @@ class Tunnel:
         except OSError as error:
             self.failure = _reason(error)
         finally:
-            for one in writers:
-                one.transport.abort()
-                self._writers.discard(one)
+            for stream_writer in writers:
+                stream_writer.transport.abort()
+                self._writers.discard(stream_writer)
 
     async def _copy(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Copy until EOF or an error, then close `writer`, which also ends the opposite direction."""

@@ -73,7 +73,9 @@ class Verifier:
         """Verify a certificate chain. For a cached chain, only the validity periods are rechecked."""
         time = now()
         known = self._verified.get(chain)
-        if known is not None and all(one.not_before <= time <= one.not_after for one in known.path):
+        if known is not None and all(
+            certificate.not_before <= time <= certificate.not_after for certificate in known.path
+        ):
             return known
         if len(chain) > CHAIN_LENGTH_MAX or sum(map(len, chain)) > CHAIN_BYTES_MAX:
             raise BadCertificate("the certificate chain is too long")
@@ -82,7 +84,7 @@ class Verifier:
         self._refuse_if_strict(verified.flaws)
         # The sender is not authenticated yet. Do not cache padded chains, which could exhaust memory.
         is_padded = len(sent) > len(verified.path) + 1 or any(
-            one not in verified.path and one not in self._trusted for one in sent
+            certificate not in verified.path and certificate not in self._trusted for certificate in sent
         )
         return verified if is_padded else self._remember(chain, verified)
 
@@ -117,10 +119,10 @@ class Verifier:
                 f"client certificate authentication failed: the common name {name!r} is not among "
                 f"the allowed ones ({', '.join(setup.allowed_common_names)})"
             )
-        if not setup.allowed_hosts or any(has_name(leaf.data, one) for one in setup.allowed_hosts):
+        if not setup.allowed_hosts or any(has_name(leaf.data, host) for host in setup.allowed_hosts):
             return
         dotted = (
-            one for one in setup.allowed_hosts if not is_address(one) and has_name(leaf.data, one + ".")
+            host for host in setup.allowed_hosts if not is_address(host) and has_name(leaf.data, host + ".")
         )
         host = next(dotted, None)
         if host is None:

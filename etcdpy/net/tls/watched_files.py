@@ -105,7 +105,7 @@ class WatchedFiles:
         """Read the files if they have changed, or could not be read the last time."""
         stamps = file_stamps(self._paths)
         last = self._version
-        if stamps == last.stamps and all(isinstance(one.data, bytes) for one in last.contents):
+        if stamps == last.stamps and all(isinstance(file.data, bytes) for file in last.contents):
             return last
         return _Version(stamps, tuple(FileContent.read(path, self._bytes_max) for path in self._paths))
 

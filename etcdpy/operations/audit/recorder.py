@@ -75,7 +75,7 @@ class Recorder:
         self._heads = Heads(config.name)
         self._skipped_users = frozenset(filter(None, config.audit_log_skip_users))
         prefixes = filter(None, config.audit_log_skip_prefixes)
-        self._skipped_prefixes = [one.encode("utf-8", "surrogateescape") for one in prefixes]
+        self._skipped_prefixes = [prefix.encode("utf-8", "surrogateescape") for prefix in prefixes]
         self._callers: dict[str, Caller] = {}
         self._queued_bytes = 0
         self._reported_lines = 0

@@ -133,7 +133,7 @@ class Archive:
         periods = [*uncertain_times, *(previous.uncertain_times if previous else ())]
         for mark, stored in zip(marks, raised, strict=True):
             ahead_ns = stored.time_ns - mark.time_ns
-            if ahead_ns > CLOCK_SKEW_NS_MAX and not any(one.has(stored.time_ns) for one in periods):
+            if ahead_ns > CLOCK_SKEW_NS_MAX and not any(period.has(stored.time_ns) for period in periods):
                 # A clock was ahead by about `ahead_ns`, for an unknown time.
                 periods.append(Period(max(mark.time_ns - ahead_ns, 0), stored.time_ns))
         header = SegmentHeader(
@@ -411,11 +411,11 @@ class _FileWriter:
 def merge_periods(periods: Iterable[Period]) -> tuple[Period, ...]:
     """Merge overlapping periods, then merge the oldest ones until at most `PERIODS_MAX` remain."""
     merged: list[Period] = []
-    for one in sorted(periods):
-        if merged and one.first_ns <= merged[-1].last_ns:
-            merged[-1] = Period(merged[-1].first_ns, max(merged[-1].last_ns, one.last_ns))
+    for period in sorted(periods):
+        if merged and period.first_ns <= merged[-1].last_ns:
+            merged[-1] = Period(merged[-1].first_ns, max(merged[-1].last_ns, period.last_ns))
         else:
-            merged.append(one)
+            merged.append(period)
     while len(merged) > PERIODS_MAX:
         merged[:2] = [Period(merged[0].first_ns, merged[1].last_ns)]
     return tuple(merged)

@@ -92,5 +92,7 @@ class Authors:
     def _member_of(self, entry: Entry) -> str:
         number = request_id(entry.data)
         members = self._state.membership.members
-        found = [one for one in members if number and one.id & _MEMBER_MASK == number >> _MEMBER_SHIFT]
+        found = [
+            member for member in members if number and member.id & _MEMBER_MASK == number >> _MEMBER_SHIFT
+        ]
         return (found[0].name or f"{found[0].id:x}") if len(found) == 1 else ""

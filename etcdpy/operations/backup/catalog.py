@@ -65,8 +65,8 @@ class Catalog:
     def __init__(self, archive: Archive, progress: ShowProgress = no_progress) -> None:
         self.archive = archive
         found = [TimelineCatalog(archive, timeline_id, progress) for timeline_id in archive.timeline_ids()]
-        found = [one for one in found if not one.is_claim]
-        self.timelines = sorted(found, key=lambda one: one.timeline.created_ns)
+        found = [listed for listed in found if not listed.is_claim]
+        self.timelines = sorted(found, key=lambda listed: listed.timeline.created_ns)
 
     def choose_timeline(self, timeline_id: str | None = None) -> TimelineCatalog:
         """Return the timeline with this id, or `LATEST`; by default, the only non-empty one.
@@ -81,20 +81,20 @@ class Catalog:
             found = [] if doubt else self.timelines[-1:]
             problem = f"the latest timeline of {url} {doubt}; choose one with --timeline=ID"
         elif timeline_id is not None:
-            found = [one for one in self.timelines if one.id == timeline_id.strip().lower()]
+            found = [listed for listed in self.timelines if listed.id == timeline_id.strip().lower()]
             problem = f"{url} has no timeline {timeline_id!r}"
         else:
-            found = [one for one in self.timelines if not one.is_empty]
+            found = [listed for listed in self.timelines if not listed.is_empty]
             problem = (
                 f"{url} has several timelines; choose one with --timeline" if found else f"{url} has no base"
             )
         if len(found) != 1:
-            raise NotRestorableError("\n".join([problem, *(one.describe() for one in self.timelines)]))
+            raise NotRestorableError("\n".join([problem, *(listed.describe() for listed in self.timelines)]))
         return found[0]
 
     def highest_revision(self) -> int:
         """Return the highest revision in the readable files of all timelines."""
-        return max((one.highest_revision() for one in self.timelines), default=0)
+        return max((listed.highest_revision() for listed in self.timelines), default=0)
 
     def _advice_on_url(self) -> str:
         if {"base", "log"} <= set(self.archive.store.folders()):
@@ -181,14 +181,16 @@ class TimelineCatalog:
         last = self.log.last_header()
         following = self.log.covering(index + 1)
         for header in filter(None, (last, following)):
-            if any(one.has(time_ns) for one in header.uncertain_times):
+            if any(period.has(time_ns) for period in header.uncertain_times):
                 return True
         if following is None or following.accounts_index is not None:
             return False
         # Release 0.1 does not record uncertain periods, but a clock that was set back leaves successive
         # writes with identical timestamps.
         further = self.log.covering(following.last_index + 1)
-        marks = [one for one in (*following.marks, *(further.marks if further else ())) if one.index > index]
+        marks = [
+            later for later in (*following.marks, *(further.marks if further else ())) if later.index > index
+        ]
         return any(a.time_ns == b.time_ns and a.revision < b.revision for a, b in pairwise(marks))
 
     def mixing_warnings(self) -> list[str]:
@@ -218,12 +220,14 @@ class TimelineCatalog:
             self.log.exclude(int(last), error)
             return
         self._problems.setdefault(error.name, error)
-        self.bases = [one for one in self.bases if error.name not in (one.name, *map(one.name_of, one.files))]
+        self.bases = [
+            base for base in self.bases if error.name not in (base.name, *map(base.name_of, base.files))
+        ]
 
     def newest(self) -> Mark | None:
         """Return the last moment in a readable file, restorable or not; see `ArchivedLog.last_header`."""
         header = self.log.last_header()
-        marks = [*(header.marks[-1:] if header else ()), *(one.mark for one in self.bases[-1:])]
+        marks = [*(header.marks[-1:] if header else ()), *(base.mark for base in self.bases[-1:])]
         return max(marks, key=lambda mark: mark.index, default=None)
 
     def with_exact_end(self) -> TimelineCatalog:
@@ -244,7 +248,7 @@ class TimelineCatalog:
 
     def gap_reason(self, last_index: int) -> str | None:
         """Return why the members did not continue the log after an index, or None if a file was lost."""
-        later = [one for one in self.bases if one.index > last_index]
+        later = [base for base in self.bases if base.index > last_index]
         for base in later:
             if base.gap is not None and base.gap.after_index <= last_index:
                 return base.gap.reason
@@ -287,7 +291,7 @@ class TimelineCatalog:
         for base in self.bases:
             if not spans or spans[-1].last.index < base.index:
                 last = self.log.reach(base.mark)
-                last = next((one.mark for one in self.bases if one.index == last.index), last)
+                last = next((base.mark for base in self.bases if base.index == last.index), last)
                 spans.append(Span(base.mark, last, self._end_reason(last.index)))
         return spans
 
@@ -314,11 +318,11 @@ class TimelineCatalog:
         return decision.choose_newest(self.bases, self.log.scan(), self._listed_index_max)
 
     def _choose_revision(self, revision: int) -> Choice | Refusal | None:
-        base = next((one for one in reversed(self.bases) if one.revision <= revision), None)
+        base = next((base for base in reversed(self.bases) if base.revision <= revision), None)
         if base is None:
             return None
         if not self.log.is_scanned:
-            found = self.log.search(lambda one: one.revision_before <= revision, base.index)
+            found = self.log.search(lambda header: header.revision_before <= revision, base.index)
             choice = decision.choose_revision(base, [found] if found else [], revision)
             if choice is not None and self._is_reached(choice) and not self.log.is_scanned:
                 return choice
@@ -328,8 +332,8 @@ class TimelineCatalog:
     def _choose_time(self, time_ns: int, cluster_revision: int | None) -> Choice | Refusal | None:
         log = self.log
         if not log.is_scanned:
-            after_index = max((one.index for one in self.bases if one.time_ns <= time_ns), default=0)
-            found = log.search(lambda one: one.first_time_ns <= time_ns, after_index)
+            after_index = max((base.index for base in self.bases if base.time_ns <= time_ns), default=0)
+            found = log.search(lambda header: header.first_time_ns <= time_ns, after_index)
             choice = self._choose_mark([found] if found else [], time_ns)
             is_settled = choice is None or self._passes(choice, cluster_revision)
             # Overlapping segments have the times of different members, and either can have the better mark.
@@ -381,9 +385,9 @@ class TimelineCatalog:
         """Return whether a write with an unknown time lies between `mark` and the next exact mark."""
         index = mark.index
         while header := self.log.covering(index + 1):
-            for one in header.marks:
-                if one.index > index and (not one.is_approximate or one.revision > mark.revision):
-                    return one.is_approximate
+            for later in header.marks:
+                if later.index > index and (not later.is_approximate or later.revision > mark.revision):
+                    return later.is_approximate
             index = header.last_index
         return False
 
@@ -477,7 +481,7 @@ def doubt_about_latest(timelines: Sequence[TimelineCatalog]) -> str:
     *earlier, latest = timelines
     if latest.is_empty:
         return "has no base"
-    earlier = [one for one in earlier if not one.is_empty]
+    earlier = [listed for listed in earlier if not listed.is_empty]
     if earlier and not latest.timeline.parent:
         return "continues no other one, so its cluster may have been bootstrapped on empty volumes"
     for other in earlier:

@@ -77,23 +77,25 @@ def choose_newest(bases: Sequence[BaseManifest], log: LogMap, listed_index_max: 
 def choose_revision(base: BaseManifest, segments: Iterable[Segment], revision: int) -> Choice | None:
     """Choose the segment in which a revision ends. The caller checks the chain from the base to it."""
     found = [
-        one
-        for one in segments
-        if one.revision_before <= revision <= one.end.revision and one.end.index > base.index
+        segment
+        for segment in segments
+        if segment.revision_before <= revision <= segment.end.revision and segment.end.index > base.index
     ]
     if not found:
         return Choice(base, revision, base.index) if base.revision == revision else None
-    last = max(found, key=lambda one: (one.end.revision > revision, one.first_index))
+    last = max(found, key=lambda segment: (segment.end.revision > revision, segment.first_index))
     return Choice(base, revision, last.end.index)
 
 
 def choose_time(bases: Sequence[BaseManifest], marks: Iterable[Mark], time_ns: int) -> Choice | None:
     """Choose the last mark up to a time, and the base before it. The caller checks the chain between them."""
-    reached = [one for one in (*(base.mark for base in bases), *marks) if one.time_ns <= time_ns]
+    reached = [
+        candidate for candidate in (*(base.mark for base in bases), *marks) if candidate.time_ns <= time_ns
+    ]
     if not reached:
         return None
     mark = later_mark(*reached)
-    base = next((one for one in reversed(bases) if one.index <= mark.index), None)
+    base = next((base for base in reversed(bases) if base.index <= mark.index), None)
     return None if base is None else Choice(base, mark.revision, mark.index, mark)
 
 
@@ -105,14 +107,21 @@ def explain_hole(bases: Sequence[BaseManifest], log: LogMap, index: int) -> Refu
         return Refusal(damaged.first_index)
     if (undelivered := undelivered_overlap(bases, log, index)) is not None:
         return Refusal(undelivered)
-    nearest = max((one for one in log.errors if one < index), default=index)
+    nearest = max((first_index for first_index in log.errors if first_index < index), default=index)
     readable = log.following(nearest - 1)
     return Refusal(nearest if readable is None or readable.first_index > index else index)
 
 
 def undelivered_overlap(bases: Sequence[BaseManifest], log: LogMap, index_max: int) -> int | None:
     """Return the first segment up to `index_max` that the store did not deliver, and that may overlap."""
-    return next((one for one in log.undelivered if one <= index_max and _may_overlap(bases, log, one)), None)
+    return next(
+        (
+            first_index
+            for first_index in log.undelivered
+            if first_index <= index_max and _may_overlap(bases, log, first_index)
+        ),
+        None,
+    )
 
 
 def _may_overlap(bases: Sequence[BaseManifest], log: LogMap, first_index: int) -> bool:
@@ -137,7 +146,7 @@ def is_same_history(
         return True
     # A slow member may re-upload pruned segments, with different boundaries and digests.
     may_be_replaced = bool(bases) and previous.end.index < bases[0].index
-    is_linked = segment.previous_digest in ("", previous.digest, *(one.digest for one in others))
+    is_linked = segment.previous_digest in ("", previous.digest, *(other.digest for other in others))
     return (is_linked or may_be_replaced) and segment.revision_before == previous.end.revision
 
 

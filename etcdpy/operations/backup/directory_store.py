@@ -64,18 +64,18 @@ class DirectoryStore:
                 raise MissingError(name) from None
 
     def files(self, folder: str, after: str = "") -> Iterator[str]:
-        return (one.name for one in self._entries(self._root / folder) if one.name > after)
+        return (entry.name for entry in self._entries(self._root / folder) if entry.name > after)
 
     def sizes(self, folder: str, after: str = "") -> Iterator[tuple[str, int]]:
         with _explained("list", self._root / folder):
-            for one in self._entries(self._root / folder):
+            for entry in self._entries(self._root / folder):
                 with suppress(FileNotFoundError):  # it was deleted after the listing
-                    if one.name > after:
-                        yield one.name, one.stat().st_size
+                    if entry.name > after:
+                        yield entry.name, entry.stat().st_size
 
     def folders(self) -> list[str]:
         with _explained("list", self._root):
-            return [one.name for one in self._entries(self._root) if one.is_dir()]
+            return [entry.name for entry in self._entries(self._root) if entry.is_dir()]
 
     def delete(self, name: str) -> None:
         path = self._root / name

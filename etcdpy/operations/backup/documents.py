@@ -74,7 +74,7 @@ def _build(kind: Any, value: Any) -> Any:
     if isinstance(kind, types.UnionType):
         return None if value is None else _build(typing.get_args(kind)[0], value)
     if isinstance(value, list) and typing.get_origin(kind) is tuple:
-        return tuple(_build(kind.__args__[0], one) for one in value)
+        return tuple(_build(kind.__args__[0], element) for element in value)
     if isinstance(value, dict) and isinstance(kind, type) and dataclasses.is_dataclass(kind):
         return kind(**{name: _build(hint, value[name]) for name, hint in _hints(kind) if name in value})
     raise TypeError(f"found {type(value).__name__} instead of {kind.__name__}")

@@ -222,7 +222,7 @@ def recorded_retention_s(last_segment: SegmentHeader | None, newest_base: BaseMa
     """Return the retention that the two files most recently recorded; 0 if neither records it."""
     found = [(last_segment.last_index, last_segment.retention_s)] if last_segment else []
     found += [(newest_base.index, newest_base.retention_s)] if newest_base else []
-    return max((one for one in found if one[1]), default=(0, 0))[1]
+    return max((candidate for candidate in found if candidate[1]), default=(0, 0))[1]
 
 
 def request_id(data: bytes) -> int:

@@ -153,7 +153,7 @@ class ArchivedLog:
         log = self.scan()
         if log.undelivered and log.following(log.undelivered[-1]) is None:
             raise self.error_of(log.undelivered[-1])
-        last = max(reversed(log.segments), key=lambda one: one.end.index, default=None)
+        last = max(reversed(log.segments), key=lambda segment: segment.end.index, default=None)
         return None if last is None else self.header(last.first_index)
 
     def reach(self, start: Mark) -> Mark:
@@ -207,7 +207,9 @@ class ArchivedLog:
 
     def headers(self, after_index: int, last_index: int) -> Iterator[SegmentHeader]:
         """Yield the headers of the segments in a range, checking their sizes. Raises DamagedError."""
-        found = self._follow(lambda one: (self._check_header(one), b""), lambda _: 0, after_index, last_index)
+        found = self._follow(
+            lambda header: (self._check_header(header), b""), lambda _: 0, after_index, last_index
+        )
         return (header for header, _ in found)
 
     def exclude_foreign(self) -> None:
@@ -303,7 +305,9 @@ class ArchivedLog:
         # A member may have pruned since the listing.
         oldest = min(self._archive.base_indexes(self._id), default=0)
         pruned = {index for index in missing if index < oldest}
-        return LogMap(log.segments, {index: one for index, one in log.errors.items() if index not in pruned})
+        return LogMap(
+            log.segments, {index: error for index, error in log.errors.items() if index not in pruned}
+        )
 
     def _name(self, first_index: int) -> str:
         return names.segment_name(self._id, first_index)

@@ -58,10 +58,12 @@ class LogMap:
     def __init__(self, segments: Iterable[Segment], errors: Mapping[int, BackupError]) -> None:
         self.segments: Final = tuple(sorted(segments))
         self.errors: Final[Mapping[int, BackupError]] = dict(sorted(errors.items()))
-        self.usable: Final = tuple(one for one in self.segments if one.first_index not in errors)
-        self.undelivered: Final = tuple(one for one in self.errors if isinstance(errors[one], StoreError))
+        self.usable: Final = tuple(segment for segment in self.segments if segment.first_index not in errors)
+        self.undelivered: Final = tuple(
+            first_index for first_index in self.errors if isinstance(errors[first_index], StoreError)
+        )
         # For each position in `segments`, the highest index in the segments up to that position.
-        self._highest: Final = tuple(accumulate((one.end.index for one in self.segments), max))
+        self._highest: Final = tuple(accumulate((segment.end.index for segment in self.segments), max))
         self._runs: Final = _unbroken_runs(self.usable)
 
     def containing(self, index: int) -> Iterator[Segment]:
@@ -74,7 +76,9 @@ class LogMap:
 
     def covering(self, index: int) -> Segment | None:
         """Return the usable segment from which entry `index` is read."""
-        return next((one for one in self.containing(index) if one.first_index not in self.errors), None)
+        return next(
+            (segment for segment in self.containing(index) if segment.first_index not in self.errors), None
+        )
 
     def following(self, index: int) -> Segment | None:
         """Return the first segment with a readable header that begins after `index`."""

@@ -100,12 +100,12 @@ def _choose_revision(timeline: TimelineCatalog, revision: int) -> Choice:
         header = timeline.log.covering(before.last_index)
         if header is not None and header.revision_after >= revision:
             return Choice(before.base, revision, header.last_index)
-    base = next((one for one in timeline.bases if one.revision == revision), None)
+    base = next((base for base in timeline.bases if base.revision == revision), None)
     return timeline.choose(revision=revision) if base is None else Choice(base, revision, base.index)
 
 
 def _choose_index(timeline: TimelineCatalog, index: int, revision: int) -> Choice:
-    base = next((one for one in reversed(timeline.bases) if one.index <= index), None)
+    base = next((base for base in reversed(timeline.bases) if base.index <= index), None)
     if base is not None:
         with suppress(DamagedError):
             if base.index < index:

@@ -135,10 +135,10 @@ class ObjectStore:
             for page in self._store.list(
                 folder, offset=f"{folder}/{after}" if after else None, chunk_size=1000
             ):
-                for one in page:
-                    parent, _, last = one["path"].rpartition("/")
+                for listed in page:
+                    parent, _, last = listed["path"].rpartition("/")
                     if parent == folder and last > after:
-                        yield last, one["size"]
+                        yield last, listed["size"]
 
     def folders(self) -> list[str]:
         with _explained(f"cannot list {self.url}"):

@@ -127,7 +127,7 @@ def apply_segment(
         raise DamagedError(header.name, f"has an entry that this release cannot read. {origin}") from error
     index = state.backend.consistent_index
     revision = state.store.revision
-    mark = next(one for one in header.marks if one.index >= index)
+    mark = next(mark for mark in header.marks if mark.index >= index)
     if revision > mark.revision or (revision < mark.revision and mark.index == index):
         problem = f"gives revision {revision} in a replay, but the member had {mark.revision}. {origin}"
         raise DamagedError(header.name, problem)

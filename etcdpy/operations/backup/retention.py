@@ -101,7 +101,10 @@ def _read_ends(
     """Return the last index of each undamaged segment that begins up to a base, by first index."""
     log = catalog.log
     archive = catalog.archive
-    keys = {one: (names.segment_name(catalog.id, one), log.size_of(one)) for one in log.listed(0, base.index)}
+    keys = {
+        first_index: (names.segment_name(catalog.id, first_index), log.size_of(first_index))
+        for first_index in log.listed(0, base.index)
+    }
     if not known.keys() <= set(keys.values()):
         known.clear()  # after pruning, a slow member can upload other entries under the same name
     unread = [index for index, key in keys.items() if key not in known]

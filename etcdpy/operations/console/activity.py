@@ -80,9 +80,12 @@ class Activity:
     def _totals(self) -> _Totals:
         histograms = self._member.metrics.requests.histograms
         return _Totals(
-            sum(one.count for (kind, _), one in histograms.items() if kind in READS),
-            sum(one.sum for one in histograms.values()),
-            [sum(counts) for counts in zip(*(one.counts for one in histograms.values()), strict=True)]
+            sum(histogram.count for (kind, _), histogram in histograms.items() if kind in READS),
+            sum(histogram.sum for histogram in histograms.values()),
+            [
+                sum(counts)
+                for counts in zip(*(histogram.counts for histogram in histograms.values()), strict=True)
+            ]
             or [0] * (len(REQUEST_BOUNDS) + 1),
         )
 

@@ -118,7 +118,7 @@ class LocalSource:
         result = self._wait_for(applied)
         if result.error is not None:
             status = to_rpc_error(result.error)
-            code = next(one for one in grpc.StatusCode if one.value[0] == status.code)
+            code = next(code for code in grpc.StatusCode if code.value[0] == status.code)
             raise error_from_status(code, status.message)
         return b"" if result.response is None else result.response.SerializeToString()
 

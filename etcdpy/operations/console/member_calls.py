@@ -63,7 +63,9 @@ class MemberCalls:
         """
         if method not in METHODS:
             raise RpcError(Code.NOT_FOUND, "Not Found")
-        urls = next((one.clientURLs for one in self._member.member_list() if str(one.ID) == member_id), None)
+        urls = next(
+            (member.clientURLs for member in self._member.member_list() if str(member.ID) == member_id), None
+        )
         if urls is None:
             raise RpcError(Code.NOT_FOUND, "etcdserver: member not found")
         await asyncio.to_thread(import_module, "etcdpy.client.transport.async_transport")

@@ -29,7 +29,7 @@ ATTEMPTS_MAX: Final = 3
 
 def read_accounts(visits: list[Visit], timeout_s: float) -> dict[Visit, Accounts | str]:
     """Return what the members that commit writes had at one moment, or why a member has not sent it."""
-    visits = [one for one in visits if one.contact.write and not one.contact.write.error]
+    visits = [visit for visit in visits if visit.contact.write and not visit.contact.write.error]
     if len(visits) < 2:
         return {}
     deadline = time.monotonic() + timeout_s
@@ -83,7 +83,12 @@ def _all_facts(visit: Visit) -> Facts:
         yield f'user "{name}"', frozenset(user.roles)
     for name in filter(_is_exact, source.call(rpcs.ROLE_LIST, pb.AuthRoleListRequest(), token).roles):
         role = source.call(rpcs.ROLE_GET, pb.AuthRoleGetRequest(role=name), token)
-        yield f'role "{name}"', frozenset((one.permType, one.key, one.range_end) for one in role.perm)
+        yield (
+            f'role "{name}"',
+            frozenset(
+                (permission.permType, permission.key, permission.range_end) for permission in role.perm
+            ),
+        )
 
 
 def _is_exact(name: str) -> bool:

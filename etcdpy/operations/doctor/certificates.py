@@ -92,4 +92,7 @@ def bad_dates(chain: Iterable[der.Certificate]) -> str:
 
 
 def _observed(certificates: Iterable[der.Certificate]) -> tuple[Certificate, ...]:
-    return tuple(Certificate(der.name_text(one.subject), one.not_after.timestamp()) for one in certificates)
+    return tuple(
+        Certificate(der.name_text(certificate.subject), certificate.not_after.timestamp())
+        for certificate in certificates
+    )

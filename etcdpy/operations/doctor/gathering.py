@@ -57,8 +57,8 @@ def may_receive_token(url: str, given_urls: Sequence[str]) -> bool:
     """Return whether an advertised URL protects a token as well as some endpoint that the user gave."""
     if url.startswith(("https:", "unixs:")):
         return True
-    plain = [one for one in given_urls if not one.startswith(("https:", "unixs:"))]
-    return any(is_local(one) == is_local(url) for one in plain)
+    plain = [given_url for given_url in given_urls if not given_url.startswith(("https:", "unixs:"))]
+    return any(is_local(given_url) == is_local(url) for given_url in plain)
 
 
 class _Examination:
@@ -75,15 +75,17 @@ class _Examination:
         self._token = ""
 
     def run(self, local: Source | None) -> Observations:
-        sources = [local] if local else [self._open(one) for one in self._access.settings.endpoints]
-        self._given = threads.map_at_once(_connect, {one.url: one for one in sources}.values())
+        sources = [local] if local else [self._open(endpoint) for endpoint in self._access.settings.endpoints]
+        self._given = threads.map_at_once(_connect, {source.url: source for source in sources}.values())
         connected = [visit for visit in self._given if visit.source is not None]
-        shown = threads.map_at_once(lambda one: one.source and one.source.is_auth_enabled(), connected)
+        shown = threads.map_at_once(lambda visit: visit.source and visit.source.is_auth_enabled(), connected)
         needs_login = True in shown or any(visit.contact.refusal in AUTH_ERRORS for visit in connected)
         login_failure = self._log_in(connected) if needs_login else None
         self._own = _of_main_cluster(connected)
         self._token = next((visit.token for visit in self._own if visit.contact.status), self._token)
-        self._cluster_id = next((s.header.cluster_id for one in self._own if (s := one.contact.status)), 0)
+        self._cluster_id = next(
+            (s.header.cluster_id for visit in self._own if (s := visit.contact.status)), 0
+        )
         problem = _list_members(self._own)
         listed = _best_list(self._own)
         peer_ports = threads.start(self._inspect_all_peer_ports, listed)
@@ -95,9 +97,11 @@ class _Examination:
             listed = _best_list(self._own) or listed
             self._examine(listed)
         add_hidden_dials(self._own)
-        if any((clock := one.contact.clock) and not clock.least_s <= 0 <= clock.most_s for one in self._own):
+        if any(
+            (clock := visit.contact.clock) and not clock.least_s <= 0 <= clock.most_s for visit in self._own
+        ):
             threads.map_at_once(Visit.measure_clock, self._own)
-        present = [visit for one in listed if (visit := self._found[one.ID])] or self._own
+        present = [visit for member in listed if (visit := self._found[member.ID])] or self._own
         if self._access.hash_timeout_s is None or self._access.hashes_only_if_cheap:
             hashes, hash_problem = hash_if_cheap(present, is_allowed=self._access.hashes_only_if_cheap)
         else:
@@ -108,13 +112,17 @@ class _Examination:
         if self._access.hash_timeout_s is not None and not self._access.hashes_only_if_cheap:
             self._accounts = read_accounts(present, self._access.hash_timeout_s)
         members = threads.map_at_once(
-            lambda one: self._member(one, peer_ports.result().get(one.ID, {}), hashes), listed
+            lambda member: self._member(member, peer_ports.result().get(member.ID, {}), hashes), listed
         ) or _responding_members(present, hashes)
         tls = self._access.settings.tls
         return Observations(
             now=unix_s(),
             endpoints=tuple(visit.contact for visit in self._given),
-            members=tuple(sorted(members, key=lambda one: (not one.name, len(one.name), one.name, one.id))),
+            members=tuple(
+                sorted(
+                    members, key=lambda member: (not member.name, len(member.name), member.name, member.id)
+                )
+            ),
             cluster_id=self._cluster_id,
             member_list_problem=problem,
             hash_problem=hash_problem,
@@ -128,9 +136,13 @@ class _Examination:
     def _examine(self, listed: Sequence[pb.Member]) -> int:
         """Find and examine newly listed members. Return the highest commit index seen beforehand."""
         new = [member for member in listed if member.ID not in self._found]
-        self._found.update(zip((one.ID for one in new), threads.map_at_once(self._find, new), strict=True))
+        self._found.update(
+            zip((member.ID for member in new), threads.map_at_once(self._find, new), strict=True)
+        )
         self._own = list(dict.fromkeys([*self._own, *filter(None, self._found.values())]))
-        committed = max((one.contact.status.raftIndex for one in self._own if one.contact.status), default=0)
+        committed = max(
+            (visit.contact.status.raftIndex for visit in self._own if visit.contact.status), default=0
+        )
         threads.map_at_once(Visit.examine, [visit for visit in self._own if not visit.is_examined])
         return committed
 
@@ -139,7 +151,7 @@ class _Examination:
 
     def _log_in(self, connected: list[Visit]) -> Failure | None:
         """Log in, and fetch the statuses with the token. The password is sent only to the given endpoints."""
-        settings = replace(self._access.settings, endpoints=tuple(one.contact.url for one in connected))
+        settings = replace(self._access.settings, endpoints=tuple(visit.contact.url for visit in connected))
         try:
             self._token = _fetch_token(settings)
         except AuthFailed:
@@ -174,7 +186,11 @@ class _Examination:
             if visit.contact.member_id == member.ID:
                 return visit
         visits = threads.map_at_once(lambda url: self._visit(url, member), member.clientURLs)
-        return min(visits, key=lambda one: (one.contact.status is None, one.source is None), default=None)
+        return min(
+            visits,
+            key=lambda candidate: (candidate.contact.status is None, candidate.source is None),
+            default=None,
+        )
 
     def _visit(self, url: str, member: pb.Member) -> Visit:
         """Connect to an advertised URL, and send the token only if that is safe."""
@@ -183,7 +199,7 @@ class _Examination:
             source = self._open(url)
         except BadEndpoint:
             return _wrong_url(hide_in_setting(url), "it is not valid")
-        visit = next((one for one in self._given if one.contact.url == source.url), None)
+        visit = next((candidate for candidate in self._given if candidate.contact.url == source.url), None)
         if visit is None:
             if is_local(source.url) and not any(map(is_local, given_urls)):
                 return _wrong_url(source.url, "it is local to the member's machine")
@@ -240,7 +256,7 @@ class _Examination:
 
     def _inspect_all_peer_ports(self, listed: Sequence[pb.Member]) -> dict[int, dict[str, TlsPort | None]]:
         ports = threads.map_at_once(self._inspect_peer_ports, listed)
-        return {member.ID: one for member, one in zip(listed, ports, strict=True)}
+        return {member.ID: port for member, port in zip(listed, ports, strict=True)}
 
     def _inspect_peer_ports(self, member: pb.Member) -> dict[str, TlsPort | None]:
         """Read the certificates of a member's peer ports, without presenting the client's certificate."""
@@ -274,40 +290,42 @@ def _wrong_url(url: str, detail: str, other_cluster_id: int = 0) -> Visit:
 
 def _of_main_cluster(visits: list[Visit]) -> list[Visit]:
     """Return the visits to the cluster that has the most endpoints. On a tie, the first cluster wins."""
-    ids = {one: one.contact.status.header.cluster_id for one in visits if one.contact.status}
+    ids = {visit: visit.contact.status.header.cluster_id for visit in visits if visit.contact.status}
     main = max(ids.values(), key=list(ids.values()).count, default=0)
     return [visit for visit in visits if ids.get(visit, main) == main]
 
 
 def _list_members(connected: list[Visit]) -> str:
     """Fetch the member list from each voter, or else from read replicas. Return the reason if all fail."""
-    voters = [one for one in connected if one.contact.status and not one.contact.status.isLearner]
-    asked = voters or [one for one in connected if one.contact.status]
+    voters = [visit for visit in connected if visit.contact.status and not visit.contact.status.isLearner]
+    asked = voters or [visit for visit in connected if visit.contact.status]
     if not asked:
-        return next((one.contact.refusal for one in connected), "there is no connection")
+        return next((visit.contact.refusal for visit in connected), "there is no connection")
     problems = threads.map_at_once(Visit.list_members, asked)
     return problems[0] if all(problems) else ""
 
 
 def _best_list(visits: list[Visit]) -> tuple[pb.Member, ...]:
     """Return the member list that most members confirmed, or else the list with the highest applied index."""
-    contacts = [one.contact for one in visits if one.contact.lists_itself]
-    views = [one.view for one in contacts if one.is_confirmed]
+    contacts = [visit.contact for visit in visits if visit.contact.lists_itself]
+    views = [contact.view for contact in contacts if contact.is_confirmed]
 
     def rank(contact: Contact) -> tuple[int, int, int]:
         assert contact.status is not None
         votes = views.count(contact.view) if contact.is_confirmed else 0
         return votes, len(contact.listed) if votes else 0, contact.status.raftAppliedIndex
 
-    return max((one for one in contacts if one.status), key=rank, default=Contact(url="")).listed
+    return max((contact for contact in contacts if contact.status), key=rank, default=Contact(url="")).listed
 
 
 def _is_consistent(visits: list[Visit]) -> bool:
     """Return whether all members that confirmed a read have the same view and are connected to each other."""
-    confirmed = [one.contact for one in visits if one.contact.is_confirmed]
+    confirmed = [visit.contact for visit in visits if visit.contact.is_confirmed]
     ids = {contact.member_id for contact in confirmed}
     return len({contact.view for contact in confirmed}) <= 1 and all(
-        ids <= {one.member_id, *one.metrics.connected_peers} for one in confirmed if one.metrics
+        ids <= {contact.member_id, *contact.metrics.connected_peers}
+        for contact in confirmed
+        if contact.metrics
     )
 
 

@@ -37,7 +37,9 @@ def add_hidden_dials(visits: list[Visit]) -> None:
     This sleeps between samples, but only if an etcd member and a peer both report their link as lost.
     """
     after = {visit: visit.contact.metrics for visit in visits if visit.contact.metrics}
-    dials = [(one, peer) for one, peer in permutations(after, 2) if _may_be_hidden(after[one], after[peer])]
+    dials = [
+        (visit, peer) for visit, peer in permutations(after, 2) if _may_be_hidden(after[visit], after[peer])
+    ]
     for window_s in (HEARTBEAT_WINDOW_S, *[PROBE_WINDOW_S] * PROBE_WINDOWS_MAX):
         if not dials:
             return
@@ -47,22 +49,24 @@ def add_hidden_dials(visits: list[Visit]) -> None:
         fetched = zip(ends, threads.map_at_once(_fetch_metrics, ends), strict=True)
         after = {visit: metrics for visit, metrics in fetched if metrics}
         pending = []
-        for one, peer in dials:
-            if one not in after or peer not in after:
+        for dialer, peer in dials:
+            if dialer not in after or peer not in after:
                 continue
-            own_id = one.contact.member_id
+            own_id = dialer.contact.member_id
             peer_id = peer.contact.member_id
             # etcd sets its flag again as soon as it sends a message to the peer.
-            if peer_id in after[one].connected_peers:
-                _add_peer(one, peer_id)
+            if peer_id in after[dialer].connected_peers:
+                _add_peer(dialer, peer_id)
             elif not _has_sent(before[peer], after[peer], own_id) or _has_sent(
-                before[one], after[one], peer_id
+                before[dialer], after[dialer], peer_id
             ):
                 continue  # there is no stream, or both ends still write to streams that lead nowhere
-            elif window_s == PROBE_WINDOW_S and _probes(before[one], peer_id) == _probes(after[one], peer_id):
-                _add_peer(one, peer_id)
+            elif window_s == PROBE_WINDOW_S and _probes(before[dialer], peer_id) == _probes(
+                after[dialer], peer_id
+            ):
+                _add_peer(dialer, peer_id)
             else:
-                pending.append((one, peer))
+                pending.append((dialer, peer))
         dials = pending
 
 

@@ -31,7 +31,7 @@ class MemberCertificates:
 
     def __init__(self, config: Config) -> None:
         self._paths = {
-            flag: [Path(one) for one in (cert, key or cert, ca) if one]
+            flag: [Path(path) for path in (cert, key or cert, ca) if path]
             for flag, cert, key, ca in _used_files(config)
             if cert
         }
@@ -46,7 +46,9 @@ class MemberCertificates:
         self._reload_if_changed()
         expiry = family("etcdpy_certificate_expiry_timestamp_seconds")
         for flag, chain in self._chains.items():
-            for subject, time in {der.name_text(one.subject): one.not_after for one in chain}.items():
+            for subject, time in {
+                der.name_text(certificate.subject): certificate.not_after for certificate in chain
+            }.items():
                 expiry.add(time.timestamp(), labels(flag=flag, subject=subject))
         return expiry
 
@@ -55,12 +57,12 @@ class MemberCertificates:
         if contents is self._contents:
             return
         self._contents = contents
-        by_path = {one.path: one for one in contents}
+        by_path = {file.path: file for file in contents}
         for flag, paths in self._paths.items():
             cert, key, *cas = (by_path[path] for path in paths)
             with suppress(BadTls):  # as on the ports, unusable files leave the previous ones in use
                 own, *issuers = read_key_pair(cert, key).certificates
-                issuers += [one for ca in cas for one in read_authorities(ca)]
+                issuers += [certificate for ca in cas for certificate in read_authorities(ca)]
                 self._chains[flag] = with_issuers(own, tuple(issuers))
 
 

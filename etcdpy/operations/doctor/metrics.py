@@ -56,17 +56,19 @@ def parse_metrics(text: str) -> Metrics:
         return series[name][0][0] if series[name] else {}
 
     def durations(name: str, to: str | None = None) -> Durations:
-        buckets = [(one, count) for one, count in series[f"{name}_bucket"] if one.get("To") == to]
+        buckets = [(labels, count) for labels, count in series[f"{name}_bucket"] if labels.get("To") == to]
         return Durations(
-            tuple(sorted((float(one.get("le", "")), int(count)) for one, count in buckets)),
-            sum(seconds for one, seconds in series[f"{name}_sum"] if one.get("To") == to),
+            tuple(sorted((float(labels.get("le", "")), int(count)) for labels, count in buckets)),
+            sum(seconds for labels, seconds in series[f"{name}_sum"] if labels.get("To") == to),
         )
 
     if "server_id" not in labels_of("etcd_server_id"):
         raise ValueError("they are not those of a member")
-    peers = {one.get("To", "") for one, _ in series[f"{_ROUND_TRIPS}_sum"]}
-    sizes = {one.get("volume", ""): int(size) for one, size in series["etcdpy_volume_size_bytes"]}
-    available = {one.get("volume", ""): int(free) for one, free in series["etcdpy_volume_available_bytes"]}
+    peers = {labels.get("To", "") for labels, _ in series[f"{_ROUND_TRIPS}_sum"]}
+    sizes = {labels.get("volume", ""): int(size) for labels, size in series["etcdpy_volume_size_bytes"]}
+    available = {
+        labels.get("volume", ""): int(free) for labels, free in series["etcdpy_volume_available_bytes"]
+    }
     return Metrics(
         member_id=int(labels_of("etcd_server_id")["server_id"], 16),
         is_etcdpy="Python" in labels_of("etcd_server_go_version").get("server_go_version", ""),
@@ -82,12 +84,14 @@ def parse_metrics(text: str) -> Metrics:
         commits=durations(_COMMITS),
         round_trips={int(peer, 16): durations(_ROUND_TRIPS, peer) for peer in peers},
         connected_peers=frozenset(
-            int(one.get("Remote", ""), 16) for one, count in series["etcd_network_active_peers"] if count > 0
+            int(labels.get("Remote", ""), 16)
+            for labels, count in series["etcd_network_active_peers"]
+            if count > 0
         ),
         foreign_peers=frozenset(
-            int(one.get("Remote", ""), 16) for one, _ in series["etcdpy_history_mismatch"]
+            int(labels.get("Remote", ""), 16) for labels, _ in series["etcdpy_history_mismatch"]
         ),
-        sent_bytes={int(one.get("To", ""), 16): int(count) for one, count in series[_SENT_BYTES]},
+        sent_bytes={int(labels.get("To", ""), 16): int(count) for labels, count in series[_SENT_BYTES]},
         history_id=int(labels_of("etcdpy_history_info").get("history_id", "0"), 16),
         split_clusters=tuple(
             (other.get("cluster_id", ""), other.get("peer_urls", "")) for other, _ in series[_SPLIT_BRAIN]
@@ -98,13 +102,13 @@ def parse_metrics(text: str) -> Metrics:
         flags={name.replace("_", "-"): text for name, text in labels_of("etcdpy_flags_info").items()},
         has_container_network=value("etcdpy_container_network") > 0,
         certificates=tuple(
-            (one.get("flag", ""), Certificate(one.get("subject", ""), time))
-            for one, time in series["etcdpy_certificate_expiry_timestamp_seconds"]
+            (labels.get("flag", ""), Certificate(labels.get("subject", ""), time))
+            for labels, time in series["etcdpy_certificate_expiry_timestamp_seconds"]
         ),
         slowed_clients=int(value("etcdpy_clients_slowed")),
         dropped_audit_lines=int(value(_DROPPED_AUDIT_LINES)) if series[_DROPPED_AUDIT_LINES] else None,
         lost_backup_flags=tuple(
-            one.get("flag", "") for one, lost in series["etcdpy_backup_protection_lost"] if lost
+            labels.get("flag", "") for labels, lost in series["etcdpy_backup_protection_lost"] if lost
         ),
         backup=_backup(value) if series[_UNARCHIVED_AGE] else None,
         integrity=_integrity(value, series),
@@ -143,7 +147,9 @@ def _integrity(value: Callable[[str], float], series: defaultdict[str, Series]) 
         is_damaged=value("etcdpy_db_damaged") > 0,
         is_halted=value("etcdpy_db_halted") > 0,
         is_last_copy=value("etcdpy_db_last_copy") > 0,
-        differing_peers=frozenset(int(one.get("peer", ""), 16) for one, differs in disagreements if differs),
+        differing_peers=frozenset(
+            int(labels.get("peer", ""), 16) for labels, differs in disagreements if differs
+        ),
         is_outvoted=value("etcdpy_db_outvoted") > 0,
         is_flush_stalled=value("etcdpy_db_flush_stalled") > 0,
         obstacle=reason,

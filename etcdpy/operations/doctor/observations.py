@@ -275,7 +275,7 @@ class Contact:
     @property
     def lists_itself(self) -> bool:
         """Whether the member is in its own member list."""
-        return any(self.member_id == one.ID for one in self.listed)
+        return any(self.member_id == member.ID for member in self.listed)
 
     @property
     def is_confirmed(self) -> bool:
@@ -300,7 +300,9 @@ class Contact:
     @property
     def view(self) -> RaftView:
         """The leader, term and member list that this member reports."""
-        members = frozenset((one.ID, one.isLearner, frozenset(one.peerURLs)) for one in self.listed)
+        members = frozenset(
+            (member.ID, member.isLearner, frozenset(member.peerURLs)) for member in self.listed
+        )
         return (
             RaftView(self.status.leader, self.status.raftTerm, members)
             if self.status

@@ -40,7 +40,7 @@ def is_at_other_server(dialers: list[Dialer], metrics: Metrics | None, cluster_i
     """
     listening = metrics.flags.get("listen-peer-urls", "") if metrics else ""
     ports = {url.rpartition(":")[2] for url in listening.split(",")}
-    if not listening or any(one.is_secure or str(one.endpoint.port) in ports for one in dialers):
+    if not listening or any(dialer.is_secure or str(dialer.endpoint.port) in ports for dialer in dialers):
         return False
 
     def is_other(dialer: Dialer) -> bool:

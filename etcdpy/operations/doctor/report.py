@@ -135,8 +135,8 @@ def report_json(report: Report, program: Program | None = None) -> dict[str, obj
         "notes": [safe_text(note) for note in report.notes],
         "unarchived_age_seconds": report.unarchived_age_s,
         "members": [_safe_fields(asdict(row)) for row in report.members],
-        "findings": [_finding_json(one, program.command(one, report)) for one in report.findings],
-        "unchecked": [_safe_fields(asdict(one)) for one in report.unchecked],
+        "findings": [_finding_json(finding, program.command(finding, report)) for finding in report.findings],
+        "unchecked": [_safe_fields(asdict(unchecked)) for unchecked in report.unchecked],
         "manual": MANUAL,
     }
 

@@ -105,7 +105,7 @@ class Dialer:
             else:
                 return connection
         # Prefer "connection refused" to errors from address families that this machine does not support.
-        closed = [one for one in errors if isinstance(one, ConnectionRefusedError | FileNotFoundError)]
+        closed = [error for error in errors if isinstance(error, ConnectionRefusedError | FileNotFoundError)]
         raise ConnectionFailed(
             Cause.CLOSED_PORT if closed else Cause.NO_ROUTE, error_reason((closed or errors)[0])
         )

@@ -152,7 +152,7 @@ class Visit:
 
 def hash_all(visits: list[Visit]) -> dict[Visit, Hash | str]:
     """Hash the voters' keys at a revision that all of them have. Retry once if a compaction interferes."""
-    missing = dict.fromkeys((one for one in visits if not one.contact.status), "it has sent no status")
+    missing = dict.fromkeys((visit for visit in visits if not visit.contact.status), "it has sent no status")
     voters = _voters(visits)
     hashes = _hash_at_common_revision(voters)
     if len(_revisions(hashes)) > 1:
@@ -166,7 +166,7 @@ def hash_all(visits: list[Visit]) -> dict[Visit, Hash | str]:
 def hash_if_cheap(visits: list[Visit], *, is_allowed: bool) -> tuple[dict[Visit, Hash | str], str]:
     """Hash the databases if they are small. Return the hashes, or the reason why they were not compared."""
     voters = _voters(visits)
-    statuses = [one.contact.status for one in voters if one.contact.status]
+    statuses = [visit.contact.status for visit in voters if visit.contact.status]
     if len(statuses) < 2:
         return {}, ""
     if not is_allowed:
@@ -176,7 +176,7 @@ def hash_if_cheap(visits: list[Visit], *, is_allowed: bool) -> tuple[dict[Visit,
     if len({status.version for status in statuses}) > 1:  # releases of etcd hash tombstones differently
         return {}, f"between different versions only {USE_HASH}"
     hashes = hash_all(voters)
-    problems = [f"a hash was refused: {one}" for one in hashes.values() if isinstance(one, str)]
+    problems = [f"a hash was refused: {refusal}" for refusal in hashes.values() if isinstance(refusal, str)]
     if problems or len(_revisions(list(hashes.values()))) > 1:
         return {}, next(iter(problems), "the members were at different revisions")
     return hashes, ""
@@ -185,14 +185,14 @@ def hash_if_cheap(visits: list[Visit], *, is_allowed: bool) -> tuple[dict[Visit,
 def _voters(visits: list[Visit]) -> list[Visit]:
     """Return the voters and the read replicas. Other learners refuse to hash."""
     return [
-        one
-        for one in visits
-        if (status := one.contact.status) and (not status.isLearner or one.contact.listed)
+        visit
+        for visit in visits
+        if (status := visit.contact.status) and (not status.isLearner or visit.contact.listed)
     ]
 
 
 def _revisions(hashes: list[Hash | str]) -> set[tuple[int, int]]:
-    return {(one.revision, one.compact_revision) for one in hashes if isinstance(one, Hash)}
+    return {(result.revision, result.compact_revision) for result in hashes if isinstance(result, Hash)}
 
 
 def _hash_at_common_revision(voters: list[Visit]) -> list[Hash | str]:

@@ -55,4 +55,6 @@ async def is_elsewhere(url: Url) -> bool:
         addresses = await find_addresses(url.host)
     except OSError:
         return False
-    return not any(is_local(socket.AF_INET6 if ":" in one else socket.AF_INET, (one, 0)) for one in addresses)
+    return not any(
+        is_local(socket.AF_INET6 if ":" in address else socket.AF_INET, (address, 0)) for address in addresses
+    )

@@ -139,17 +139,19 @@ class ClusterApi:
             is_silent = isinstance(error, OSError | Unavailable | DeadlineExceeded)
             return Listing(url, error=error, is_answered=not is_silent)
         members = (
-            MemberRecord(one.ID, tuple(one.peerURLs), one.name, tuple(one.clientURLs), one.isLearner)
-            for one in response.members
+            MemberRecord(
+                member.ID, tuple(member.peerURLs), member.name, tuple(member.clientURLs), member.isLearner
+            )
+            for member in response.members
         )
         view = MemberList(response.header.cluster_id, tuple(sorted(members, key=lambda member: member.id)))
         return Listing(url, view, response.header.member_id)
 
     async def read_space(self, listings: Iterable[Listing]) -> tuple[DiskUse, ...]:
         """Return the database size and quota of each member that responds to both MemberList and Status."""
-        urls = {one.member_id: one.url for one in listings if one.view is not None}
+        urls = {listing.member_id: listing.url for listing in listings if listing.view is not None}
         found = await asyncio.gather(*map(self._read_space_at, urls.values()))
-        return tuple(one for one in found if one is not None)
+        return tuple(response for response in found if response is not None)
 
     async def _read_space_at(self, url: str) -> DiskUse | None:
         try:
@@ -168,9 +170,13 @@ class ClusterApi:
         Raises:
             EtcdError: there is no such URL.
         """
-        urls = [one.url for one in listings if one.view is not None and one.view.cluster_id == cluster_id]
+        urls = [
+            listing.url
+            for listing in listings
+            if listing.view is not None and listing.view.cluster_id == cluster_id
+        ]
         if not urls:
-            denial = next((one.error for one in listings if is_denial(one.error)), None)
+            denial = next((listing.error for listing in listings if is_denial(listing.error)), None)
             raise denial or Unavailable(
                 f"no client URL of the cluster answers: {describe_failures(listings)}"
             )
@@ -202,7 +208,7 @@ def describe_denial(error: Exception) -> str:
 
 
 def describe_failures(listings: Iterable[Listing]) -> str:
-    return "; ".join(f"{one.url}: {one.error}" for one in listings if one.error is not None)
+    return "; ".join(f"{listing.url}: {listing.error}" for listing in listings if listing.error is not None)
 
 
 async def _connect(url: Url) -> None:

@@ -178,12 +178,12 @@ def decide(applicant: Applicant, seen: Seen) -> Step:
         return _without_cluster(applicant, seen)
     cluster_ids = sorted({view.cluster_id for view in views})
     if len(cluster_ids) > 1:
-        listed = " and ".join(f"{one:x}" for one in cluster_ids)
+        listed = " and ".join(f"{cluster_id:x}" for cluster_id in cluster_ids)
         return Refuse(f"--join and --initial-cluster lead to different clusters: {listed}")
     view, *differing = set(seen.confirmed.values()) or views
     if differing:
         return Wait("the members report different lists of members")
-    own = next((one for one in view.members if set(one.peer_urls) == set(applicant.peer_urls)), None)
+    own = next((member for member in view.members if set(member.peer_urls) == set(applicant.peer_urls)), None)
     conflict = _find_conflict(applicant, view, own)
     if not seen.confirmed and (conflict or not _is_second_voter(view, own)):
         return Wait(
@@ -206,7 +206,7 @@ def decide(applicant: Applicant, seen: Seen) -> Step:
 def has_smaller_quota(applicant: Applicant, space: Iterable[DiskUse]) -> bool:
     """Return whether a member reports a larger quota than ours."""
     own = applicant.quota_bytes
-    return own >= 0 and any(one.quota_bytes < 0 or one.quota_bytes > own for one in space)
+    return own >= 0 and any(usage.quota_bytes < 0 or usage.quota_bytes > own for usage in space)
 
 
 def _without_cluster(applicant: Applicant, seen: Seen) -> Step:
@@ -224,7 +224,7 @@ def _without_cluster(applicant: Applicant, seen: Seen) -> Step:
 
 def _find_founding_obstacle(cluster: Cluster, seen: Seen) -> str:
     """Return why the cluster must not be bootstrapped now, or "" if it may be."""
-    if silent := [one for one in cluster.others if one.id not in seen.reports]:
+    if silent := [member for member in cluster.others if member.id not in seen.reports]:
         return f"no answer from {_names(silent)}"
     for member in cluster.others:
         report = seen.reports[member.id]
@@ -244,7 +244,7 @@ def _find_founding_obstacle(cluster: Cluster, seen: Seen) -> str:
             f"member {call.caller:x} of the earlier cluster {call.cluster_id:x} has called this member and "
             "may have the data. If that is lost or not wanted, stop that member and restart this one"
         )
-    if called := [one for one in cluster.others if seen.reports[one.id].was_called]:
+    if called := [member for member in cluster.others if seen.reports[member.id].was_called]:
         return f"a member of an earlier cluster has called {_names(called)}"
     return "" if seen.has_listened else "members of an earlier cluster may still call"
 
@@ -278,9 +278,9 @@ def _check_quota(applicant: Applicant, space: tuple[DiskUse, ...]) -> Refuse | N
     Free pages count towards the size, because a member that replays the log instead of receiving a snapshot
     grows just as large.
     """
-    size_bytes = max((one.size_bytes for one in space), default=0)
+    size_bytes = max((usage.size_bytes for usage in space), default=0)
     needed_bytes = size_bytes * (100 + QUOTA_MARGIN_PERCENT) // 100
-    is_known = any(one.quota_bytes for one in space)
+    is_known = any(usage.quota_bytes for usage in space)
     if not 0 <= applicant.quota_bytes < needed_bytes or (
         is_known and not has_smaller_quota(applicant, space)
     ):
@@ -336,10 +336,10 @@ def _replace(applicant: Applicant, seen: Seen, view: MemberList, old: MemberReco
 def _adopt(applicant: Applicant, seen: Seen, view: MemberList, own: MemberRecord) -> Step:
     voters = _other_voters(view, own)
     if own.is_learner:
-        voters = [one for one in voters if one.id in seen.confirmed]
+        voters = [voter for voter in voters if voter.id in seen.confirmed]
     elif not _is_second_voter(view, own):
         # Ignore empty, unstarted founders, so that two that missed the bootstrap do not block each other.
-        voters = [one for one in voters if one.client_urls or not _is_empty(seen, one)]
+        voters = [voter for voter in voters if voter.client_urls or not _is_empty(seen, voter)]
         if waiting := _wait_for_health(seen, voters):
             return waiting
     cluster = Cluster(view.cluster_id, view.members, replace(own, name=applicant.name))
@@ -347,14 +347,14 @@ def _adopt(applicant: Applicant, seen: Seen, view: MemberList, own: MemberRecord
 
 
 def _wait_for_health(seen: Seen, voters: Iterable[MemberRecord]) -> Wait | None:
-    unhealthy = [one for one in voters if one.id not in seen.confirmed]
+    unhealthy = [voter for voter in voters if voter.id not in seen.confirmed]
     return Wait(f"all other voters must be healthy; waiting for {_names(unhealthy)}") if unhealthy else None
 
 
 def _wait_for_dials(
     seen: Seen, view: MemberList, own: MemberRecord, voters: Iterable[MemberRecord]
 ) -> Wait | None:
-    missing = [one for one in voters if Dial(view.cluster_id, one.id, own.id) not in seen.dials]
+    missing = [voter for voter in voters if Dial(view.cluster_id, voter.id, own.id) not in seen.dials]
     if not missing:
         return None
     return Wait(
@@ -364,14 +364,14 @@ def _wait_for_dials(
 
 
 def _wait_for_place(applicant: Applicant, view: MemberList, old: MemberRecord | None) -> Wait | None:
-    learners = [one for one in view.members if one.is_learner and one is not old]
+    learners = [member for member in view.members if member.is_learner and member is not old]
     if len(learners) < applicant.learners_max:
         return None
     reached = f"--max-learners={applicant.learners_max} is reached; learners: {_names(learners) or 'none'}"
     raising = f"restart this member and all others with --max-learners={len(learners) + 1}"
     if not learners:
         return Wait(f"{reached}. To continue, {raising}")
-    removals = " or ".join(f"`etcdpyctl member remove {one.id:x}`" for one in learners)
+    removals = " or ".join(f"`etcdpyctl member remove {learner.id:x}`" for learner in learners)
     return Wait(
         f"{reached}. A learner that is joining frees its place soon, but a read replica or a backup learner "
         f"never does: remove it with {removals}, or {raising}"
@@ -392,7 +392,7 @@ def _wait_for_size(applicant: Applicant, seen: Seen) -> Step | None:
 
 
 def _other_voters(view: MemberList, own: MemberRecord) -> list[MemberRecord]:
-    return [one for one in view.members if not one.is_learner and one is not own]
+    return [member for member in view.members if not member.is_learner and member is not own]
 
 
 def _is_empty(seen: Seen, member: MemberRecord) -> bool:
@@ -401,5 +401,7 @@ def _is_empty(seen: Seen, member: MemberRecord) -> bool:
 
 def _names(members: Iterable[MemberRecord]) -> str:
     return ", ".join(
-        sorted(f"{one.name or format(one.id, 'x')} ({','.join(one.peer_urls)})" for one in members)
+        sorted(
+            f"{member.name or format(member.id, 'x')} ({','.join(member.peer_urls)})" for member in members
+        )
     )

@@ -107,7 +107,7 @@ async def promote(member: Member, log: Logger, root_password: str) -> None:
             # The leader is preferred, because etcd before 3.7 forwards a promotion without the credentials.
             leader = member.state.membership.get(member.leader_id)
             listings = await api.list_members(api.usable_urls([leader] if leader else []))
-            if all(one.view is None for one in listings):
+            if all(listing.view is None for listing in listings):
                 listings += await api.list_members(api.join_urls)
             try:
                 # Retrying is harmless: the cluster refuses to promote a member that is already a voter.
@@ -184,7 +184,7 @@ class _Steps:
     async def _check_versions(self, step: Adopt | Add | Remove) -> None:
         """Check the cluster version before changing anything. A new cluster briefly has no version."""
         members = step.cluster.members if isinstance(step, Adopt) else step.view.members
-        others = [one for one in members if set(one.peer_urls) != set(self._applicant.peer_urls)]
+        others = [member for member in members if set(member.peer_urls) != set(self._applicant.peer_urls)]
         self._is_compatible = await is_version_reported(self._http, others, self._log)
         if not self._is_compatible:
             await self._waiting.pause("no member reports the version of the cluster")

@@ -78,14 +78,16 @@ class Survey:
             asked = self._known
             seen = await self._ask_all(asked, has_listened)
             views = seen.confirmed.values() or seen.views
-            self._known = list({one: None for view in views for one in view.members}) or asked
+            self._known = list({member: None for view in views for member in view.members}) or asked
             if set(self._known) <= set(asked):
                 return seen
 
     async def _ask_all(self, known: Sequence[MemberRecord], has_listened: bool) -> Seen:
         own_urls = set(self._applicant.peer_urls)
-        voters = [one for one in known if not one.is_learner and own_urls.isdisjoint(one.peer_urls)]
-        peers = list(dict.fromkeys([*self._listed, *(one.peer_urls for one in voters)]))
+        voters = [
+            member for member in known if not member.is_learner and own_urls.isdisjoint(member.peer_urls)
+        ]
+        peers = list(dict.fromkeys([*self._listed, *(voter.peer_urls for voter in voters)]))
         self.listings, answers, taken = await asyncio.gather(
             self._api.list_members([*self._api.join_urls, *self._api.usable_urls(known)]),
             asyncio.gather(*map(self._ask_peer, peers)),
@@ -93,13 +95,13 @@ class Survey:
         )
         by_urls = dict(zip(peers, answers, strict=True))
         founders = () if self._applicant.founding is None else self._applicant.founding.others
-        answered = {one.id: by_urls[one.peer_urls] for one in (*founders, *voters)}
-        reports = {id_: one.report for id_, one in answered.items() if one.report is not None}
-        joined = [one for one in self.listings if one.url in self._api.join_urls]
-        views = [one.view for one in joined] + [by_urls[urls].view for urls in self._listed]
+        answered = {member.id: by_urls[member.peer_urls] for member in (*founders, *voters)}
+        reports = {id_: answer.report for id_, answer in answered.items() if answer.report is not None}
+        joined = [listing for listing in self.listings if listing.url in self._api.join_urls]
+        views = [listing.view for listing in joined] + [by_urls[urls].view for urls in self._listed]
         occupied = [url for url, is_taken in zip(self._applicant.peer_urls, taken, strict=True) if is_taken]
-        occupied += self._running_at([one for one in known if set(one.peer_urls) == own_urls])
-        denial = next((one.error for one in joined if is_denial(one.error)), None)
+        occupied += self._running_at([member for member in known if set(member.peer_urls) == own_urls])
+        denial = next((listing.error for listing in joined if is_denial(listing.error)), None)
         space = await self._api.read_space(self.listings)
         remote_url = await self._find_remote_url(voters)
         return Seen(
@@ -120,7 +122,7 @@ class Survey:
     async def _find_remote_url(self, voters: Iterable[MemberRecord]) -> str:
         """If this member advertises a local peer URL, return the peer URL of a voter on another machine."""
         if any(map(means_own_machine, valid_urls(self._applicant.peer_urls))):
-            for url in valid_urls(text for one in voters for text in one.peer_urls):
+            for url in valid_urls(text for voter in voters for text in voter.peer_urls):
                 if await is_elsewhere(url):
                     return url
         return ""
@@ -158,20 +160,20 @@ class Survey:
     def _running_at(self, former: Sequence[MemberRecord]) -> list[str]:
         """Return the client URLs at which the member that we would replace may still be running."""
         urls = self._api.usable_urls(former)
-        ids = {one.id for one in former}
+        ids = {member.id for member in former}
         # If no member accepts our credentials, nothing can be removed, so report that error instead.
-        is_accepted = any(one.view is not None for one in self.listings)
+        is_accepted = any(listing.view is not None for listing in self.listings)
         return [
-            one.url
-            for one in self.listings
-            if one.member_id in ids
-            or (is_accepted and one.url in urls and one.view is None and one.is_answered)
+            listing.url
+            for listing in self.listings
+            if listing.member_id in ids
+            or (is_accepted and listing.url in urls and listing.view is None and listing.is_answered)
         ]
 
     async def _find_foreign_urls(self, reports: Mapping[int, FoundingReport]) -> Urls:
         """Return the `--join` URLs that belong neither to a founder nor to another member without data."""
         cluster = self._applicant.founding
-        if cluster is None or any(one.id not in reports for one in cluster.others):
+        if cluster is None or any(other.id not in reports for other in cluster.others):
             return self._api.required_urls
         served: set[tuple[str, int]] = set()
         for member in cluster.members:
@@ -197,7 +199,7 @@ def _confirmed_views(
         report, view, is_healthy = answers[voter.peer_urls]
         if report is None or view is None or not is_healthy or view.cluster_id not in cluster_ids:
             continue
-        if report.member_id in (0, voter.id) and any(one.id == voter.id for one in view.members):
+        if report.member_id in (0, voter.id) and any(member.id == voter.id for member in view.members):
             confirmed[voter.id] = view
     return confirmed
 

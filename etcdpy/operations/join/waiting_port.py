@@ -64,7 +64,9 @@ class WaitingPort:
     ) -> None:
         self.report = report
         self.earlier_call: Dial | None = None
-        self._founders = set() if founding is None else {(founding.id, one.id) for one in founding.members}
+        self._founders = (
+            set() if founding is None else {(founding.id, member.id) for member in founding.members}
+        )
         self._log = log
         self._tls = tls
         self._loop = asyncio.get_running_loop()

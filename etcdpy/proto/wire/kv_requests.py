@@ -158,7 +158,11 @@ def nested_txns(request: DecodedTxn) -> list[DecodedTxn]:
     """Return the Txn and all Txns nested in either branch. Parents come before their children."""
     found = [request]
     for txn in found:  # The list grows during the loop.
-        found += [one for one in txn.branch(True) + txn.branch(False) if isinstance(one, DecodedTxn)]
+        found += [
+            operation
+            for operation in txn.branch(True) + txn.branch(False)
+            if isinstance(operation, DecodedTxn)
+        ]
     return found
 
 
@@ -168,23 +172,23 @@ def ranges_read(request: Operation) -> tuple[list[KeyRange], list[KeyRange], lis
     others: list[KeyRange] = []
     written: list[KeyRange] = []
     operations = [request]
-    for one in operations:  # The list grows during the loop.
-        if isinstance(one, DecodedPut):
-            written.append((one.key, b""))
-            if one.prev_kv or one.ignore_value or one.ignore_lease:
-                values.append((one.key, b""))
-        elif isinstance(one, DecodedDelete):
-            written.append((one.key, one.range_end))
-            if one.prev_kv:
-                values.append((one.key, one.range_end))
-        elif isinstance(one, DecodedRange):
-            others.append((one.key, one.range_end))
-        elif one is not None:
-            for compare in one.compares():
+    for operation in operations:  # The list grows during the loop.
+        if isinstance(operation, DecodedPut):
+            written.append((operation.key, b""))
+            if operation.prev_kv or operation.ignore_value or operation.ignore_lease:
+                values.append((operation.key, b""))
+        elif isinstance(operation, DecodedDelete):
+            written.append((operation.key, operation.range_end))
+            if operation.prev_kv:
+                values.append((operation.key, operation.range_end))
+        elif isinstance(operation, DecodedRange):
+            others.append((operation.key, operation.range_end))
+        elif operation is not None:
+            for compare in operation.compares():
                 (values if compare.target == TARGET_VALUE else others).append(
                     (compare.key, compare.range_end)
                 )
-            operations += one.branch(True) + one.branch(False)
+            operations += operation.branch(True) + operation.branch(False)
     return values, others, written
 
 

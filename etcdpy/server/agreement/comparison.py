@@ -133,7 +133,7 @@ class Comparison:
         member = self._member
         connected = []
         records = member.state.membership.members
-        self._peers = {one.id: self._peers.get(one.id) or Peer(one.id) for one in records}
+        self._peers = {record.id: self._peers.get(record.id) or Peer(record.id) for record in records}
         for peer in self._peers.values():
             since = self._connections.active_since(peer.id)
             if since != peer.connected_at:
@@ -171,7 +171,7 @@ class Comparison:
         """Stop waiting for peers that have gone. A scan has a long timeout, because it may be large."""
         gatherings, self._gatherings = self._gatherings, []
         for gathering in gatherings:
-            for peer in [one for one in gathering.left if one not in connected]:
+            for peer in [member_id for member_id in gathering.left if member_id not in connected]:
                 gathering.end(peer)
         self._gatherings += [gathering for gathering in gatherings if gathering.left]
 
@@ -407,5 +407,9 @@ def _may_have_hash(peer: Peer) -> bool:
 
 def _foreign_report(member_id: int, index: int, hashes: dict[int, int]) -> Report:
     """Return the report that a member of etcd would give if it had seen the hashes of a round."""
-    same = [other for other, one in hashes.items() if one == hashes[member_id] and other != member_id]
+    same = [
+        other
+        for other, other_hash in hashes.items()
+        if other_hash == hashes[member_id] and other != member_id
+    ]
     return Report(member_id, index, agreed=dict.fromkeys(same, index))

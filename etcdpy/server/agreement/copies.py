@@ -93,7 +93,7 @@ class Copies:
 
     def check_entries(self, recipient: Recipient, index: int, done: Checked) -> None:
         """Compare the entries up to that of an open snapshot."""
-        peers = [one for one in self._comparison.connected_peers() if not one.is_foreign]
+        peers = [peer for peer in self._comparison.connected_peers() if not peer.is_foreign]
         self._compare_marks(peers, recipient, index, self._member.clock() + LAG_S_MAX, done)
 
     def _compare_marks(

@@ -93,7 +93,9 @@ class Disagreement:
         if not self.differences:
             return b""
         fields = {
-            "differences": {f"{member_id:x}": asdict(one) for member_id, one in self.differences.items()},
+            "differences": {
+                f"{member_id:x}": asdict(difference) for member_id, difference in self.differences.items()
+            },
             "majority": [f"{member_id:x}" for member_id in self.majority],
             "has_bad_index": self.has_bad_index,
         }
@@ -104,7 +106,9 @@ class Disagreement:
         try:
             content = self._files.read(self._path)
             fields = json.loads(content)
-            differences = {int(name, 16): _difference(one) for name, one in fields["differences"].items()}
+            differences = {
+                int(name, 16): _difference(stored) for name, stored in fields["differences"].items()
+            }
             majority = [int(name, 16) for name in fields["majority"]]
             self.has_bad_index = bool(fields["has_bad_index"])
         except FileNotFoundError:

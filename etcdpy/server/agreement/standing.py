@@ -74,7 +74,9 @@ class Standing:
 
     def own_report(self) -> Report:
         differences = self._stored.differences
-        unexplained = frozenset(member_id for member_id, one in differences.items() if one.is_unexplained)
+        unexplained = frozenset(
+            member_id for member_id, difference in differences.items() if difference.is_unexplained
+        )
         found = self._found()
         opponents = frozenset(differences)
         return Report(self._member.member_id, self._applied(), found, opponents, unexplained, self._agreed)

@@ -120,7 +120,7 @@ class SumScans:
         return not state.damage.is_halted and state.backend.has_all_sums
 
     def _step(self) -> bool:
-        scan = next((one for one in self._scans if one.is_flushed), None)
+        scan = next((candidate for candidate in self._scans if candidate.is_flushed), None)
         if scan is None:
             return False
         try:

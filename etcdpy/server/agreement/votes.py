@@ -47,14 +47,20 @@ class Votes(NamedTuple):
 
 def count_votes(evidence: Evidence) -> Votes:
     """Decide whether this member is outvoted. A majority stays while its members are down or removed."""
-    confirmed = {one for one, known in evidence.differences.items() if is_confirmed(evidence, known)}
-    majority = [one for one in evidence.majority if one in evidence.differences]
+    confirmed = {
+        member_id for member_id, known in evidence.differences.items() if is_confirmed(evidence, known)
+    }
+    majority = [member_id for member_id in evidence.majority if member_id in evidence.differences]
     is_split = any(_differ(evidence.reports, *pair) for pair in combinations(majority, 2))
     if is_split or not confirmed.isdisjoint(majority):
         majority = []
-    opponents = sorted(one for one in evidence.differences if one in evidence.voters)
+    opponents = sorted(member_id for member_id in evidence.differences if member_id in evidence.voters)
     for first in opponents:
-        group = [one for one in opponents if one == first or _agree_against_us(evidence, first, one)]
+        group = [
+            member_id
+            for member_id in opponents
+            if member_id == first or _agree_against_us(evidence, first, member_id)
+        ]
         if _is_majority(group, evidence.voters):
             majority = group
     return Votes(majority, set() if majority else confirmed)
@@ -114,17 +120,20 @@ def is_confirmed(evidence: Evidence, difference: Difference) -> bool:
     own = evidence.own
     reports = evidence.reports
     group = [
-        one
-        for one in evidence.voters
-        if one == own.member_id
-        or (own.agreed.get(one, -1) >= difference.applied and not _differ(reports, own.member_id, one))
+        member_id
+        for member_id in evidence.voters
+        if member_id == own.member_id
+        or (
+            own.agreed.get(member_id, -1) >= difference.applied
+            and not _differ(reports, own.member_id, member_id)
+        )
     ]
     return difference.is_confirmed or _is_majority(group, evidence.voters)
 
 
 def are_agreeing_quorum(evidence: Evidence, member_ids: Collection[int]) -> bool:
     """Return whether some peers are a majority of the voters, and are known to have the same records."""
-    voting = [one for one in member_ids if one in evidence.voters]
+    voting = [member_id for member_id in member_ids if member_id in evidence.voters]
     do_agree = all(_agreed_index(evidence.reports, *pair) >= 0 for pair in combinations(voting, 2))
     return do_agree and _is_majority(voting, evidence.voters)
 
@@ -139,12 +148,14 @@ def _agreed_index(reports: Mapping[int, Report], first: int, second: int) -> int
     if _differ(reports, first, second):
         return -1
     pairs = ((first, second), (second, first))
-    return max(reports[one].agreed.get(other, -1) if one in reports else -1 for one, other in pairs)
+    return max(
+        reports[member_id].agreed.get(other, -1) if member_id in reports else -1 for member_id, other in pairs
+    )
 
 
 def _differ(reports: Mapping[int, Report], first: int, second: int) -> bool:
     pairs = ((first, second), (second, first))
-    return any(one in reports and other in reports[one].opponents for one, other in pairs)
+    return any(member_id in reports and other in reports[member_id].opponents for member_id, other in pairs)
 
 
 def _is_majority(member_ids: Collection[int], voters: Collection[int]) -> bool:

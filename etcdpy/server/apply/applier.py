@@ -317,5 +317,7 @@ class Applier:
 
 def _has_put(request: DecodedTxn) -> bool:
     """Whether any branch of a Txn, including nested Txns, contains a put."""
-    operations = (one for txn in nested_txns(request) for one in txn.branch(True) + txn.branch(False))
+    operations = (
+        operation for txn in nested_txns(request) for operation in txn.branch(True) + txn.branch(False)
+    )
     return any(isinstance(operation, DecodedPut) for operation in operations)

@@ -111,7 +111,9 @@ class RangeCompares:
     """Evaluates all range compares in `compares` together and stores the results. Ignores other compares."""
 
     def __init__(self, compares: Iterable[DecodedCompare]) -> None:
-        self._compares = {_fields(one): _RangeCompare(one) for one in compares if one.range_end}
+        self._compares = {
+            _fields(compare): _RangeCompare(compare) for compare in compares if compare.range_end
+        }
         self._failed: set[_Fields] = set()
 
     @property
@@ -126,7 +128,11 @@ class RangeCompares:
     def steps(self, source: TxnReader) -> Steps[None]:
         """Evaluate the compares on the source's current state, in steps of about a millisecond."""
         for with_values in (False, True):
-            compares = {name: one for name, one in self._compares.items() if one.with_values == with_values}
+            compares = {
+                name: compare
+                for name, compare in self._compares.items()
+                if compare.with_values == with_values
+            }
             for start, end, remaining in _joined_ranges(compares):
                 reader = source.open_range(
                     RangeRequest(key=start, range_end=end or _OPEN_END, keys_only=not with_values)
@@ -138,7 +144,7 @@ class RangeCompares:
                             _decode_kvs(reader.read(keys_max)) if with_values else reader.read_metas(keys_max)
                         )
                         page = _Page(rows)
-                        failed = {name for name, one in remaining.items() if not page.satisfies(one)}
+                        failed = {name for name, compare in remaining.items() if not page.satisfies(compare)}
                         self._failed |= failed
                         for name in failed:
                             del remaining[name]
@@ -147,8 +153,8 @@ class RangeCompares:
                         yield reader.rows_max if is_full else max(reader.rows, len(rows))
                 finally:
                     reader.close()
-        for name, one in self._compares.items():
-            if not one.has_keys and not one.holds_if_empty:
+        for name, compare in self._compares.items():
+            if not compare.has_keys and not compare.holds_if_empty:
                 self._failed.add(name)
 
 
@@ -176,14 +182,14 @@ def _joined_ranges(
 ) -> list[tuple[bytes, bytes | None, dict[_Fields, _RangeCompare]]]:
     """Merge overlapping ranges so that no key is read twice. Return (start, end, compares) tuples."""
     joined: list[tuple[bytes, bytes | None, dict[_Fields, _RangeCompare]]] = []
-    for name, one in sorted(compares.items(), key=lambda item: item[1].start):
-        if joined and (joined[-1][1] is None or one.start < joined[-1][1]):
+    for name, compare in sorted(compares.items(), key=lambda item: item[1].start):
+        if joined and (joined[-1][1] is None or compare.start < joined[-1][1]):
             start, end, members = joined[-1]
-            members[name] = one
-            end = None if end is None or one.end is None else max(end, one.end)
+            members[name] = compare
+            end = None if end is None or compare.end is None else max(end, compare.end)
             joined[-1] = (start, end, members)
-        elif one.end != one.start:
-            joined.append((one.start, one.end, {name: one}))
+        elif compare.end != compare.start:
+            joined.append((compare.start, compare.end, {name: compare}))
     return joined
 
 

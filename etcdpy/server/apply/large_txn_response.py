@@ -38,23 +38,23 @@ class LargeTxnResponse:
 
     def close(self) -> None:
         """Close the range readers, so that compactions can continue."""
-        for one in self.ranges:
-            one.reader.close()
+        for open_range in self.ranges:
+            open_range.reader.close()
 
     def SerializeToString(self) -> bytes:  # noqa: N802  # as in protobuf
         """Read all ranges at once, for callers that cannot read them in steps."""
         response = TxnResponse()
         response.CopyFrom(self.response)
-        for operation, one in zip(_empty_operations(response), self.ranges, strict=True):
+        for operation, open_range in zip(_empty_operations(response), self.ranges, strict=True):
             answer = operation.response_range
-            answer.header.revision = one.revision
-            kvs = list(one.kvs)
-            while not one.reader.at_end:
-                kvs += one.reader.read()
+            answer.header.revision = open_range.revision
+            kvs = list(open_range.kvs)
+            while not open_range.reader.at_end:
+                kvs += open_range.reader.read()
             for kv in kvs:
                 answer.kvs.add().MergeFromString(kv)
-            answer.count = one.reader.count
-            answer.more = one.reader.has_more
+            answer.count = open_range.reader.count
+            answer.more = open_range.reader.has_more
         self.close()
         return response.SerializeToString()
 

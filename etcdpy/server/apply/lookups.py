@@ -35,24 +35,26 @@ def lookups_of(request: Operation, has_previous_watchers: bool = False) -> KeyLo
     """
     lookups = KeyLookups()
     operations = [request]
-    for one in operations:  # The list grows during the loop.
-        if isinstance(one, DecodedPut):
-            with_values = has_previous_watchers or one.prev_kv or one.ignore_value or one.ignore_lease
-            lookups.add(one.key, b"", with_values=with_values, is_written=True)
-        elif isinstance(one, DecodedDelete):
-            with_values = has_previous_watchers or one.prev_kv
-            lookups.add(one.key, one.range_end, with_values=with_values, is_written=True)
-        elif isinstance(one, DecodedRange):
-            if one.message is None:
-                lookups.add(one.key, b"", with_values=True)
+    for operation in operations:  # The list grows during the loop.
+        if isinstance(operation, DecodedPut):
+            with_values = (
+                has_previous_watchers or operation.prev_kv or operation.ignore_value or operation.ignore_lease
+            )
+            lookups.add(operation.key, b"", with_values=with_values, is_written=True)
+        elif isinstance(operation, DecodedDelete):
+            with_values = has_previous_watchers or operation.prev_kv
+            lookups.add(operation.key, operation.range_end, with_values=with_values, is_written=True)
+        elif isinstance(operation, DecodedRange):
+            if operation.message is None:
+                lookups.add(operation.key, b"", with_values=True)
             else:
-                _add_range(lookups, one.message)
-        elif one is not None and len(operations) < OPERATIONS_MAX:
-            for compare in one.compares():
+                _add_range(lookups, operation.message)
+        elif operation is not None and len(operations) < OPERATIONS_MAX:
+            for compare in operation.compares():
                 # The numbers of a single key are checked against its record.
                 with_values = compare.target == TARGET_VALUE or not compare.range_end
                 lookups.add(compare.key, compare.range_end, with_values=with_values)
-            operations += one.branch(True) + one.branch(False)
+            operations += operation.branch(True) + operation.branch(False)
     return lookups
 
 

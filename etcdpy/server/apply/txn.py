@@ -172,7 +172,11 @@ def _evaluate_compares(reader: TxnReader, request: DecodedTxn) -> Steps[list[boo
             else:
                 if ranges is None:
                     ranges = RangeCompares(
-                        [one for other in nested_txns(request) for one in other.compares()]
+                        [
+                            nested_compare
+                            for other in nested_txns(request)
+                            for nested_compare in other.compares()
+                        ]
                     )
                     yield from ranges.steps(reader)
                 succeeded = ranges.holds(compare)
@@ -181,7 +185,7 @@ def _evaluate_compares(reader: TxnReader, request: DecodedTxn) -> Steps[list[boo
                 break
         outcomes.append(succeeded)
         operations = txn.branch(succeeded)
-        waiting += [one for one in reversed(operations) if isinstance(one, DecodedTxn)]
+        waiting += [operation for operation in reversed(operations) if isinstance(operation, DecodedTxn)]
         if txn is not request:
             yield len(operations)  # `branch` converts each operation, and there may be 100,000.
     return outcomes
@@ -330,8 +334,8 @@ class _Execution:
             self._get(single[0], operation)
         except READ_ERRORS as error:
             if self._writer is None:
-                for one in self._open_ranges:
-                    one.reader.close()
+                for open_range in self._open_ranges:
+                    open_range.reader.close()
                 raise
             self._writer.fail_response(error)
             return 1

@@ -77,7 +77,7 @@ class VersionMonitor:
     def _circumstances(self) -> tuple[object, ...]:
         """Return a value that changes whenever a poll could lead to another decision."""
         membership = self._member.state.membership
-        connected = {one.id: self._connections.active_since(one.id) for one in membership.members}
+        connected = {record.id: self._connections.active_since(record.id) for record in membership.members}
         return membership.cluster_version, membership.downgrade, connected
 
     def _check_downgrade(self, now: float) -> None:

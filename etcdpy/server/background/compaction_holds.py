@@ -95,7 +95,9 @@ class CompactionHolds:
     def _needs_space(self, responses: list[HeldResponse]) -> bool:
         """Return whether the quota is nearly reached, and none of these responses is being read."""
         unread_s_max = self._unread_s_max()
-        return unread_s_max is not None and all(self._unread_s(one) >= unread_s_max for one in responses)
+        return unread_s_max is not None and all(
+            self._unread_s(response) >= unread_s_max for response in responses
+        )
 
     def _unread_s_max(self) -> float | None:
         """Return how long a response may be unread, or None while there is space."""

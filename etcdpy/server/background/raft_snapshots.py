@@ -250,4 +250,6 @@ class RaftSnapshots:
             if follower.state is ProgressState.REPLICATE
         }
         connected = (member_id for member_id, active_at in self._active_at.items() if active_at >= since)
-        return min((status.progress_by_id[one].match for one in connected), default=status.applied)
+        return min(
+            (status.progress_by_id[follower_id].match for follower_id in connected), default=status.applied
+        )

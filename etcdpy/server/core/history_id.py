@@ -202,7 +202,9 @@ class HistoryId:
         if self._is_newly_restored and self.foreign:
             restored = 1 + list(self._peers.values()).count(self.lineage)
             if 2 * restored > self._restored_voters:
-                self._predecessors = {one for one, history_id in self.foreign.items() if not history_id}
+                self._predecessors = {
+                    member_id for member_id, history_id in self.foreign.items() if not history_id
+                }
 
     def is_refused(self, voters: Collection[int]) -> bool:
         """Return whether so many voters are refused that the rest cannot form a quorum."""

@@ -121,5 +121,5 @@ class LostProposals:
         if leader != own_id:
             return not is_connected(leader)
         members = self._member.state.membership.members
-        connected = sum(one.id == own_id or is_connected(one.id) for one in members)
+        connected = sum(record.id == own_id or is_connected(record.id) for record in members)
         return connected <= len(members) // 2

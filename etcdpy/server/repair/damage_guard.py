@@ -165,7 +165,7 @@ class DamageGuard(Guard):
     def _damaged_keys(self, revision: int) -> list[bytes]:
         """Return the keys that cannot be read at `revision`. Reads notice damaged records themselves."""
         state = self._member.state
-        keys = [one.key for one in state.damage.findings if one.key and not one.is_record]
+        keys = [finding.key for finding in state.damage.findings if finding.key and not finding.is_record]
         current: dict[bytes, bytes | None] = {}
         unreadable: list[bytes] = []
         for key in keys:
@@ -200,10 +200,12 @@ class DamageGuard(Guard):
         state = self._member.state
         store = state.store
         steps: Iterator[int] = (
-            rows for one in _without_overlaps(values) for rows in store.check_values(*one)
+            rows for key_range in _without_overlaps(values) for rows in store.check_values(*key_range)
         )
         if state.damage.is_found:
-            steps = chain(steps, (1 for one in _without_overlaps(keys) for _ in store.index_rows(*one)))
+            steps = chain(
+                steps, (1 for key_range in _without_overlaps(keys) for _ in store.index_rows(*key_range))
+            )
         self._check_some(store, steps, done)
 
     def check_revoke(self, lease_id: int, done: Checked) -> None:

@@ -44,7 +44,7 @@ class FailedTransfers:
 
     def add(self, source: int, now: float) -> None:
         """Record that a source has refused the request, or that its transfer has failed."""
-        self.sources = [*(one for one in self.sources if one != source), source]
+        self.sources = [*(other for other in self.sources if other != source), source]
         self._failures += 1
         if self._failures >= FAILURES_MAX and not self.is_full:
             self._retry_at = now + min(2.0 ** min(self._failures - FAILURES_MAX, 10), PAUSE_S_MAX)

@@ -81,8 +81,10 @@ def decide_hand_over(
         ):
             return Stay("this member has handed over lately")
         # Once several voters qualify, one without a stall is still the better choice.
-        faster = [one for one in ranked if stall.held_s >= _wait_s(one[2], raft.voters, stall)]
-        ranked = [one for one in faster if not stall.peers_s.get(one[2])] or faster
+        faster = [
+            candidate for candidate in ranked if stall.held_s >= _wait_s(candidate[2], raft.voters, stall)
+        ]
+        ranked = [candidate for candidate in faster if not stall.peers_s.get(candidate[2])] or faster
     return HandOver(min(ranked)[2]) if ranked else Stay("the other voters have stalled lately")
 
 
@@ -91,7 +93,7 @@ def _wait_s(target: int, voters: Collection[int], stall: Stall) -> float:
 
     The wait is finite, because a slow disk is better than one that hangs.
     """
-    lengths_s = [length_s for one, length_s in stall.peers_s.items() if length_s and one in voters]
+    lengths_s = [length_s for peer_id, length_s in stall.peers_s.items() if length_s and peer_id in voters]
     length_s = stall.peers_s.get(target)
     if length_s is None or (not length_s and len(lengths_s) >= SLOW_VOTERS):
         length_s = min(lengths_s, default=0.0)

@@ -172,7 +172,7 @@ class Repair:
         self._poll_at = member.clock() + POLL_INTERVAL_S
         if member.is_stopped or damage.is_healthy or self.received is not None or self._wanted is None:
             return
-        health = {member_id: one.health for member_id, one in reports.items() if one is not None}
+        health = {member_id: report.health for member_id, report in reports.items() if report is not None}
         self._asked -= {member_id for member_id, state in health.items() if state is not Health.HEALTHY}
         fallback = decide_fallback(
             health.values(), self._wanted[0], member.clock(), is_outvoted=damage.is_outvoted
@@ -184,7 +184,9 @@ class Repair:
         elif fallback is Fallback.SELF:
             self._stop_pulling()
             damage.move(Cause.NO_HEALTHY_PEER)
-        stalls_s = {peer: one.stall_s for peer, one in reports.items() if one and one.stall_s is not None}
+        stalls_s = {
+            peer: report.stall_s for peer, report in reports.items() if report and report.stall_s is not None
+        }
         self._maybe_hand_over(health, stalls_s)
         if damage.is_found:
             self._repair(health)
@@ -204,7 +206,9 @@ class Repair:
             is_leader=member.is_leader,
             takes_proposals=node.takes_proposals,
             voters=node.conf_state.voters,
-            matched={member_id: one.match for member_id, one in node.status().progress_by_id.items()},
+            matched={
+                member_id: progress.match for member_id, progress in node.status().progress_by_id.items()
+            },
         )
         stall = Stall(held_s=self.stalls.held_s, hand_overs=self.stalls.hand_overs, peers_s=stalls_s)
         decision = decide_hand_over(raft, own, health, stall)

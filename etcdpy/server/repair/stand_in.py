@@ -45,5 +45,7 @@ def _members_of(snapshot: Snapshot) -> ClusterState:
     if snapshot.data:
         return load_store(snapshot.data)
     ids = snapshot.metadata.conf_state
-    voters = {one: MemberRecord(one, ()) for one in ids.voters}
-    return ClusterState(voters | {one: MemberRecord(one, (), is_learner=True) for one in ids.learners})
+    voters = {member_id: MemberRecord(member_id, ()) for member_id in ids.voters}
+    return ClusterState(
+        voters | {member_id: MemberRecord(member_id, (), is_learner=True) for member_id in ids.learners}
+    )

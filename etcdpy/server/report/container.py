@@ -19,7 +19,7 @@ def has_container_network(root: Path = Path("/")) -> bool:
     try:
         is_container = any((root / marker).exists() for marker in _MARKERS)
         return is_container and not any(
-            (one / "device").exists() for one in (root / "sys/class/net").iterdir()
+            (interface / "device").exists() for interface in (root / "sys/class/net").iterdir()
         )
     except OSError:
         return False

@@ -116,7 +116,7 @@ def _history_id(member: Member) -> Iterator[Family]:
     history_id = member.history_id
     if history_id.value:
         yield _labelled("etcdpy_history_info", history_id=f"{history_id.value:x}")
-    refused = {f"{one:x}": 1 for one in sorted(history_id.foreign)}
+    refused = {f"{member_id:x}": 1 for member_id in sorted(history_id.foreign)}
     yield _by_label("etcdpy_history_mismatch", "Remote", refused)
 
 
@@ -124,7 +124,7 @@ def _known_peers(member: Member) -> Family:
     """Return the metric with value 1 for each member, including this one, and 0 for each removed member."""
     known = family("etcd_network_known_peers")
     membership = member.state.membership
-    remotes = dict.fromkeys(membership.removed_ids, 0) | {one.id: 1 for one in membership.members}
+    remotes = dict.fromkeys(membership.removed_ids, 0) | {record.id: 1 for record in membership.members}
     for remote, value in sorted(remotes.items()):
         known.add(value, labels(Local=f"{member.member_id:x}", Remote=f"{remote:x}"))
     return known
@@ -296,8 +296,10 @@ def _space(space: Space) -> Iterator[Family]:
     actions = {action.name.lower(): count for action, count in space.actions.counts.items()}
     yield _by_label("etcdpy_maintenance_actions_total", "action", actions)
     volumes = space.volumes.by_name.items()
-    yield _by_label("etcdpy_volume_size_bytes", "volume", {name: one.size_bytes for name, one in volumes})
-    available = {name: one.available_bytes for name, one in volumes}
+    yield _by_label(
+        "etcdpy_volume_size_bytes", "volume", {name: volume.size_bytes for name, volume in volumes}
+    )
+    available = {name: volume.available_bytes for name, volume in volumes}
     yield _by_label("etcdpy_volume_available_bytes", "volume", available)
     writable = family("etcdpy_volume_writable_bytes")
     if space.volumes.writable_bytes is not None:

@@ -107,13 +107,17 @@ def _damage_texts(state: State) -> list[str]:
     """Describe what is wrong. With authentication, name no keys: every user can read this."""
     findings = state.damage.findings
     texts = [
-        DAMAGED + one.reason + (f" (key {quoted(one.key)})" if one.key and not state.auth.is_enabled else "")
-        for one in findings[:FINDINGS_SHOWN]
+        DAMAGED
+        + finding.reason
+        + (f" (key {quoted(finding.key)})" if finding.key and not state.auth.is_enabled else "")
+        for finding in findings[:FINDINGS_SHOWN]
     ]
     if len(findings) > FINDINGS_SHOWN:
         texts.append(f"{DAMAGED}at least {len(findings)} findings")
     errors = [with_code(text, StatusCode.DAMAGED) for text in texts]
-    errors += [with_code(f"{DIFFERS}{one:x}", StatusCode.DIFFERS) for one in state.damage.opponents]
+    errors += [
+        with_code(f"{DIFFERS}{member_id:x}", StatusCode.DIFFERS) for member_id in state.damage.opponents
+    ]
     if state.damage.is_stalled:
         errors.append(with_code(STALLED, StatusCode.STALLED))
     return errors

@@ -155,7 +155,9 @@ class SnapshotSender:
         """Return whether another client snapshot may be opened. Abort idle snapshots to make room."""
         kept = [snapshot for snapshot in self._still_open() if not snapshot.is_for_followers]
         kept.sort(key=lambda snapshot: snapshot.read_at, reverse=True)
-        while len(kept) >= SNAPSHOTS_MAX or sum(one.copied_bytes for one in kept) >= COPIED_BYTES_MAX:
+        while (
+            len(kept) >= SNAPSHOTS_MAX or sum(snapshot.copied_bytes for snapshot in kept) >= COPIED_BYTES_MAX
+        ):
             if self._member.clock() - kept[-1].read_at < IDLE_S_MAX:
                 return False
             self._abort(kept.pop(), f"it was not read for {IDLE_S_MAX:g} s, and another one is requested")

@@ -151,7 +151,7 @@ class AutoDefragmentation:
 
     def _turn_s(self) -> float:
         member = self._member
-        ids = sorted((one.id == member.leader_id, one.id) for one in member.state.membership.members)
+        ids = sorted((record.id == member.leader_id, record.id) for record in member.state.membership.members)
         own = (member.member_id == member.leader_id, member.member_id)
         return TURN_S * self._scale * sum(other < own for other in ids)
 

@@ -70,7 +70,7 @@ def other_voters(
         if entry.Index <= commit or change.type is not ConfChangeType.REMOVE_NODE:
             with suppress(MembershipError, MalformedMember):  # an invalid change, which every member rejects
                 membership.apply(change)
-    return [one for one in membership.members if one.id != member_id and not one.is_learner]
+    return [record for record in membership.members if record.id != member_id and not record.is_learner]
 
 
 def _members_at(membership: Membership, applied: int, log: Sequence[WireEntry]) -> dict[int, bool]:

@@ -89,9 +89,9 @@ def _partition(
 def _median(items: list[Permission], places: list[int]) -> tuple[int, bool]:
     """Return the position of the median, and whether the three items were in order."""
     were_ordered = True
-    for one in (0, 1, 0):
-        if items[places[one + 1]].key < items[places[one]].key:
-            places[one], places[one + 1] = places[one + 1], places[one]
+    for position in (0, 1, 0):
+        if items[places[position + 1]].key < items[places[position]].key:
+            places[position], places[position + 1] = places[position + 1], places[position]
             were_ordered = False
     return places[1], were_ordered
 
@@ -112,5 +112,5 @@ def _is_sorted(items: list[Permission], start: int, end: int) -> bool:
     return all(items[place - 1].key <= items[place].key for place in range(start + 1, end))
 
 
-def _swap(items: list[Permission], one: int, other: int) -> None:
-    items[one], items[other] = items[other], items[one]
+def _swap(items: list[Permission], place: int, other: int) -> None:
+    items[place], items[other] = items[other], items[place]

@@ -42,12 +42,12 @@ class KeyRanges:
     __slots__ = ("_ends", "_ranges", "_shared", "_starts", "_tree")
 
     def __init__(self, ranges: Iterable[tuple[bytes, bytes] | KeyRanges]) -> None:
-        self._ranges = [one if isinstance(one, KeyRanges) else (one[0], _end_of(*one)) for one in ranges]
-        self._shared = [one for one in self._ranges if isinstance(one, KeyRanges)]
+        self._ranges = [part if isinstance(part, KeyRanges) else (part[0], _end_of(*part)) for part in ranges]
+        self._shared = [part for part in self._ranges if isinstance(part, KeyRanges)]
         self._tree: PermissionTree | None = None
         self._starts: list[bytes] = []
         self._ends: list[RangeEnd] = []
-        for start, end in sorted(one for one in self._ranges if not isinstance(one, KeyRanges)):
+        for start, end in sorted(part for part in self._ranges if not isinstance(part, KeyRanges)):
             if end <= (0, start):
                 continue  # an inverted range contains no key; old releases allowed such permissions
             if self._ends and (0, start) <= self._ends[-1]:
@@ -88,8 +88,8 @@ class KeyRanges:
         return self._tree.finds(key, range_end)
 
     def _in_order(self) -> Iterator[tuple[bytes, RangeEnd]]:
-        for one in self._ranges:
-            if isinstance(one, KeyRanges):
-                yield from one._in_order()
+        for part in self._ranges:
+            if isinstance(part, KeyRanges):
+                yield from part._in_order()
             else:
-                yield one
+                yield part

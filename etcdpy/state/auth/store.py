@@ -426,7 +426,7 @@ class AuthStore:
         if not is_valid_range(given.key, given.range_end):
             raise InvalidAuthMgmt
         role = self._role(request.name)
-        first = next((one for one in role.keyPermission if one.key == given.key), None)
+        first = next((permission for permission in role.keyPermission if permission.key == given.key), None)
         if first is not None and first.range_end == given.range_end:
             first.permType = given.permType
         else:
@@ -441,7 +441,11 @@ class AuthStore:
         """Revoke a role's permissions for exactly this key range."""
         role = self._role(request.role)
         revoked = (request.key, request.range_end)
-        kept = [one for one in role.keyPermission if (one.key, one.range_end) != revoked]
+        kept = [
+            permission
+            for permission in role.keyPermission
+            if (permission.key, permission.range_end) != revoked
+        ]
         if len(kept) == len(role.keyPermission):
             raise PermissionNotGranted
         self._save_role(Role(name=role.name, keyPermission=kept))
@@ -499,7 +503,9 @@ class AuthStore:
 
 def _ranges_of(role: Role) -> tuple[list[tuple[bytes, bytes]], list[tuple[bytes, bytes]]]:
     """Return the ranges that a role may read, and those that it may write."""
-    permissions = [(one.permType, (one.key, one.range_end)) for one in role.keyPermission]
+    permissions = [
+        (permission.permType, (permission.key, permission.range_end)) for permission in role.keyPermission
+    ]
     return (
         [keys for kind, keys in permissions if kind in _READING],
         [keys for kind, keys in permissions if kind in _WRITING],

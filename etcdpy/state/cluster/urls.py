@@ -231,9 +231,9 @@ def url_difference(
         resolved_right = sorted(resolve(url) for url in right)
     except OSError as error:
         return f"failed to resolve {error}"
-    for one, other in zip(resolved_left, resolved_right, strict=True):
-        if one != other:
-            return f'resolved urls: "{one}" != "{other}"'
+    for left_url, right_url in zip(resolved_left, resolved_right, strict=True):
+        if left_url != right_url:
+            return f'resolved urls: "{left_url}" != "{right_url}"'
     return None
 
 

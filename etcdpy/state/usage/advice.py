@@ -182,7 +182,7 @@ def _largest_prefix(report: UsageReport) -> PrefixUsage | None:
 
 
 def _disarming(database: DatabaseUsage, member_ids: list[int]) -> Iterator[Step]:
-    others = ", ".join(f"{one:x}" for one in member_ids if one != database.member_id)
+    others = ", ".join(f"{member_id:x}" for member_id in member_ids if member_id != database.member_id)
     if others:
         text = f"Check the other members with a NOSPACE alarm ({others}): their databases may be larger."
         yield Step("check-members", text, ("endpoint", "status", "--cluster", "-w", "table"))

@@ -170,4 +170,4 @@ def _in_tree_order(rows: list[PrefixUsage]) -> list[PrefixUsage]:
     for _, rank in sorted([(row.prefix, rank) for rank, row in enumerate(rows)]):
         path = [*path[: rows[rank].depth - 1], rank]
         paths.append(path)
-    return [rows[one[-1]] for one in sorted(paths)]
+    return [rows[path[-1]] for path in sorted(paths)]

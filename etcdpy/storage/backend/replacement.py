@@ -64,9 +64,9 @@ def can_rename_over_open(path: Path) -> bool:
     except OSError:
         return False
     finally:
-        for one in (source, target):
+        for leftover in (source, target):
             with suppress(OSError):
-                one.unlink()
+                leftover.unlink()
     return True
 
 
@@ -85,9 +85,9 @@ def finish_replacement(path: Path) -> None:
 
 def remove_leftovers(path: Path) -> None:
     """Remove the files that interrupted replacements have left beside a usable database."""
-    for one in (complete_path(path), *path.parent.glob(f"{path.name}{COPY_SUFFIX}*")):
+    for leftover in (complete_path(path), *path.parent.glob(f"{path.name}{COPY_SUFFIX}*")):
         with suppress(OSError):
-            one.unlink()
+            leftover.unlink()
 
 
 def complete_path(path: Path) -> Path:

@@ -95,13 +95,13 @@ class Partition:
 
     def dropped(self) -> int:
         """Return the number of packets that the current cuts have dropped."""
-        listed = [one for firewall in self._firewalls for one in firewall.rules(self.chain)]
-        return sum(one.packets for one in listed if one.rule.target == "DROP")
+        listed = [counted for firewall in self._firewalls for counted in firewall.rules(self.chain)]
+        return sum(counted.packets for counted in listed if counted.rule.target == "DROP")
 
     @staticmethod
-    def _links(one: NetworkHost, other: NetworkHost, one_way: bool) -> list[tuple[NetworkHost, Rule]]:
+    def _links(host: NetworkHost, other: NetworkHost, one_way: bool) -> list[tuple[NetworkHost, Rule]]:
         """Return `(receiver, rule)` for each direction; the rule matches packets in that direction."""
-        links = [(one, other)] if one_way else [(one, other), (other, one)]
+        links = [(host, other)] if one_way else [(host, other), (other, host)]
         return [
             (receiver, Rule(source=sender.address, destination=receiver.address))
             for sender, receiver in links

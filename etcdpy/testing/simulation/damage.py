@@ -55,14 +55,16 @@ class DamageOperator(Operator):
 
     def _maybe_damage(self, _: object) -> None:
         machines = self._world.machines.values()
-        learners = [one for one in machines if one.process and one.process.member.is_learner]
+        learners = [
+            candidate for candidate in machines if candidate.process and candidate.process.member.is_learner
+        ]
         machine = self._rng.choice([self._faults.victim(), *learners])
         if self._may_damage(machine):
             self._damage(machine, self._rng.choice(KINDS))
 
     def _may_damage(self, machine: Machine) -> bool:
         """Return whether the cluster can repair this member without an operator."""
-        damaged = [one for one in self._world.machines.values() if is_damaged(one)]
+        damaged = [candidate for candidate in self._world.machines.values() if is_damaged(candidate)]
         # A damaged majority can drop entries that the healthy member lacks, and cannot send it a snapshot.
         keeps_log = machine.config.snapshot_count > 10_000 and not machine.volumes
         return (
@@ -164,6 +166,5 @@ def check_no_false_alarm(machine: Machine) -> None:
         and machine.id not in hit
         and (damage.is_outvoted or not hit.issuperset(damage.opponents))
     ):
-        raise Violation(
-            f"{machine.name} is right, but disagrees with {[f'{one:x}' for one in damage.opponents]}"
-        )
+        opponents = [f"{member_id:x}" for member_id in damage.opponents]
+        raise Violation(f"{machine.name} is right, but disagrees with {opponents}")

@@ -79,7 +79,11 @@ class DivergenceOperator(Operator):
         delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
         second = pb.RequestOp(request_put=pb.PutRequest(key=other, value=put.request_put.value))
         swap = pb.TxnRequest(compare=[unchanged], success=[put])
-        choices = [swap, swap, *(pb.TxnRequest(success=one) for one in ([put], [delete], [put, second]))]
+        choices = [
+            swap,
+            swap,
+            *(pb.TxnRequest(success=operations) for operations in ([put], [delete], [put, second])),
+        ]
         request = rng.choice(choices)
 
         def done(result: Result) -> None:
@@ -114,7 +118,9 @@ class DivergenceOperator(Operator):
         self._world.events[f"divergence: {kind}"] += 1
         if self._has_one_down:
             self._world.events["divergence: one member down"] += 1
-            self._rng.choice([one for one in self._world.machines.values() if one is not machine]).crash()
+            self._rng.choice(
+                [other for other in self._world.machines.values() if other is not machine]
+            ).crash()
 
     def _inject(self, process: Process, kind: str, entries: dict[bytes, bytes]) -> bool:
         """Inject a fault. Return False if the database has no row for it yet."""
@@ -138,11 +144,13 @@ class DivergenceOperator(Operator):
 
     def _is_settled(self) -> bool:
         """Return whether all members that are right run, are intact, and have most of the log."""
-        others = [one for one in self._world.machines.values() if not one.database.is_faulty]
+        others = [other for other in self._world.machines.values() if not other.database.is_faulty]
         enough = max(len(self._world.raft_checker.committed) - 3 * ENTRIES_MIN, ENTRIES_MIN)
         return all(
-            one.process is not None and not is_damaged(one) and one.process.member.applied_index > enough
-            for one in others
+            other.process is not None
+            and not is_damaged(other)
+            and other.process.member.applied_index > enough
+            for other in others
         )
 
     def _disturb(self, _: object) -> None:
@@ -226,8 +234,8 @@ class DivergenceOperator(Operator):
             machine.process.run_pending(background.scrubber.restart)
 
     def _differing(self) -> list[Machine]:
-        running = filter(None, (one.process for one in self._world.machines.values()))
-        return [one.machine for one in running if one.member.state.damage.opponents]
+        running = filter(None, (machine.process for machine in self._world.machines.values()))
+        return [process.machine for process in running if process.member.state.damage.opponents]
 
     def _lacks_majority(self, faulty: Process) -> bool:
         """Return whether a difference has no known cause, and too few voters are left to decide it."""
@@ -237,10 +245,10 @@ class DivergenceOperator(Operator):
 
     def _has_few_voters(self, faulty: Process) -> bool:
         """Return whether the other voters that wait for no decision are less than a majority."""
-        running = filter(None, (one.process for one in self._world.machines.values()))
-        obstacles = {one.machine.id: one.runtime.background.repair.obstacle for one in running}
+        running = filter(None, (machine.process for machine in self._world.machines.values()))
+        obstacles = {process.machine.id: process.runtime.background.repair.obstacle for process in running}
         decisions = (UNEXPLAINED, NO_MAJORITY, NOT_COMPARED, SOURCES_DIFFER)
-        waiting = {one for one, obstacle in obstacles.items() if obstacle in decisions}
+        waiting = {member_id for member_id, obstacle in obstacles.items() if obstacle in decisions}
         voters = set(faulty.member.node.conf_state.voters)
         return 2 * len(voters - waiting - {faulty.machine.id}) <= len(voters)
 

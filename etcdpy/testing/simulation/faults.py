@@ -46,7 +46,9 @@ class Faults:
     def victim(self) -> Machine:
         """Choose a machine for a fault: the leader at least half of the time, otherwise a random one."""
         machines = list(self._world.machines.values())
-        leaders = [one for one in machines if one.process and one.process.node.role is Role.LEADER]
+        leaders = [
+            machine for machine in machines if machine.process and machine.process.node.role is Role.LEADER
+        ]
         wants_leader = (
             self._conditions.only_pauses or self._conditions.only_resets or self._rng.random() < 0.5
         )
@@ -82,7 +84,7 @@ class Faults:
         apart = self._maybe_with_replica(self.victim().id)
         if self._size > 3 and rng.random() < 0.5:
             apart.add(rng.choice(ids))
-        pairs = [(one, other) for one in ids for other in ids if (one in apart) != (other in apart)]
+        pairs = [(sender, other) for sender in ids for other in ids if (sender in apart) != (other in apart)]
         draw = rng.random()
         if draw < 0.25:
             pairs = [pair for pair in pairs if pair[0] in apart]
@@ -91,13 +93,13 @@ class Faults:
         elif draw < 0.6:
             pairs = rng.sample(pairs, len(pairs) // 2)
         network.cut(pairs, rng.choice((Cut.DROP, Cut.NO_ROUTE)))
-        self._world.trace("partition", [f"{one:x}>{other:x}" for one, other in pairs])
+        self._world.trace("partition", [f"{sender:x}>{other:x}" for sender, other in pairs])
         self._clock.later(6 * rng.random(), self._heal)
 
     def _maybe_with_replica(self, victim_id: int) -> set[int]:
         """Return the members to cut off. A deposed leader on the replica's side must confirm no read."""
         running = filter(None, (machine.process for machine in self._world.machines.values()))
-        replicas = {one.machine.id for one in running if one.member.is_read_replica}
+        replicas = {process.machine.id for process in running if process.member.is_read_replica}
         if not (replicas and self._conditions.has_replica and self._rng.random() < REPLICA_PARTITIONS):
             return {victim_id}
         self._world.events["replica: partition"] += 1

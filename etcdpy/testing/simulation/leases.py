@@ -191,6 +191,6 @@ class LeaseClient:
         if waited_s <= END_S or lease.has_expired:
             return
         others = max(revoked - self._revoked_before.get(member.member_id, revoked), 0)
-        others += sum(one.has_expired for one in lessor.leases())
+        others += sum(lease.has_expired for lease in lessor.leases())
         if waited_s > END_S + REVOKING_STEP_S * others / self._world.rows_max:
             raise Violation(f"{lease} expired {waited_s:.1f} s ago and was not revoked")

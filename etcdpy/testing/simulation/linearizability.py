@@ -122,8 +122,8 @@ def _windows(calls: list[Call]) -> list[_Window]:
     for call in calls:
         if not call.is_known and call.kind in (Kind.PUT, Kind.SWAP) and call.value in observers:
             # With their own start times, all writes in a long backlog would be concurrent.
-            start = max(call.start, min(one.start for one in observers[call.value]))
-            windows.append(_Window(start, min(one.end for one in observers[call.value]), call))
+            start = max(call.start, min(observer.start for observer in observers[call.value]))
+            windows.append(_Window(start, min(observer.end for observer in observers[call.value]), call))
     return sorted(windows, key=lambda window: window.start)
 
 

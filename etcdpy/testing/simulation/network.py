@@ -78,8 +78,8 @@ class Host:
         """Close the listener and all sockets. Peers are not notified if the machine has lost power."""
         self.listener = None
         self.has_power = has_power
-        for one in list(self.sockets):
-            one.release()
+        for socket in list(self.sockets):
+            socket.release()
 
 
 class SimNetwork:
@@ -135,13 +135,17 @@ class SimNetwork:
         """Replace all existing cuts with cuts on the given `(sender, receiver)` links."""
         self._cuts = dict.fromkeys(pairs, kind)
         held, self.held = self.held, {}
-        for one in held:
-            one.wake(RETRANSMIT_S * self.rng.random())
+        for socket in held:
+            socket.wake(RETRANSMIT_S * self.rng.random())
         if kind is not Cut.DROP:
             for host in self._hosts.values():
-                for one in host.sockets:
-                    if one.is_dialler and self.cut_between(host, one.peer.host) and not one.is_severed:
-                        one.reset()
+                for socket in host.sockets:
+                    if (
+                        socket.is_dialler
+                        and self.cut_between(host, socket.peer.host)
+                        and not socket.is_severed
+                    ):
+                        socket.reset()
 
     @property
     def is_whole(self) -> bool:

@@ -155,7 +155,8 @@ class Simulator:
             self.clients.append(KeyClient(world, AT_NEWEST, self.history, replace(workload, read_share=0.7)))
         refusals = rng.choice((0.0, 0.1))
         self.watchers = [
-            WatchClient(world, refusals, uses_newest=one) for one in (False, conditions.has_replica)
+            WatchClient(world, refusals, uses_newest=uses_newest)
+            for uses_newest in (False, conditions.has_replica)
         ]
         self.groups = [GroupClient(world, conditions.pause_s) for _ in range(rng.choice((0, 1, 2)))]
         self.lease_clients = [
@@ -192,7 +193,8 @@ class Simulator:
         """Start a member that has been added to the cluster."""
         name = f"m{len(self.raft_checker.durable) + 1}"
         known = [
-            MemberRecord(one.ID, tuple(one.peerURLs), one.name, is_learner=one.isLearner) for one in members
+            MemberRecord(member.ID, tuple(member.peerURLs), member.name, is_learner=member.isLearner)
+            for member in members
         ]
         local = next(member for member in known if member.id == added.ID)
         cluster = Cluster(self._cluster_id, tuple(known), local)
@@ -296,7 +298,9 @@ class Simulator:
         """Stop removed members that cannot learn of their removal because every peer they know is gone."""
         running = [machine.process for machine in self.machines.values() if machine.process is not None]
         for removed in running:
-            informed = {one.machine.id for one in running if one.peer_api.is_removed(removed.machine.id)}
+            informed = {
+                process.machine.id for process in running if process.peer_api.is_removed(removed.machine.id)
+            }
             if informed and informed.isdisjoint(removed.peers.transport.ids()):
                 removed.peer_api.permanently_removed()
 
@@ -311,7 +315,11 @@ class Simulator:
         if self._divergence is not None and not all(map(_has_compared, filter(None, processes))):
             return False
         revisions = {member.state.store.revision for member in members}
-        revisions |= {one.last_revision for one in self.watchers if one.last_revision > 1 or revisions != {1}}
+        revisions |= {
+            watcher.last_revision
+            for watcher in self.watchers
+            if watcher.last_revision > 1 or revisions != {1}
+        }
         nodes = [member.node for member in members]
         ends = {(node.term, node.leader, node.commit, node.applied, node.last_index) for node in nodes}
         return (
@@ -322,7 +330,7 @@ class Simulator:
             and {member.id for member in members[0].state.membership.members} == set(self.machines)
             and not any(member.state.store.compactor.is_pending for member in members)
             and not (self._conditions.awaits_leases and any(len(member.state.lessor) for member in members))
-            and not _must_clear_alarm([one for one in processes if one is not None])
+            and not _must_clear_alarm([process for process in processes if process is not None])
             and (self._backups is None or self._backups.is_calm)
         )
 
@@ -377,7 +385,7 @@ def _has_compared(process: Process) -> bool:
 def _must_clear_alarm(processes: list[Process]) -> bool:
     """Return whether a member still has a quota alarm although every member's live data fits the quota."""
     states = [process.member.state for process in processes]
-    return any(one.runtime.background.space.alarm.cause is Cause.QUOTA for one in processes) and all(
+    return any(process.runtime.background.space.alarm.cause is Cause.QUOTA for process in processes) and all(
         has_room(state.backend.live_bytes, state.quota.limit_bytes) for state in states
     )
 

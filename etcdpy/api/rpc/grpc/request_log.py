@@ -125,9 +125,9 @@ def _pieces(message: Message) -> Iterator[str]:
         elif isinstance(value, bytes):
             yield f'{field.name}:"{text_encoding.CEscape(value[:CONTENT_LENGTH_MAX], as_utf8=False)}" '
         elif field.message_type is not None:
-            for one in [value] if isinstance(value, Message) else value:
+            for part in [value] if isinstance(value, Message) else value:
                 yield f"{field.name}:<"
-                yield from _pieces(one)
+                yield from _pieces(part)
                 yield "> "
         else:
             named = None if field.enum_type is None else field.enum_type.values_by_number.get(value)

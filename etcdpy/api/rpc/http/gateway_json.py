@@ -183,9 +183,12 @@ class _MessageMapping:
 def _mapping(descriptor: Any) -> _MessageMapping:  # Any: protobuf's stubs have two descriptor types
     fields: list[FieldDescriptor] = list(descriptor.fields)
     encoded = tuple(
-        (one.name, f'"{one.name}":', _writer(one), one.is_repeated, one.has_presence) for one in fields
+        (field.name, f'"{field.name}":', _writer(field), field.is_repeated, field.has_presence)
+        for field in fields
     )
-    return _MessageMapping(encoded, {name: one for one in fields for name in (one.name, one.json_name)})
+    return _MessageMapping(
+        encoded, {name: field for field in fields for name in (field.name, field.json_name)}
+    )
 
 
 # Decoding.
@@ -250,21 +253,21 @@ def _read_message(message: Message, value: Any) -> None:
         raise MalformedJson(f"syntax error: unexpected {_json_type(value)} for {name}")
     by_name = _mapping(message.DESCRIPTOR).by_name
     seen: set[str] = set()
-    for name, one in value:
+    for name, member_value in value:
         field = by_name.get(name)
         if field is None:
             continue
         if field.name in seen:
             raise MalformedJson(f'duplicate field "{name}"')
         seen.add(field.name)
-        if one is None:
+        if member_value is None:
             continue
         if field.containing_oneof is not None:
             taken = f"oneof {field.containing_oneof.name}"
             if taken in seen:
                 raise MalformedJson(f'error parsing "{name}", {taken} is already set')
             seen.add(taken)
-        _read_field(message, field, one)
+        _read_field(message, field, member_value)
 
 
 def _read_field(message: Message, field: FieldDescriptor, value: Any) -> None:
@@ -274,11 +277,11 @@ def _read_field(message: Message, field: FieldDescriptor, value: Any) -> None:
                 f"invalid value for {field.name}: unexpected {_json_type(value)}, not an array"
             )
         target = getattr(message, field.name)
-        for one in value:
+        for element in value:
             if field.message_type is not None:
-                _read_message(target.add(), one)
+                _read_message(target.add(), element)
             else:
-                target.extend(_read_scalar(field, one))
+                target.extend(_read_scalar(field, element))
     elif field.message_type is not None:
         child = getattr(message, field.name)
         child.SetInParent()

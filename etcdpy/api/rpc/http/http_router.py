@@ -70,6 +70,8 @@ class HttpRouter:
     def _find(self, path: str) -> Handler | None:
         handler = self._routes.get(path)
         if handler is None:
-            matching = [one for one in self._prefixes if path.startswith(one) and clean_path(path) == path]
+            matching = [
+                prefix for prefix in self._prefixes if path.startswith(prefix) and clean_path(path) == path
+            ]
             handler = self._routes[max(matching, key=len)] if matching else None
         return handler

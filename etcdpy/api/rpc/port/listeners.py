@@ -103,7 +103,9 @@ class Listeners:
         self._router = router
         if config.metrics == EXTENSIVE:
             router.clock = time.perf_counter
-        self.http, self._metrics_http = (HttpServer(one.handle, self._report) for one in (site, metrics_site))
+        self.http, self._metrics_http = (
+            HttpServer(served_site.handle, self._report) for served_site in (site, metrics_site)
+        )
         report = OverloadReport(router.backpressure, log, self._loop.time)
         # A separate budget, so that neither port can lock out the clients of the other.
         metrics_limits = replace(limits, connection_bytes_total_max=limits.connection_bytes_total_max // 16)

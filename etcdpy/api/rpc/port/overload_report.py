@@ -89,9 +89,13 @@ class OverloadReport:
         named = [_describe(client, waiting[client]) for client in slowed[:NAMED_CLIENTS_MAX]]
         self._shared.slowed = named
         if named and self._is_due(None):
-            for one in named:
-                fields = {"remote-addr": one.address, "user": one.user, "waiting-calls": dict(one.calls)}
-                sizes = {"response-bytes": one.response_bytes, "slowed-clients": self._slowed_count}
+            for reported in named:
+                fields = {
+                    "remote-addr": reported.address,
+                    "user": reported.user,
+                    "waiting-calls": dict(reported.calls),
+                }
+                sizes = {"response-bytes": reported.response_bytes, "slowed-clients": self._slowed_count}
                 self._log.warn("slowing down a client", **fields, **sizes)
 
     def _is_due(self, topic: Reason | Delay | None) -> bool:

@@ -191,11 +191,17 @@ class Port:
         if now < self._idle_search_at:
             return False
         latest = now - self.limits.idle_seconds_min
-        candidates = [one for one in self.connections if not (isinstance(one, Connection) and one.has_login)]
+        candidates = [
+            candidate
+            for candidate in self.connections
+            if not (isinstance(candidate, Connection) and candidate.has_login)
+        ]
         if 2 * len(candidates) <= len(self.connections):
             candidates = list(self.connections)
         # The index breaks ties, because connections cannot be compared.
-        idle = [(one.idle_since or latest, number, one) for number, one in enumerate(candidates)]
+        idle = [
+            (candidate.idle_since or latest, number, candidate) for number, candidate in enumerate(candidates)
+        ]
         idle = [entry for entry in idle if entry[0] < latest]
         # Close several at once, because each search scans all connections.
         for _, _, connection in nsmallest(min(len(self.connections) // 100 + 1, IDLE_CLOSED_MAX), idle):
@@ -266,8 +272,10 @@ class Port:
         The clients may not have had time to read them, but the member would otherwise run out of memory.
         """
         while self.response_bytes > self.limits.response_bytes_total_max * 5 // 2:
-            connections = [one for one in self.connections if isinstance(one, Connection)]
-            largest = max(connections, key=lambda one: one.queued_bytes, default=None)
+            connections = [
+                connection for connection in self.connections if isinstance(connection, Connection)
+            ]
+            largest = max(connections, key=lambda connection: connection.queued_bytes, default=None)
             if largest is None or largest.queued_bytes < CLOSED_BYTES_MIN:
                 return
             largest.close_unread()
@@ -305,8 +313,12 @@ class Port:
         overdue = self.backpressure.overdue_requests(now - self.paused_s)
         if not overdue:
             return
-        connections = [one for one in self.connections if isinstance(one, Connection)]
-        delayed = {one.grpc.client for one in connections if one.grpc and now < one.delayed_at + STALL_S}
+        connections = [connection for connection in self.connections if isinstance(connection, Connection)]
+        delayed = {
+            connection.grpc.client
+            for connection in connections
+            if connection.grpc and now < connection.delayed_at + STALL_S
+        }
         for call in overdue:
             if call.client not in delayed:
                 self.report.ended(Reason.SLOW_REQUEST, call.peer, call.client.user)
@@ -319,15 +331,19 @@ class Port:
             grpc = connection.grpc if isinstance(connection, Connection) else None
             if grpc is not None and len(grpc.calls) >= QUEUED_CALLS_MIN:
                 has_steps = grpc.client.waiting_steps >= QUEUED_CALLS_MIN
-                calls: list[Call] = [one for one in grpc.calls.values() if has_steps or one.path == _LOGIN]
+                calls: list[Call] = [call for call in grpc.calls.values() if has_steps or call.path == _LOGIN]
                 if len(calls) >= QUEUED_CALLS_MIN:
                     queued[grpc.client] = calls
         self.report.tick(queued)
 
     def _close_unread_http(self, now: float) -> None:
         """Under memory pressure, close HTTP/1.1 connections whose clients have stopped reading."""
-        connections = [one for one in self.connections if isinstance(one, ServerConnection)]
-        unsent = sum(one.unsent_bytes for one in connections)
+        connections = [
+            http_connection
+            for http_connection in self.connections
+            if isinstance(http_connection, ServerConnection)
+        ]
+        unsent = sum(http_connection.unsent_bytes for http_connection in connections)
         if self.response_bytes + unsent >= self.backpressure.short_bytes:
             for connection in connections:
                 if connection.is_stuck(now, STALL_S):

@@ -281,7 +281,7 @@ class LargeResponse(PagedRead):
         applied: str = "",
         size: int = 0,
     ) -> None:
-        readers = [one.reader for one in ranges]
+        readers = [paged_range.reader for paged_range in ranges]
         super().__init__(member, call, readers, on_read, may_wait=not applied, size=size)
         self._applied = applied
         self._is_sending = False
@@ -296,11 +296,11 @@ class LargeResponse(PagedRead):
             self._collected_bytes = READ_BYTES
             self._client.reserve(READ_BYTES)
         self._collected_keys = 0
-        self._measured = [MeasuredRange(one.reader) for one in ranges]
+        self._measured = [MeasuredRange(paged_range.reader) for paged_range in ranges]
         self._unmeasured: deque[MeasuredRange] = deque(self._measured)
-        for measured, one in zip(self._measured, ranges, strict=True):
-            self._add(measured, one.kvs)
-            one.kvs.clear()
+        for measured, paged_range in zip(self._measured, ranges, strict=True):
+            self._add(measured, paged_range.kvs)
+            paged_range.kvs.clear()
         self._schedule(self._measure_next)
 
     def _close(self) -> None:
@@ -326,7 +326,7 @@ class LargeResponse(PagedRead):
             # The cause's code could make a client repeat the Txn, or take it for rejected.
             code = Code.DATA_LOSS if status.code is Code.DATA_LOSS else Code.UNKNOWN
             return RpcError(code, f"etcdserver: {self._applied}, but the response is incomplete: {reason}")
-        if is_compacted and not any(one.reader.names_revision for one in self._measured):
+        if is_compacted and not any(measured.reader.names_revision for measured in self._measured):
             # etcd's text, which clients compare, speaks of a revision that the request has required.
             return RpcError(status.code, f"etcdserver: the response is incomplete: {_COMPACTED_MEANWHILE}")
         return status
@@ -466,7 +466,7 @@ def send_txn_response(
         return
 
     def make_parts(ranges: Sequence[MeasuredRange]) -> list[Part]:
-        revisions = [one.revision for one in response.ranges]
+        revisions = [paged_range.revision for paged_range in response.ranges]
         return _txn_parts(response.response, zip(revisions, ranges, strict=True))[0]
 
     ranges = response.ranges

@@ -64,7 +64,9 @@ def estimate_response(response: TxnResponse | LargeTxnResponse) -> int:
     if not isinstance(response, LargeTxnResponse):
         return response.ByteSize()
     ranges = response.ranges
-    sizes = [one.reader.estimate_size(one.kvs) for one in ranges[:: _stride(len(ranges))]]
+    sizes = [
+        paged_range.reader.estimate_size(paged_range.kvs) for paged_range in ranges[:: _stride(len(ranges))]
+    ]
     return response.response.ByteSize() + sum(sizes) * len(ranges) // len(sizes)
 
 
@@ -76,9 +78,11 @@ def estimate_txn(store: Store, request: DecodedTxn) -> int:
             keys_only = compare.target != Compare.VALUE
             requests.append(RangeRequest(key=compare.key, range_end=compare.range_end, keys_only=keys_only))
         requests += [
-            one.message for one in txn.branch(True) + txn.branch(False) if isinstance(one, DecodedRange)
+            operation.message
+            for operation in txn.branch(True) + txn.branch(False)
+            if isinstance(operation, DecodedRange)
         ]
-    sizes = [estimate_range(store, one) for one in requests[:: _stride(len(requests))]]
+    sizes = [estimate_range(store, range_request) for range_request in requests[:: _stride(len(requests))]]
     return sum(sizes) * len(requests) // len(sizes)
 
 

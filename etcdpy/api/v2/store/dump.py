@@ -156,7 +156,7 @@ def _read_events(fields: Mapping[str, object], index: int) -> list[V2Event]:
     front = read_integer(queue, "Front")
     if not isinstance(ring, list):
         return []
-    events = [parse_event(one) for one in ring[front:] + ring[:front] if one is not None]
+    events = [parse_event(stored) for stored in ring[front:] + ring[:front] if stored is not None]
     kept: list[V2Event] = []
     for event in reversed(events):
         if event.index != index - len(kept):

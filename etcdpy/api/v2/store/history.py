@@ -73,7 +73,7 @@ class V2History:
 
 def _text_length(event: V2Event) -> int:
     return sum(
-        len(one.key) + len(one.value or "") for one in (event.node, event.prev_node) if one is not None
+        len(node.key) + len(node.value or "") for node in (event.node, event.prev_node) if node is not None
     )
 
 

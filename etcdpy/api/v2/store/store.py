@@ -338,9 +338,9 @@ class V2Store:
         prev_node = node.view(self._now_ns())
         deleted = NodeView(node.path, self.index + 1, node.created_index, is_dir=node.is_dir)
         event = V2Event(action, deleted, prev_node, etcd_index=self.index + 1)
-        for one in (*node.descendants(), node):
-            self.watchers.notify_path(event, one.path, is_deleted=True)
-            self._detach(one)
+        for removed in (*node.descendants(), node):
+            self.watchers.notify_path(event, removed.path, is_deleted=True)
+            self._detach(removed)
         return self._publish(event)
 
     def _publish(self, event: V2Event) -> V2Event:
@@ -372,7 +372,8 @@ class V2Store:
             heapq.heappush(self._deadlines, (expire_ns, node.path, next(self._sequence), node))
             if len(self._deadlines) > 2 * len(self._expiring) + STALE_DEADLINES_MAX:
                 self._deadlines = [
-                    (one.expire_ns, one.path, next(self._sequence), one) for one in self._expiring
+                    (expiring.expire_ns, expiring.path, next(self._sequence), expiring)
+                    for expiring in self._expiring
                 ]
                 heapq.heapify(self._deadlines)
         else:

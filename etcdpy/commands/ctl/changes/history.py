@@ -110,17 +110,17 @@ def side_by_side(
     """Merge two sequences sorted by key. Yield `(key, left pair, right pair)`; a missing pair is None."""
     lefts = iter(left)
     rights = iter(right)
-    one = next(lefts, None)
-    other = next(rights, None)
-    while one is not None or other is not None:
-        key = min(pair.key for pair in (one, other) if pair is not None)
-        in_left = one is not None and one.key == key
-        in_right = other is not None and other.key == key
-        yield key, one if in_left else None, other if in_right else None
+    left_pair = next(lefts, None)
+    right_pair = next(rights, None)
+    while left_pair is not None or right_pair is not None:
+        key = min(pair.key for pair in (left_pair, right_pair) if pair is not None)
+        in_left = left_pair is not None and left_pair.key == key
+        in_right = right_pair is not None and right_pair.key == key
+        yield key, left_pair if in_left else None, right_pair if in_right else None
         if in_left:
-            one = next(lefts, None)
+            left_pair = next(lefts, None)
         if in_right:
-            other = next(rights, None)
+            right_pair = next(rights, None)
 
 
 def net_events(earlier: Iterable[KeyValue], later: Iterable[KeyValue]) -> Iterator[Event]:

@@ -76,7 +76,9 @@ class Attempt:
 
     def find_revision(self) -> int:
         """Return the first revision that contains all of this transaction's writes, or 0 if there is none."""
-        return next((one for one, count in self._matches.items() if count == len(self._mod_revisions)), 0)
+        return next(
+            (revision for revision, count in self._matches.items() if count == len(self._mod_revisions)), 0
+        )
 
 
 class PlanWatch:
@@ -152,7 +154,9 @@ class PlanWatch:
         """Return whether other clients have written between the first and the last of these revisions."""
         first = min(own_revisions)
         last = max(own_revisions)
-        return any(first < one < last and one not in own_revisions for one in self._written_revisions)
+        return any(
+            first < revision < last and revision not in own_revisions for revision in self._written_revisions
+        )
 
     def check(self) -> None:
         """Raise the error that has ended the watch, if any."""

@@ -149,7 +149,9 @@ class PlanReport(ABC):
             yield from (f"    {line}\n" for line in diff_lines(old, new))
 
     def _summary(self, transactions: int) -> Iterator[str]:
-        counts = [f"{self.plan.count(KeyState.PENDING, one):,} to {mark}" for one, mark in WRITES.items()]
+        counts = [
+            f"{self.plan.count(KeyState.PENDING, action):,} to {mark}" for action, mark in WRITES.items()
+        ]
         has_work = self.plan.count(KeyState.PENDING) > 0
         yield f"Endpoints: {printable(','.join(self._endpoints))}"
         yield from self._headlines(", ".join(counts) if has_work else "nothing to do")

@@ -36,7 +36,11 @@ def stopping_on_signals(writer: PlanWriter) -> Iterator[None]:
 
     numbers = (getattr(signal, name) for name in _NAMES if hasattr(signal, name))
     # A signal that is ignored, as under nohup, stays ignored.
-    previous = {one: signal.signal(one, stop) for one in numbers if signal.getsignal(one) != signal.SIG_IGN}
+    previous = {
+        number: signal.signal(number, stop)
+        for number in numbers
+        if signal.getsignal(number) != signal.SIG_IGN
+    }
     try:
         yield
     finally:

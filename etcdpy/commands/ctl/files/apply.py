@@ -111,7 +111,7 @@ def _enforce_guards(report: ApplyReport, options: Options) -> None:
         report.problems += objections
         report.show_preview(0, is_asking=False)
         report.show_result("refused", 0, ())
-        raise CommandError(f"{'; '.join(one.text for one in objections)}. {UNCHANGED}")
+        raise CommandError(f"{'; '.join(objection.text for objection in objections)}. {UNCHANGED}")
 
 
 def _check(report: ApplyReport) -> None:

@@ -137,7 +137,7 @@ class ArchiveSearch:
         timeline = self._timeline
         first = timeline.bases[0].mark
         problem = BEFORE_ARCHIVE
-        for base in [one for one in reversed(timeline.bases) if one.index <= end.index]:
+        for base in [base for base in reversed(timeline.bases) if base.index <= end.index]:
             if self._is_verified and self._is_enough_at(end):
                 break
             try:

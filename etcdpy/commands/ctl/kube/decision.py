@@ -73,13 +73,13 @@ def decide(
     omitted = rules.find_omissions()
     if root is not None and root.place in omitted:
         return Decision(refusal=omitted[root.place])
-    kept = [one for one in members if one.place not in omitted]
-    create = [one for one in kept if one.place not in live.objects]
-    for one in kept:
-        if omission := _check_volume_of(one, live):
+    kept = [member for member in members if member.place not in omitted]
+    create = [member for member in kept if member.place not in live.objects]
+    for member in kept:
+        if omission := _check_volume_of(member, live):
             omitted[omission.subject.place] = omission
     named = [omitted[place] for place in sorted(omitted) if omitted[place].reason != SILENT]
-    named.sort(key=lambda one: one.reason == OWNER_MISSING)  # causes before their consequences
+    named.sort(key=lambda omission: omission.reason == OWNER_MISSING)  # causes before their consequences
     notes = [*(_root_notes(root, live) if root else ()), *_notes(kept, live)]
     remedies = list(helm_remedies(kept, live.objects))
     return Decision(
@@ -94,13 +94,17 @@ class _Rules:
         self, root: KubeObject | None, members: Sequence[KubeObject], live: Live, allows_unreadable: bool
     ) -> None:
         self._named = root.place if root else None
-        self._members = {one.place: one for one in members}
+        self._members = {member.place: member for member in members}
         self._live = live
         self._allows_unreadable = allows_unreadable
-        self._addresses = {text: one.place for one in live.objects.values() for text in _addresses(one)}
+        self._addresses = {
+            text: existing.place for existing in live.objects.values() for text in _addresses(existing)
+        }
         self._any_keys = {""}.union(*live.encryption_keys.values())
-        self._live_handles = {handle(one) for one in live.objects.values() if not one.is_terminating}
-        self._places: dict[Hashable, Place] = {handle(one): one.place for one in members}
+        self._live_handles = {
+            handle(existing) for existing in live.objects.values() if not existing.is_terminating
+        }
+        self._places: dict[Hashable, Place] = {handle(member): member.place for member in members}
         self._omitted: dict[Place, Omission] = {}
 
     def find_omissions(self) -> dict[Place, Omission]:
@@ -114,130 +118,139 @@ class _Rules:
         count = -1
         while count < len(omitted):  # an omission spreads to contents and dependents
             count = len(omitted)
-            for place, one in self._members.items():
-                if self._is_created(place) and (found := self._check_holders(one) or self._check_owners(one)):
+            for place, subject in self._members.items():
+                if self._is_created(place) and (
+                    found := self._check_holders(subject) or self._check_owners(subject)
+                ):
                     omitted[place] = found
         return omitted
 
     def _is_created(self, place: Place) -> bool:
         return place in self._members and place not in self._omitted and place not in self._live.objects
 
-    def _check(self, one: KubeObject) -> Omission | None:
-        if text := why_never_restored(one):
-            return Omission(one, SILENT, text, is_failure=False)
-        if (current := self._live.objects.get(one.place)) is not None:
-            return _check_name(one, current)
-        if one.is_malformed:
-            return Omission(one, "malformed", "its value is malformed, or is no Kubernetes object")
-        for text in _addresses(one):
+    def _check(self, subject: KubeObject) -> Omission | None:
+        if text := why_never_restored(subject):
+            return Omission(subject, SILENT, text, is_failure=False)
+        if (current := self._live.objects.get(subject.place)) is not None:
+            return _check_name(subject, current)
+        if subject.is_malformed:
+            return Omission(subject, "malformed", "its value is malformed, or is no Kubernetes object")
+        for text in _addresses(subject):
             if text in self._addresses:
-                return Omission(one, "address-taken", f"its {text} is taken by {self._addresses[text]}")
-        omission = self._check_named(one) if one.place == self._named else _check_unnamed(one)
+                return Omission(subject, "address-taken", f"its {text} is taken by {self._addresses[text]}")
+        omission = self._check_named(subject) if subject.place == self._named else _check_unnamed(subject)
         if omission or self._allows_unreadable:
             return omission
-        return self._check_key(one) or self._check_version(one)
+        return self._check_key(subject) or self._check_version(subject)
 
-    def _check_named(self, one: KubeObject) -> Omission | None:
-        claim = one.detail("claim_uid")
-        if claim and claim not in self._live_handles and one.detail("policy") in _RECLAIMING:
+    def _check_named(self, subject: KubeObject) -> Omission | None:
+        claim = subject.detail("claim_uid")
+        if claim and claim not in self._live_handles and subject.detail("policy") in _RECLAIMING:
             text = "Kubernetes would reclaim the deleted volume and its disk; undelete its claim first"
-            return Omission(one, "volume-deleted", text)
-        if _is_reclaimed(one):  # a CSI provisioner looks only at the phase, and it is not stopped
+            return Omission(subject, "volume-deleted", text)
+        if _is_reclaimed(subject):  # a CSI provisioner looks only at the phase, and it is not stopped
             text = (
                 "the volume was Released, so its provisioner would delete the disk. "
                 "For its Bound version, pass the revision of its claim's deletion as --deleted-at"
             )
-            return Omission(one, "volume-deleted", text)
+            return Omission(subject, "volume-deleted", text)
         return None
 
-    def _check_key(self, one: KubeObject) -> Omission | None:
+    def _check_key(self, subject: KubeObject) -> Omission | None:
         # Each resource has its own list of keys, so other resources count only if this one has no values.
-        if one.encryption_key in self._live.encryption_keys.get(one.place.resource, self._any_keys):
+        if subject.encryption_key in self._live.encryption_keys.get(subject.place.resource, self._any_keys):
             return None
-        text = f"no live {one.kind} uses its encryption key {one.encryption_key}. The key may be retired"
-        if not one.encryption_key:
+        text = (
+            f"no live {subject.kind} uses its encryption key {subject.encryption_key}. The key may be retired"
+        )
+        if not subject.encryption_key:
             text = (
-                f"unlike every live {one.kind}, it is not encrypted. The provider `identity` may be retired"
+                f"unlike every live {subject.kind}, it is not encrypted. "
+                "The provider `identity` may be retired"
             )
-        return Omission(one, "encryption-key", f"{text}, {_OVERRIDE}")
+        return Omission(subject, "encryption-key", f"{text}, {_OVERRIDE}")
 
-    def _check_version(self, one: KubeObject) -> Omission | None:
-        if one.place.crd is None or not one.uid:
+    def _check_version(self, subject: KubeObject) -> Omission | None:
+        if subject.place.crd is None or not subject.uid:
             return None
-        crd = self._live.objects.get(one.place.crd) or self._members.get(one.place.crd)
-        version = one.api_version.rpartition("/")[2]
+        crd = self._live.objects.get(subject.place.crd) or self._members.get(subject.place.crd)
+        version = subject.api_version.rpartition("/")[2]
         if crd is None or not crd.uid:
             return None
         if version not in crd.find("versions"):
-            return Omission(one, "version-removed", f"its CRD no longer has version {version}, {_OVERRIDE}")
-        if crd.detail("scope") == ("Cluster" if one.place.namespace else "Namespaced"):
-            return Omission(one, "version-removed", f"its CRD now has another scope, {_OVERRIDE}")
+            return Omission(
+                subject, "version-removed", f"its CRD no longer has version {version}, {_OVERRIDE}"
+            )
+        if crd.detail("scope") == ("Cluster" if subject.place.namespace else "Namespaced"):
+            return Omission(subject, "version-removed", f"its CRD now has another scope, {_OVERRIDE}")
         return None
 
-    def _check_holders(self, one: KubeObject) -> Omission | None:
-        for place in one.place.containers:
+    def _check_holders(self, subject: KubeObject) -> Omission | None:
+        for place in subject.place.containers:
             current = self._live.objects.get(place)
             noun = "CRD" if place.resource == kinds.CRDS else "namespace"
             if current is None and not self._is_created(place):
-                return Omission(one, f"{noun.lower()}-missing", f"its {noun} is gone; undelete {place} first")
+                return Omission(
+                    subject, f"{noun.lower()}-missing", f"its {noun} is gone; undelete {place} first"
+                )
             if current is not None and current.is_terminating:
-                return Omission(one, TERMINATING, f"its {noun} {place.name} is still terminating")
-        service = one.place._replace(resource=kinds.SERVICES)
-        if one.place.resource == kinds.ENDPOINTS and service in self._omitted:
-            return Omission(one, SILENT, "its Service is left out", is_failure=False)
+                return Omission(subject, TERMINATING, f"its {noun} {place.name} is still terminating")
+        service = subject.place._replace(resource=kinds.SERVICES)
+        if subject.place.resource == kinds.ENDPOINTS and service in self._omitted:
+            return Omission(subject, SILENT, "its Service is left out", is_failure=False)
         return None
 
-    def _check_owners(self, one: KubeObject) -> Omission | None:
+    def _check_owners(self, subject: KubeObject) -> Omission | None:
         """Leave out what the garbage collector would delete, because none of its owners will exist."""
-        handles = owner_handles(one)
+        handles = owner_handles(subject)
         places = [self._places[link] for link in handles if link in self._places]
         if not handles or not self._live_handles.isdisjoint(handles) or any(map(self._is_created, places)):
             return None
-        if _has_aggregated_owner(one, self._live):
+        if _has_aggregated_owner(subject, self._live):
             return None
         cause = next((self._omitted[place] for place in places if place in self._omitted), None)
         if cause is None:
-            owner = f"{one.owners[0].kind.lower()}/{one.owners[0].name}"
+            owner = f"{subject.owners[0].kind.lower()}/{subject.owners[0].name}"
             text = f"its owner {owner} is gone, so the garbage collector would delete it; undelete the owner"
-            return Omission(one, OWNER_MISSING, text)
+            return Omission(subject, OWNER_MISSING, text)
         text = f"its owner {cause.subject.place} is left out"
         if cause.reason == SILENT:
-            return Omission(one, SILENT, text, is_failure=False)
-        is_lost = one.place.resource in _IRREPLACEABLE and not _runs_once(cause.subject)
-        return Omission(one, OWNER_MISSING, text, cause.is_failure or is_lost)
+            return Omission(subject, SILENT, text, is_failure=False)
+        is_lost = subject.place.resource in _IRREPLACEABLE and not _runs_once(cause.subject)
+        return Omission(subject, OWNER_MISSING, text, cause.is_failure or is_lost)
 
 
-def _has_aggregated_owner(one: KubeObject, live: Live) -> bool:
+def _has_aggregated_owner(subject: KubeObject, live: Live) -> bool:
     """Return whether another API server stores an owner, so that these keys cannot show whether it exists."""
-    servers = (live.objects.get(owner.api_service) for owner in one.owners)
+    servers = (live.objects.get(owner.api_service) for owner in subject.owners)
     return any(server is not None and server.detail("service") for server in servers)
 
 
-def _runs_once(one: KubeObject) -> bool:
-    return one.place.resource in (kinds.JOBS, kinds.PODS)
+def _runs_once(subject: KubeObject) -> bool:
+    return subject.place.resource in (kinds.JOBS, kinds.PODS)
 
 
-def _check_name(one: KubeObject, current: KubeObject) -> Omission | None:
+def _check_name(subject: KubeObject, current: KubeObject) -> Omission | None:
     if current.is_terminating:
-        return Omission(one, TERMINATING, STILL_TERMINATING, not _runs_once(one))
-    if one.is_same(current) or one.place.is_container:
+        return Omission(subject, TERMINATING, STILL_TERMINATING, not _runs_once(subject))
+    if subject.is_same(current) or subject.place.is_container:
         return None
     text = f"its name is in use by another object, with uid {current.uid}"
-    if not (one.uid and current.uid):
+    if not (subject.uid and current.uid):
         text = "its name is in use by another value. That may be a later version, but no uid can be compared"
-    return Omission(one, NAME_TAKEN, text, one.place.resource in _IRREPLACEABLE)
+    return Omission(subject, NAME_TAKEN, text, subject.place.resource in _IRREPLACEABLE)
 
 
-def _check_unnamed(one: KubeObject) -> Omission | None:
+def _check_unnamed(subject: KubeObject) -> Omission | None:
     """Leave out what returns only if the user names it."""
-    resource = one.place.resource
+    resource = subject.place.resource
     advice = "would run again; undelete it by name if it should"
     if resource == kinds.PODS:
-        return Omission(one, "bare-pod", f"a pod without a controller {advice}", is_failure=False)
-    if resource == kinds.JOBS and not one.is_finished_job:
-        return Omission(one, "unfinished-job", f"an unfinished Job {advice}", is_failure=False)
+        return Omission(subject, "bare-pod", f"a pod without a controller {advice}", is_failure=False)
+    if resource == kinds.JOBS and not subject.is_finished_job:
+        return Omission(subject, "unfinished-job", f"an unfinished Job {advice}", is_failure=False)
     if resource == kinds.VOLUMES:
-        return Omission(one, "volume-deleted", "the volume was deleted, and its disk may be gone")
+        return Omission(subject, "volume-deleted", "the volume was deleted, and its disk may be gone")
     return None
 
 
@@ -269,8 +282,8 @@ def _is_reclaimed(volume: KubeObject) -> bool:
 
 def _addresses(service: KubeObject) -> list[str]:
     return [
-        *(f"address {one}" for one in service.find("address", "addresses") if one != "None"),
-        *(f"node port {one}" for one in service.find("node_ports", "health_port")),
+        *(f"address {address}" for address in service.find("address", "addresses") if address != "None"),
+        *(f"node port {port}" for port in service.find("node_ports", "health_port")),
     ]
 
 
@@ -293,7 +306,9 @@ def _notes(kept: Sequence[KubeObject], live: Live) -> Iterator[str]:
             + (f" and {rest:,} more, which -w json lists" if rest > 0 else "")
             + ". If their owners return here, undelete them by name before you resume the operators."
         )
-    if unsure := [one for one in kept if one.place not in live.objects and _has_aggregated_owner(one, live)]:
+    if unsure := [
+        member for member in kept if member.place not in live.objects and _has_aggregated_owner(member, live)
+    ]:
         yield (
             f"Warning: owners in an aggregated API cannot be checked, such as that of {unsure[0].place}. "
             "If they are gone, the garbage collector deletes their dependents again."
@@ -301,10 +316,10 @@ def _notes(kept: Sequence[KubeObject], live: Live) -> Iterator[str]:
     encrypted = (old.place for old in kept if old.encryption_key and old.place not in live.objects)
     if any(place.resource == kinds.CLAIMS for place in encrypted):
         yield "Warning: an encrypted PVC hides its volume, and may have lost its disk; see `kubectl get pv`."
-    if any(one.find("node_ports", "health_port") for one in kept if one.place not in live.objects):
+    if any(member.find("node_ports", "health_port") for member in kept if member.place not in live.objects):
         yield (
             "Create no NodePort or LoadBalancer Service for three minutes afterwards: "
             "until then, the API server can give it the node port of a restored one."
         )
-    if any(one.owners and not live.objects.get(one.place, one).owners for one in kept):
+    if any(member.owners and not live.objects.get(member.place, member).owners for member in kept):
         yield "Some dependents were orphaned. They stay as they are, unless their controller adopts them."

@@ -106,7 +106,7 @@ def _make_row(registry: Registry, group: Group, timeline: str) -> _Row:
         if not (subject.encryption_key and subject.place.is_container):  # its mark is hidden
             flags.append(f"--deleted-at={group.cause.began}")
         command = kube_command(registry, "undelete", *subject.place.arguments, *flags)
-    dependents = Counter(one.kind for one in group.others if not is_bookkeeping(one))
+    dependents = Counter(other.kind for other in group.others if not is_bookkeeping(other))
     return _Row(group.cause, dependents, state, command)
 
 

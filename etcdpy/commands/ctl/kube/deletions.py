@@ -112,47 +112,56 @@ def find_deletions(place: Place, versions: Iterable[KeyValue]) -> list[Deletion]
 
 def choose_deletion(deletions: Sequence[Deletion], current: KubeObject | None) -> Deletion | None:
     """Return the newest deletion of one name. If an object is back, return its own, to finish that run."""
-    own = [one for one in deletions if current is not None and one.subject.is_same(current)]
+    own = [deletion for deletion in deletions if current is not None and deletion.subject.is_same(current)]
     return next(iter(own or deletions), None)
 
 
-def is_routine(one: KubeObject) -> bool:
+def is_routine(subject: KubeObject) -> bool:
     """Return whether Kubernetes deletes such an object in normal operation."""
-    if one.place.resource == kinds.API_SERVICES and one.uid:
-        return not one.detail("service")  # the API server keeps a local one for each group of CRDs
-    is_replaced = one.has_controller and one.place.resource in _ROUTINE_IF_CONTROLLED
-    return is_bookkeeping(one) or is_replaced or one.place.resource in _ROUTINE or one.is_finished_job
+    if subject.place.resource == kinds.API_SERVICES and subject.uid:
+        return not subject.detail("service")  # the API server keeps a local one for each group of CRDs
+    is_replaced = subject.has_controller and subject.place.resource in _ROUTINE_IF_CONTROLLED
+    return (
+        is_bookkeeping(subject)
+        or is_replaced
+        or subject.place.resource in _ROUTINE
+        or subject.is_finished_job
+    )
 
 
 def group_deletions(deletions: Sequence[Deletion]) -> list[Group]:
     """Attach each deletion to the one that caused it. Both lists have the newest first."""
     index: defaultdict[Hashable, list[Deletion]] = defaultdict(list)
-    for one in deletions:
-        index[one.subject.place].append(one)
-        if one.subject.uid:
-            index[one.subject.uid].append(one)
+    for deletion in deletions:
+        index[deletion.subject.place].append(deletion)
+        if deletion.subject.uid:
+            index[deletion.subject.uid].append(deletion)
     causes: dict[Deletion, Deletion] = {}
 
-    def first_cause(one: Deletion) -> Deletion:
-        while one in causes:
-            one = causes[one]
-        return one
+    def first_cause(deletion: Deletion) -> Deletion:
+        while deletion in causes:
+            deletion = causes[deletion]
+        return deletion
 
-    for one in reversed(deletions):
-        if (cause := _find_cause(one, index)) and first_cause(cause) is not one:  # owners can form a cycle
-            causes[one] = first_cause(cause)
-    groups = {one: Group(one) for one in deletions if one not in causes}
-    for one in causes:
-        groups[first_cause(one)].others.append(one.subject)
+    for deletion in reversed(deletions):
+        if (cause := _find_cause(deletion, index)) and first_cause(
+            cause
+        ) is not deletion:  # owners can form a cycle
+            causes[deletion] = first_cause(cause)
+    groups = {deletion: Group(deletion) for deletion in deletions if deletion not in causes}
+    for deletion in causes:
+        groups[first_cause(deletion)].others.append(deletion.subject)
     return list(groups.values())
 
 
-def _find_cause(one: Deletion, index: Mapping[Hashable, Sequence[Deletion]]) -> Deletion | None:
-    subject = one.subject
+def _find_cause(deletion: Deletion, index: Mapping[Hashable, Sequence[Deletion]]) -> Deletion | None:
+    subject = deletion.subject
     claims = subject.find("claim_uid") if subject.detail("policy") == "Delete" else []
     for link in (*holders(subject.place), *(owner.uid for owner in subject.owners), *claims):
         for cause in index.get(link, ()):
             # What was created after the end belongs to a restored or new object of that name.
-            if cause.began <= one.revision and (not cause.ended or subject.create_revision <= cause.ended):
+            if cause.began <= deletion.revision and (
+                not cause.ended or subject.create_revision <= cause.ended
+            ):
                 return cause
     return None

@@ -35,7 +35,7 @@ class Document:
         return found if isinstance(found, list) else [found]
 
     def children(self, field: Field) -> list[Document]:
-        return [Document(one) for one in self.values(field) if isinstance(one, (bytes, dict))]
+        return [Document(value) for value in self.values(field) if isinstance(value, (bytes, dict))]
 
     def child(self, field: Field) -> Document:
         found = self.children(field)
@@ -44,9 +44,9 @@ class Document:
     def texts(self, field: Field) -> list[str]:
         # JSON can spell lone surrogates, which no output could encode.
         return [
-            (one if isinstance(one, bytes) else one.encode(errors="replace")).decode(errors="replace")
-            for one in self.values(field)
-            if isinstance(one, (bytes, str))
+            (value if isinstance(value, bytes) else value.encode(errors="replace")).decode(errors="replace")
+            for value in self.values(field)
+            if isinstance(value, (bytes, str))
         ]
 
     def text(self, field: Field) -> str:
@@ -61,7 +61,7 @@ class Document:
         return next((entry.text(("value", 2)) for entry in entries), "")
 
     def number(self, field: Field) -> int:
-        return next((one for one in self.values(field) if isinstance(one, int)), 0)
+        return next((value for value in self.values(field) if isinstance(value, int)), 0)
 
 
 def decode_value(value: bytes) -> tuple[str, str, Document]:

@@ -29,14 +29,14 @@ def read_metadata(key: bytes, value: bytes | None) -> dict[str, object]:
     """Return the JSON fields of an object; none for any other value."""
     if value is None or (found := recognize(KeyValue(key=key, value=value))) is None:
         return {}
-    one = found[1]
+    subject = found[1]
     return {
-        **one.json_fields(),
-        "api_version": one.api_version or None,
-        "terminating": one.is_terminating if one.uid else None,
-        "owners": [f"{owner.kind}/{owner.name}" for owner in one.owners],
+        **subject.json_fields(),
+        "api_version": subject.api_version or None,
+        "terminating": subject.is_terminating if subject.uid else None,
+        "owners": [f"{owner.kind}/{owner.name}" for owner in subject.owners],
         "field_managers": read_managers(value),
-        "encryption_key": one.encryption_key or None,
+        "encryption_key": subject.encryption_key or None,
     }
 
 
@@ -46,13 +46,13 @@ def metadata_lines(key: bytes, value: bytes | None) -> list[str]:
         if value and value.startswith(PROTOBUF_MAGIC) and _RECORD.fullmatch(key):
             return [f"object: a record of the API server, {len(value):,} bytes"]
         return []
-    one = found[1]
-    name = "/".join(filter(None, one.place[1:]))
-    identity = f"uid {one.uid}" if one.uid else f"encrypted with {one.encryption_key}"
+    subject = found[1]
+    name = "/".join(filter(None, subject.place[1:]))
+    identity = f"uid {subject.uid}" if subject.uid else f"encrypted with {subject.encryption_key}"
     lines = {
-        "object": f"{one.api_version} {one.kind} {name}, {identity}, {len(value):,} bytes".lstrip(),
-        "state": "terminating" if one.is_terminating else "",
-        "owners": ", ".join(f"{owner.kind}/{owner.name}" for owner in one.owners),
+        "object": f"{subject.api_version} {subject.kind} {name}, {identity}, {len(value):,} bytes".lstrip(),
+        "state": "terminating" if subject.is_terminating else "",
+        "owners": ", ".join(f"{owner.kind}/{owner.name}" for owner in subject.owners),
         "written by": ", ".join(read_managers(value)),
     }
     return [printable(f"{label}: {text}") for label, text in lines.items() if text]
@@ -68,15 +68,17 @@ def add_advice(history: History, found: Findings) -> None:
             found.notes += _list_advice(registry, source) if _has_kube_system(registry) else ()
         return
     registry = Registry(history.client, recognized[0])
-    one = recognized[1]
+    subject = recognized[1]
     # Kubernetes deletes one key in each revision, so `rollback` is the undo of anything larger.
     is_alone = sum(change.count for change in found.changes if change.revision == newest.revision) == 1
-    if one.is_terminating:
+    if subject.is_terminating:
         verb = "is" if newest.is_put else "was"
-        found.notes.append(f"{one.place} {verb} terminating. Kubernetes deletes that version if it returns.")
+        found.notes.append(
+            f"{subject.place} {verb} terminating. Kubernetes deletes that version if it returns."
+        )
     if is_alone and not newest.is_put:
-        found.undelete_command = kube_command(registry, "undelete", *one.place.arguments, *source)
-    if history.selection.is_prefix or (is_routine(one) and not newest.is_put):
+        found.undelete_command = kube_command(registry, "undelete", *subject.place.arguments, *source)
+    if history.selection.is_prefix or (is_routine(subject) and not newest.is_put):
         found.notes += _list_advice(registry, source)
 
 

@@ -33,11 +33,11 @@ class EndangeredObjects:
                 continue
             if (found := recognize(KeyValue(key=change.key, value=change.value))) is None:
                 continue
-            layout, one = found
-            if one.is_terminating or one.owners:
-                self._counts["terminating" if one.is_terminating else "with owners"] += 1
+            layout, subject = found
+            if subject.is_terminating or subject.owners:
+                self._counts["terminating" if subject.is_terminating else "with owners"] += 1
                 self._layouts.add(layout)
-            elif one.encryption_key:
+            elif subject.encryption_key:
                 self._counts["encrypted, which hides owners"] += 1
 
     def find_problem(self) -> Problem | None:

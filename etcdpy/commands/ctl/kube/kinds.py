@@ -78,7 +78,7 @@ def find_kinds(text: str, kinds: Iterable[Kind]) -> list[Kind]:
     """Return the kinds that `NAME`, `NAME.GROUP` or `NAME.VERSION.GROUP` can mean."""
     word, dot, group = text.lower().partition(".")
     groups = group, _VERSION.sub("", group)
-    return [one for one in kinds if word in one.words and (not dot or one.group in groups)]
+    return [kind for kind in kinds if word in kind.words and (not dot or kind.group in groups)]
 
 
 def _built_in(group: str, entry: str) -> Kind:

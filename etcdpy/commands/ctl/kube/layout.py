@@ -60,7 +60,7 @@ class Place(NamedTuple):
     def containers(self) -> list[Place]:
         """The object's namespace and its CRD, if it has them."""
         namespace = Place(NAMESPACES, "", self.namespace) if self.namespace else None
-        return [one for one in (namespace, self.crd) if one is not None]
+        return [container for container in (namespace, self.crd) if container is not None]
 
 
 KUBE_SYSTEM: Final = Place(NAMESPACES, "", "kube-system")
@@ -90,7 +90,9 @@ class Layout:
 def guess_layouts(key: bytes) -> Iterator[tuple[Layout, Place]]:
     """Yield each reading of a key as that of a built-in or custom object, the most likely first."""
     prefixes = {key.rsplit(b"/", segments)[0] + b"/" for segments in (2, 3, 4) if key.startswith(b"/")}
-    for prefix in sorted(prefixes, key=lambda one: (one != DEFAULT_PREFIX, one == b"/", len(one))):
+    for prefix in sorted(
+        prefixes, key=lambda candidate: (candidate != DEFAULT_PREFIX, candidate == b"/", len(candidate))
+    ):
         layout = Layout(prefix)
         if (place := layout.place(key)) is not None:
             kind = BUILT_IN.get(place.resource)

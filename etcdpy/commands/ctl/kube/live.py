@@ -64,10 +64,10 @@ class Registry:
     def scan(self, members: Sequence[KubeObject], encrypted: Collection[Place]) -> tuple[int, Live]:
         """Return the current revision, and the facts at it about the members and `Past.encrypted`."""
         names: set[str] = set()
-        for one in members:
-            names.update(one.find("volume", "claim_name"), (owner.name for owner in one.owners))
-        places = {place for one in members for place in (one.place, *one.place.containers)}
-        places.update(owner.api_service for one in members for owner in one.owners)
+        for member in members:
+            names.update(member.find("volume", "claim_name"), (owner.name for owner in member.owners))
+        places = {place for member in members for place in (member.place, *member.place.containers)}
+        places.update(owner.api_service for member in members for owner in member.owners)
         with Progress("Reading the live objects", in_bytes=False):
             for _ in range(RESTARTS_MAX):
                 with suppress(CompactedError):

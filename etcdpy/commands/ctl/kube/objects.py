@@ -179,7 +179,7 @@ def read_managers(value: bytes) -> list[str]:
     with suppress(Malformed):
         entries = decode_value(value)[2].child(_METADATA).children(("managedFields", 17))
         newest = sorted(entries, key=time_of, reverse=True)
-        return list(dict.fromkeys(one.text(("manager", 1)) for one in newest))
+        return list(dict.fromkeys(entry.text(("manager", 1)) for entry in newest))
     return []
 
 
@@ -235,4 +235,4 @@ def _follow(document: Document, path: tuple[Field, ...]) -> list[str]:
     """Return the texts and numbers at a path. Protobuf stores unset ones as "" and 0, which are dropped."""
     if len(path) > 1:
         return [text for child in document.children(path[0]) for text in _follow(child, path[1:])]
-    return [str(one) for one in (*document.texts(path[0]), document.number(path[0])) if one]
+    return [str(value) for value in (*document.texts(path[0]), document.number(path[0])) if value]

@@ -69,7 +69,8 @@ class Past(ABC):
         self.revision = 0
         self.deleted_at = self._options.number("deleted-at")
         self.source = next(
-            (one for one in ("backup", "snapshot") if f"from-{one}" in self._options.given), "history"
+            (source for source in ("backup", "snapshot") if f"from-{source}" in self._options.given),
+            "history",
         )
         self.timeline = ""
         self.notes: list[str] = []
@@ -166,7 +167,7 @@ class NamedPast(Past):
         self.root = self._objects[self._place]
         self.roots = [self.root]
         self.members = self._select(self.root)
-        self.encrypted.difference_update(one.place for one in self.members)
+        self.encrypted.difference_update(member.place for member in self.members)
         if container := self._terminating_container():
             self.is_partial = True
             self.notes.append(
@@ -189,29 +190,31 @@ class NamedPast(Past):
         self.timeline = found.timeline
         self.notes += found.notes
         if self.deleted_at:
-            ending = (one.revision for one in deletions if one.ended == self.deleted_at)
+            ending = (deletion.revision for deletion in deletions if deletion.ended == self.deleted_at)
             self.deleted_at = next(ending, self.deleted_at)
         else:
             self.deleted_at = self._choose(deletions, current, found)
         self.revision = self.deleted_at - 1
-        own = min((one.began for one in deletions if one.began >= self.deleted_at), default=0)
+        own = min((deletion.began for deletion in deletions if deletion.began >= self.deleted_at), default=0)
         if own > self.deleted_at:
             self.notes.append(
                 f"It was deleted later, at revision {own}. Objects and changes from in between do not return."
             )
-        if others := [str(one.began) for one in deletions if one.began not in (0, own)]:
+        if others := [str(deletion.began) for deletion in deletions if deletion.began not in (0, own)]:
             revisions = ", ".join(others[:OTHER_DELETIONS_MAX])
             self.notes.append(f"This name was also deleted at revision {revisions}; --deleted-at chooses.")
 
     def _terminating_container(self) -> Place | None:
         found = map(self._objects.get, self._place.containers)
-        return next((one.place for one in found if one is not None and one.is_terminating), None)
+        return next(
+            (existing.place for existing in found if existing is not None and existing.is_terminating), None
+        )
 
     def _move_before_container(self) -> bool:
         """Take the moment of the namespace or CRD that the root went with, whose contents go in any order."""
 
         def find_mark(deletions: Sequence[Deletion]) -> int:
-            return next((one.began for one in deletions if one.began < self.deleted_at), 0)
+            return next((deletion.began for deletion in deletions if deletion.began < self.deleted_at), 0)
 
         if (container := self._terminating_container()) is None:
             return False
@@ -221,7 +224,10 @@ class NamedPast(Past):
         if root is None or (began := find_mark(search.deletions())) <= root.create_revision:
             return False
         self.notes.append(f"It went with {container}, so it returns as it was before that deletion.")
-        if any(one.create_revision >= began and not why_never_restored(one) for one in self._select(root)):
+        if any(
+            selected.create_revision >= began and not why_never_restored(selected)
+            for selected in self._select(root)
+        ):
             self.notes.append(
                 "Warning: it got more dependents during that deletion. To add them, run this a second time "
                 f"with --deleted-at={self.deleted_at} before you start the controller manager."
@@ -304,7 +310,9 @@ class NamedPast(Past):
         """Select the members, after decoding the other namespaces that can have some."""
         query = "SELECT pair FROM pairs WHERE undecoded_namespace"
         if root.place.resource == CRDS or any(
-            not one.place.namespace for one in select(root, self._objects.values()) if one is not root
+            not selected.place.namespace
+            for selected in select(root, self._objects.values())
+            if selected is not root
         ):
             rows = self._values.execute(f"{query} IS NOT NULL")
         else:  # only a reference to the root leads elsewhere, and each format spells its uid out

@@ -74,7 +74,7 @@ class UndeleteReport(PlanReport):
         if modified := self.plan.count(KeyState.MODIFIED):
             text = f"others have created or deleted {count_text(modified, 'object')} meanwhile"
             return CommandError(f"{text}; pause the operators. {self.incomplete}. {self.resume_advice}")
-        if failures := [one for one in self._decision.left_out if one.is_failure]:
+        if failures := [omission for omission in self._decision.left_out if omission.is_failure]:
             first = (
                 f"{'' if len(failures) == 1 else 'such as '}{failures[0].subject.place}: {failures[0].text}"
             )
@@ -98,8 +98,8 @@ class UndeleteReport(PlanReport):
 
     def _list_writes(self, keys_max: int | None) -> None:
         names = defaultdict(list)
-        for one in self._decision.create:
-            names[one.kind].append(one.place.name)
+        for created in self._decision.create:
+            names[created.kind].append(created.place.name)
         rows = [(printable(kind), f"{len(found):,}", _names_text(found)) for kind, found in names.items()]
         if rows:
             self.say(columns_text(("kind", "create", "names"), rows))
@@ -107,9 +107,10 @@ class UndeleteReport(PlanReport):
         if sensitive and self._past.root is None:
             self.say("These affect access. If one was deleted on purpose, choose a narrower span:\n")
             self._say_all(printable(f"- {place}") + "\n" for place in sensitive)
-        left_out = sorted(self._decision.left_out, key=lambda one: not one.is_failure)
+        left_out = sorted(self._decision.left_out, key=lambda omission: not omission.is_failure)
         self._say_all(
-            printable(f"Left out: {one.subject.place}: {one.text}.") + "\n" for one in left_out[:keys_max]
+            printable(f"Left out: {omission.subject.place}: {omission.text}.") + "\n"
+            for omission in left_out[:keys_max]
         )
         if keys_max is not None and len(left_out) > keys_max:
             self.say(f"Left out: {len(left_out) - keys_max:,} more, which --dry-run lists.\n")
@@ -144,11 +145,11 @@ class UndeleteReport(PlanReport):
             "deleted_at": past.deleted_at or None,
             "timeline": past.timeline or None,
             "needs_stop": self.needs_stop,
-            "kinds": dict(Counter(one.kind for one in decision.create)),
+            "kinds": dict(Counter(created.kind for created in decision.create)),
             "present": decision.present,
             "left_out": [
-                {**one.subject.json_fields(), "reason": one.reason, "text": one.text}
-                for one in decision.left_out
+                {**omission.subject.json_fields(), "reason": omission.reason, "text": omission.text}
+                for omission in decision.left_out
             ],
             "possible_dependents": list(map(str, decision.lost_encrypted)),
             **counts,

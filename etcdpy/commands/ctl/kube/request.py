@@ -85,7 +85,7 @@ def find_place(word: str, name: str, namespace: str, crds: Iterable[KubeObject])
             EXIT_BAD_ARGUMENTS,
         )
     kind = found[0]
-    choices = " or ".join(f"{one.words[0]}.{one.group}" for one in found)
+    choices = " or ".join(f"{match.words[0]}.{match.group}" for match in found)
     problems = (
         (len(found) > 1, f'the kind "{word}" is ambiguous; write {choices}'),
         (kind.is_namespaced and not namespace, f"each {kind.name} is in a namespace; name it with -n"),

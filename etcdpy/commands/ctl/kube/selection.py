@@ -31,34 +31,38 @@ class Version(NamedTuple):
     end: int
 
 
-def is_bookkeeping(one: KubeObject) -> bool:
-    return one.is_leased or one.place.resource in _BOOKKEEPING
+def is_bookkeeping(subject: KubeObject) -> bool:
+    return subject.is_leased or subject.place.resource in _BOOKKEEPING
 
 
-def why_never_restored(one: KubeObject) -> str:
+def why_never_restored(subject: KubeObject) -> str:
     """Return why an object is left out in silence, or ""."""
-    if is_bookkeeping(one):
+    if is_bookkeeping(subject):
         return "Events, leased keys and the API server's allocations are not restored"
-    if one.is_terminating:
+    if subject.is_terminating:
         return "it was terminating already"
-    if one.place.resource == kinds.PODS and one.has_controller:
+    if subject.place.resource == kinds.PODS and subject.has_controller:
         return "its controller makes a new pod"
     return ""
 
 
-def handle(one: KubeObject) -> Hashable:
+def handle(subject: KubeObject) -> Hashable:
     """Return what an owner reference finds an object by: its uid, or its name if the uid is encrypted."""
     # The key of a custom object has only the plural of its kind.
-    return one.uid or ("" if one.place.crd else one.kind, one.place.namespace, one.place.name)
+    return subject.uid or (
+        "" if subject.place.crd else subject.kind,
+        subject.place.namespace,
+        subject.place.name,
+    )
 
 
-def owner_handles(one: KubeObject) -> list[Hashable]:
+def owner_handles(subject: KubeObject) -> list[Hashable]:
     """Return each `handle` that an owner of the object can have."""
     handles: list[Hashable] = []
-    for owner in one.owners:
+    for owner in subject.owners:
         handles.append(owner.uid)
         handles += (
-            (kind, scope, owner.name) for kind in (owner.kind, "") for scope in (one.place.namespace, "")
+            (kind, scope, owner.name) for kind in (owner.kind, "") for scope in (subject.place.namespace, "")
         )
     return handles
 
@@ -116,24 +120,24 @@ def select_rows(
 def order(objects: Sequence[KubeObject]) -> list[KubeObject]:
     """Put CRDs and namespaces first, and custom objects last. Otherwise owners precede their dependents."""
     dependents: defaultdict[str, list[KubeObject]] = defaultdict(list)
-    uids = {one.uid for one in objects}
-    unplaced_owners = {one.place: {owner.uid for owner in one.owners} & uids for one in objects}
-    for one in objects:
-        for uid in unplaced_owners[one.place]:
-            dependents[uid].append(one)
-    placed = [one for one in objects if not unplaced_owners[one.place]]
-    depths = {one.place: 0 for one in placed}
+    uids = {subject.uid for subject in objects}
+    unplaced_owners = {subject.place: {owner.uid for owner in subject.owners} & uids for subject in objects}
+    for subject in objects:
+        for uid in unplaced_owners[subject.place]:
+            dependents[uid].append(subject)
+    placed = [subject for subject in objects if not unplaced_owners[subject.place]]
+    depths = {subject.place: 0 for subject in placed}
     for parent in placed:  # the list grows
-        for one in dependents.pop(parent.uid, ()):
-            unplaced_owners[one.place].remove(parent.uid)
-            if not unplaced_owners[one.place]:
-                depths[one.place] = depths[parent.place] + 1
-                placed.append(one)
+        for subject in dependents.pop(parent.uid, ()):
+            unplaced_owners[subject.place].remove(parent.uid)
+            if not unplaced_owners[subject.place]:
+                depths[subject.place] = depths[parent.place] + 1
+                placed.append(subject)
 
-    def position(one: KubeObject) -> tuple[int, int, int, Place]:
-        rank = _RANKS.get(one.place.resource, 3)
-        stage = 3 if one.place.crd else min(rank, 2)
-        return stage, depths.get(one.place, len(objects)), rank, one.place  # a cycle has no depth
+    def position(subject: KubeObject) -> tuple[int, int, int, Place]:
+        rank = _RANKS.get(subject.place.resource, 3)
+        stage = 3 if subject.place.crd else min(rank, 2)
+        return stage, depths.get(subject.place, len(objects)), rank, subject.place  # a cycle has no depth
 
     return sorted(objects, key=position)
 

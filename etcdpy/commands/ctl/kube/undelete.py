@@ -147,9 +147,9 @@ def _note_second_deletions(registry: Registry, decision: Decision, returned_at: 
     is_compacted = search.read(1, returned_at).begins_after > returned_at
     subjects = [deletion.subject for deletion in reversed(search.deletions())]
     gone = {subject.uid or subject.digest: subject.create_revision for subject in subjects}
-    again = [one for one in decision.create if (one.uid or one.digest) in gone]
+    again = [created for created in decision.create if (created.uid or created.digest) in gone]
     has_evidence = again == decision.create
-    is_harmless = is_compacted and all(one.place.resource in _SHORT_LIVED for one in decision.create)
+    is_harmless = is_compacted and all(created.place.resource in _SHORT_LIVED for created in decision.create)
     if (has_evidence or is_harmless) and all(map(is_routine, decision.create)):
         amount = count_text(len(decision.create), "object")
         decision.create = []
@@ -165,9 +165,9 @@ def _planned(
     registry: Registry, past: Past, decision: Decision, baseline: int
 ) -> Iterator[tuple[_ObjectPlan, PlanWatch]]:
     with closing(_ObjectPlan(registry.layout)) as plan:
-        for one in decision.create:
-            key = registry.layout.key(one.place)
-            plan.add(key, KeyValue(value=past.value(one.place)), None)
+        for created in decision.create:
+            key = registry.layout.key(created.place)
+            plan.add(key, KeyValue(value=past.value(created.place)), None)
         with PlanWatch(registry.history, plan, baseline) as watch:
             yield plan, watch
 

@@ -207,12 +207,14 @@ class ClientWatches:
         Clients resume all their watches after that revision, so any other would lose or repeat events.
         """
         watchers = [watcher for watcher in self._watchers.values() if watcher.is_open]
-        newest = max((min(one.next_revision - 1, one.header.revision) for one in watchers), default=0)
+        newest = max(
+            (min(watcher.next_revision - 1, watcher.header.revision) for watcher in watchers), default=0
+        )
         if lagging := {watcher for watcher in watchers if watcher.header.revision < newest}:
             self._await_progress(lagging)
             return
         headers = (watcher.header for watcher in watchers)
-        header = min(headers, key=lambda one: one.revision, default=self.cluster.header)
+        header = min(headers, key=lambda candidate: candidate.revision, default=self.cluster.header)
         self.send(pb.WatchResponse(header=header, watch_id=INVALID_WATCH_ID))
         self._start_progress()
 

@@ -82,7 +82,7 @@ class ProxyRegistration:
             return []
         request = pb.RangeRequest(key=self.prefix, range_end=prefix_end(self.prefix))
         try:
-            return [one.value for one in (await cluster.forward(rpcs.RANGE, call, request)).kvs]
+            return [kv.value for kv in (await cluster.forward(rpcs.RANGE, call, request)).kvs]
         except EtcdError as error:
             if isinstance(error, PermissionDenied) or error.text == TEXT_USER_EMPTY:
                 return []

@@ -68,7 +68,7 @@ class ReadSizes:
 
     def estimate(self, request: Read) -> Reservation:
         """Return the reservation for a read without a sample."""
-        ranges = [one for one in _ranges(request) if not one.count_only]
+        ranges = [range_request for range_request in _ranges(request) if not range_request.count_only]
         size = max(SMALL_BYTES, len(ranges) * VALUE_BYTES)
         if size >= LIST_BYTES or any(map(_is_list, ranges)):
             return Reservation(self._list_bytes, Need.READ)
@@ -96,15 +96,15 @@ class ReadSizes:
     def make_sample(self, request: Read) -> Read | None:
         """Return the request for a sample, or None if that would be a large read too."""
         sample = type(request).FromString(request.SerializeToString())
-        for one in filter(_is_list, _ranges(sample)):
-            one.limit = 1
+        for range_request in filter(_is_list, _ranges(sample)):
+            range_request.limit = 1
             for name in _SLOW_FIELDS:
-                one.ClearField(name)
+                range_request.ClearField(name)
         return sample if self.estimate(sample).need is Need.MESSAGE else None
 
     def estimate_from(self, request: Read, sampled: ReadResponse) -> Reservation:
         """Return the reservation for a read, given the response to its sample."""
-        limits = [one.limit for one in _ranges(request) if _is_list(one)]
+        limits = [range_request.limit for range_request in _ranges(request) if _is_list(range_request)]
         # Large responses raise the estimate for a key, up to about the largest value that a member accepts.
         unknown_bytes = min(VALUE_BYTES * self._list_bytes // LIST_BYTES, 4 * VALUE_BYTES)
         expected = 0
@@ -137,7 +137,9 @@ def reservation_for(size: int) -> Reservation:
 
 def is_complete(request: Read, sampled: ReadResponse) -> bool:
     """Return whether the response to a sample is also the response to the request."""
-    is_simplified = any(getattr(one, name) for one in _ranges(request) for name in _SLOW_FIELDS)
+    is_simplified = any(
+        getattr(range_request, name) for range_request in _ranges(request) for name in _SLOW_FIELDS
+    )
     return not is_simplified and not any(found.more for found in _range_responses(sampled))
 
 

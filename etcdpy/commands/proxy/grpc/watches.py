@@ -214,7 +214,7 @@ class JoinedWatches:
                 other.watchers.update(watch.watchers)
                 self._by_watcher.update(dict.fromkeys(watch.watchers, other))
                 self._forget(watch)
-                self.request_progress(one for one in watch.watchers if one.awaits_progress)
+                self.request_progress(watcher for watcher in watch.watchers if watcher.awaits_progress)
                 watch.watchers = {}
                 return True
         return False

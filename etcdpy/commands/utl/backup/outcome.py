@@ -108,8 +108,8 @@ def _compare_accounts(replay: Replay) -> tuple[list[str] | None, list[str]]:
 def _warnings(catalog: Catalog, replay: Replay) -> Iterator[str]:
     timeline = replay.timeline
     end = timeline.newest()
-    for one in catalog.timelines:
-        for error in one.problems.values():
+    for listed in catalog.timelines:
+        for error in listed.problems.values():
             # After a store error, another read of the same file may have succeeded.
             yield str(error) if isinstance(error, StoreError) else f"{error}; it was not used"
     yield from replay.time_warnings
@@ -120,7 +120,11 @@ def _warnings(catalog: Catalog, replay: Replay) -> Iterator[str]:
             "later entries have the same revision, such as lease grants or changes of users; "
             f"--index={end.index} includes them"
         )
-    if later := [one.id for one in catalog.timelines[catalog.timelines.index(timeline) + 1 :] if one.bases]:
+    if later := [
+        successor.id
+        for successor in catalog.timelines[catalog.timelines.index(timeline) + 1 :]
+        if successor.bases
+    ]:
         yield f"the archive has later timelines: {', '.join(later)}"
     start = timeline.timeline
     for parent in catalog.timelines:

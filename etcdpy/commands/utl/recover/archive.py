@@ -68,8 +68,8 @@ class ArchiveSource(Source):
             timeline = self.choice.choose(read_timeline_id(options), replaced)
         self._timeline = timeline
         if options.number("bump-revision") < REVISION_MARGIN // 2:
-            for one in self._catalog.timelines:
-                one.log.scan()  # an overlapping segment may end later; the default margin covers that
+            for listed in self._catalog.timelines:
+                listed.log.scan()  # an overlapping segment may end later; the default margin covers that
         damage = ""
         try:
             base = timeline.choose().base
@@ -221,4 +221,8 @@ class ArchiveSource(Source):
         if (header := timeline.log.last_header()) is not None:
             points.append((header.last_index, header.last_term, header.anchor))
         terms = {index: Fingerprint(term) for index, term, _ in points if index and term}
-        return terms | {one.index: Fingerprint(one.term, anchor=one.digest) for _, _, one in points if one}
+        return terms | {
+            position.index: Fingerprint(position.term, anchor=position.digest)
+            for _, _, position in points
+            if position
+        }

@@ -215,7 +215,11 @@ def _check_form(names: Sequence[str], options: Options) -> None:
 def _read_wal_dirs(directories: Sequence[str], options: Options) -> dict[str, str]:
     wal_dirs = {}
     for value in options.texts("from-wal-dir"):
-        name = max((one for one in directories if value.startswith(f"{one}=")), key=len, default=None)
+        name = max(
+            (directory_name for directory_name in directories if value.startswith(f"{directory_name}=")),
+            key=len,
+            default=None,
+        )
         if name is None and len(directories) != 1:
             raise _bad(
                 f"--from-wal-dir={value} must name one of the directories: --from-wal-dir=SOURCE=WAL-DIR"

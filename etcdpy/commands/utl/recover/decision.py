@@ -81,11 +81,11 @@ def decide(sources: Sequence[Facts]) -> Decision:
         if source.has_disagreement:
             reason = f"{source.name} has recorded that its data differs from another member's"
             return Decision(Code.DISAGREEMENT, f"{reason}, so the logs do not show which data is right")
-    used = [one for one in sources if not one.is_unused or one.damage] or sources[:1]
+    used = [source for source in sources if not source.is_unused or source.damage] or sources[:1]
     if len(used) == 1:
         reason = "it is the only source" if len(sources) == 1 else "no other source has data"
         return Decision(Code.ONLY_SOURCE, reason, used[0].name)
-    logs = [one for one in used if one.kind is not Kind.SNAPSHOT]
+    logs = [source for source in used if source.kind is not Kind.SNAPSHOT]
     if not logs:
         reason = "snapshots have no log, so nothing shows that one continues another"
         return Decision(Code.SNAPSHOT, reason, recommended=_recommend(_highest(used), used))
@@ -97,7 +97,9 @@ def decide(sources: Sequence[Facts]) -> Decision:
     ranked = sorted(
         logs, key=lambda log: (log.name not in beaten, *_rank(log), not log.is_described), reverse=True
     )
-    complete = [one for one in ranked if one.name not in beaten and len(_covered(one, pairs)) == len(logs)]
+    complete = [
+        source for source in ranked if source.name not in beaten and len(_covered(source, pairs)) == len(logs)
+    ]
     if not complete:
         return _explain(ranked[0], pairs)
     if intact := [source for source in complete if not source.damage]:
@@ -329,7 +331,7 @@ def _supersedes(pair: _Pair) -> bool:
     return not (
         _excludes(own, other)
         or own.entries[index].term == other.entries[index].term
-        or any(one.is_forced for later, one in own.entries.items() if later > pair.shared)
+        or any(fingerprint.is_forced for later, fingerprint in own.entries.items() if later > pair.shared)
     )
 
 
@@ -337,7 +339,11 @@ def _explain(best: Facts, pairs: Sequence[_Pair]) -> Decision:
     """Return why the source with the highest rank cannot be chosen."""
     covered = _covered(best, pairs)
     own_pairs = [pair for pair in pairs if pair.own is best]
-    pair = next(one for one in own_pairs if one.other.name not in covered or _is_beaten(one))
+    pair = next(
+        other_pair
+        for other_pair in own_pairs
+        if other_pair.other.name not in covered or _is_beaten(other_pair)
+    )
     other = pair.other
     names = f"{best.name} and {pair.other.name}"
     if not pair.is_related:

@@ -282,9 +282,9 @@ class DirectorySource(MemberSource):
             return tail.entries
         # The lost part of the log may have replaced the uncommitted entries of an earlier term.
         kept = {
-            index: one
-            for index, one in tail.entries.items()
-            if index <= tail.committed or one.term >= head.term
+            index: fingerprint
+            for index, fingerprint in tail.entries.items()
+            if index <= tail.committed or fingerprint.term >= head.term
         }
         return kept | {head.applied: Fingerprint(head.term)}
 

@@ -156,10 +156,14 @@ class Facts:
             return []
         end = range(max(self.committed - COMPARED_ENTRIES, 1), self.last_index + COMPARED_ENTRIES)
         # The end may have only logins, which an archive does not keep.
-        anchor = max((index for index, one in self.entries.items() if one.anchor), default=end.start)
+        anchor = max(
+            (index for index, fingerprint in self.entries.items() if fingerprint.anchor), default=end.start
+        )
         return [range(anchor, anchor + 1), end]
 
     def writes_after(self, index: int) -> int:
         """Return the number of writes after an index. An unknown entry counts as a write."""
-        others = sum(later > index and not one.is_write for later, one in self.entries.items())
+        others = sum(
+            later > index and not fingerprint.is_write for later, fingerprint in self.entries.items()
+        )
         return max(self.last_index - index - others, 0)

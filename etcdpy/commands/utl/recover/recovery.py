@@ -469,7 +469,7 @@ class Recovery:
 
 def _merged(windows: Sequence[range]) -> list[range]:
     merged: list[range] = []
-    for window in sorted(windows, key=lambda one: one.start):
+    for window in sorted(windows, key=lambda candidate: candidate.start):
         if merged and window.start <= merged[-1].stop:
             merged[-1] = range(merged[-1].start, max(merged[-1].stop, window.stop))
         else:

@@ -82,7 +82,7 @@ class Report:
         self._fields: dict[str, object] = {"left_out_timelines": self._left_out}
 
     def show_sources(self, sources: Sequence[Facts]) -> None:
-        self._fields["sources"] = [_source_fields(one) for one in sources]
+        self._fields["sources"] = [_source_fields(source) for source in sources]
         self._print(*map(_source_line, sources))
 
     def show_left_out(self, name: str, timelines: Sequence[TimelineCatalog]) -> None:

@@ -69,7 +69,10 @@ def choose_catalog(pages: Pages, log: Log) -> Catalog:
         catalogs += _search(pages, log)
     if not catalogs:
         return Catalog({}, is_outdated=True)
-    catalogs.sort(key=lambda one: (one.txn_id, one.seal is not None, one.free_root is not None), reverse=True)
+    catalogs.sort(
+        key=lambda catalog: (catalog.txn_id, catalog.seal is not None, catalog.free_root is not None),
+        reverse=True,
+    )
     # If the ids are consecutive, neither is damaged. Otherwise only the seals can be trusted.
     ids = [meta[3] for meta in metas]
     newest = max(ids) if len(ids) == 1 or (ids and max(ids) - min(ids) == 1) else 0

@@ -200,7 +200,9 @@ class Keys:
         sums = [
             row[0] for row in self._scratch.execute("SELECT crc FROM sums WHERE revision = ?", (revision,))
         ]
-        is_verified = crc in sums or (node.is_sound and any(_is_one_byte(crc ^ one) for one in sums))
+        is_verified = crc in sums or (
+            node.is_sound and any(_is_one_byte(crc ^ checksum) for checksum in sums)
+        )
         if _is_well_formed(node) and (is_verified or (node.is_sound and not sums)):
             copy = _Copy(
                 key, revision, is_used, node.offset, len(node.value), crc, is_tombstone(node.key), is_verified
@@ -399,4 +401,4 @@ def _record_of(key: bytes, entry: bytes, value: bytes) -> bytes:
 
 def _puts(log: Log) -> Iterator[DecodedPut]:
     for _, request, _ in log.requests():
-        yield from (one for one in operations_of(request) if isinstance(one, DecodedPut))
+        yield from (operation for operation in operations_of(request) if isinstance(operation, DecodedPut))

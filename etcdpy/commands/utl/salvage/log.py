@@ -238,7 +238,11 @@ def operations_of(request: object) -> list[Operation]:
     if isinstance(request, DecodedTxn):
         return [
             request,
-            *(one for txn in nested_txns(request) for one in txn.branch(True) + txn.branch(False)),
+            *(
+                operation
+                for txn in nested_txns(request)
+                for operation in txn.branch(True) + txn.branch(False)
+            ),
         ]
     return [request] if isinstance(request, DecodedPut | DecodedDelete) else []
 

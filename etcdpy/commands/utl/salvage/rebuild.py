@@ -263,7 +263,7 @@ class _Rebuilder:
             return highest
         # A restore may have raised the revision by billions. Clients reveal that in their compactions.
         compactions = (request.revision for kind, request, _ in self._log.requests() if kind == "compaction")
-        return max(chain((highest,), (one for one in compactions if one < 1 << 60)))
+        return max(chain((highest,), (revision for revision in compactions if revision < 1 << 60)))
 
     def report_sources(self, source: Layout) -> None:
         """Add the warnings about the files as a whole."""

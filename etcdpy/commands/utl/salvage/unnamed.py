@@ -63,15 +63,21 @@ def _collect_last_writes(
     scratch.execute("CREATE TABLE last_writes (key PRIMARY KEY, value, lease, is_plain)")
     insert = "INSERT OR REPLACE INTO last_writes VALUES (?, ?, ?, ?)"
     for _, request, _ in requests:
-        for one in operations_of(request):
-            if isinstance(one, DecodedPut) and not one.ignore_value and not keys.is_indexed(one.key):
-                scratch.execute(insert, (one.key, one.value, one.lease, one is request))
-            elif isinstance(one, DecodedDelete) and one.range_end:
-                end = range_bound(one.key, one.range_end)
+        for operation in operations_of(request):
+            if (
+                isinstance(operation, DecodedPut)
+                and not operation.ignore_value
+                and not keys.is_indexed(operation.key)
+            ):
+                scratch.execute(
+                    insert, (operation.key, operation.value, operation.lease, operation is request)
+                )
+            elif isinstance(operation, DecodedDelete) and operation.range_end:
+                end = range_bound(operation.key, operation.range_end)
                 query = "UPDATE last_writes SET value = NULL WHERE key >= ?"
                 if end is None:
-                    scratch.execute(query, (one.key,))
+                    scratch.execute(query, (operation.key,))
                 else:
-                    scratch.execute(f"{query} AND key < ?", (one.key, end))
-            elif isinstance(one, DecodedDelete) and not keys.is_indexed(one.key):
-                scratch.execute(insert, (one.key, None, 0, False))
+                    scratch.execute(f"{query} AND key < ?", (operation.key, end))
+            elif isinstance(operation, DecodedDelete) and not keys.is_indexed(operation.key):
+                scratch.execute(insert, (operation.key, None, 0, False))

@@ -82,4 +82,4 @@ def _logged_values(scratch: Connection, key: bytes) -> Iterator[bytes]:
 
 
 def _differs_only_in_zeros(stored: bytes, logged: bytes) -> bool:
-    return all(one in (0, other) for one, other in zip(stored, logged, strict=True))
+    return all(stored_byte in (0, other) for stored_byte, other in zip(stored, logged, strict=True))

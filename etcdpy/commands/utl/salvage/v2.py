@@ -41,8 +41,8 @@ def rebuild_v2(tables: Mapping[Bucket, SmallTable], log: Log, position: int, rep
         return position
     memory = MemoryBuckets()
     # The snapshot of a restore has no v2 keys, even if the database has.
-    snapshots = [one for one in log.snapshots if one.metadata.term > BOOTSTRAP_TERM]
-    earlier = next((one for one in snapshots if one.metadata.index <= position), None)
+    snapshots = [snapshot for snapshot in log.snapshots if snapshot.metadata.term > BOOTSTRAP_TERM]
+    earlier = next((snapshot for snapshot in snapshots if snapshot.metadata.index <= position), None)
     start = 0 if earlier is None else earlier.metadata.index
     has_base = earlier is not None or log.starts_empty
     is_exact = has_base and log.covers(start, position)

@@ -241,7 +241,7 @@ class Archiver:
         if self._upkeep.has_requests:
             return -math.inf
         member = self._member
-        rank = sum(one.id < member.member_id for one in member.state.membership.members)
+        rank = sum(record.id < member.member_id for record in member.state.membership.members)
         patience_s = PATIENCE * self._environment.interval_s
         return max(self._audit.damaged_at + (rank + 1) * patience_s, self._listed_at + patience_s)
 
@@ -262,8 +262,8 @@ class Archiver:
             return self._uploaded_at + interval_s
         if member.is_leader:
             return since + interval_s * (NEW_LEADER_AGE if self._freshness.is_new_leader else LEADER_AGE)
-        ids = [one.id for one in member.state.membership.members if one.id != member.leader_id]
-        rank = sum(one < member.member_id for one in ids)
+        ids = [record.id for record in member.state.membership.members if record.id != member.leader_id]
+        rank = sum(other_id < member.member_id for other_id in ids)
         return since + interval_s * MEMBER_AGES[min(rank, len(MEMBER_AGES) - 1)]
 
     def _maybe_end_finishing(self, *, has_failed: bool = False) -> None:
@@ -397,7 +397,7 @@ class Archiver:
             self._audit.reset()
             self.report.found_timeline(found, is_new=is_new)
         else:
-            end = max(before.end, found.end, key=lambda one: one.index)
+            end = max(before.end, found.end, key=lambda position: position.index)
             if found.end.index == end.index and found.end.header is not None:
                 end = found.end  # the earlier segment may have been pruned
             found = replace(found, end=end)

@@ -222,7 +222,9 @@ class Backlog:
     def anchor(self) -> Anchor | None:
         """Return the anchor of the last request that changed the state; None if it is unknown."""
         requests = (
-            one for one in reversed(self._last_change) if one.data and not one.type and not is_login(one)
+            entry
+            for entry in reversed(self._last_change)
+            if entry.data and not entry.type and not is_login(entry)
         )
         return next(map(Anchor.of, requests), None)
 

@@ -194,7 +194,7 @@ def _check_room(config: Config, directory: Path | None, size_bytes: int) -> None
     volume = next(filter(None, map(volume_of, (directory, *directory.parents))), None)
     where = layout(config)
     own = filter(None, map(volume_of, (where.snap_dir, where.wal_dir)))
-    if volume is None or all(volume.device != one.device for one in own):
+    if volume is None or all(volume.device != other.device for other in own):
         return
     kept = (
         min(int(FREE_SHARE * volume.size_bytes), PLENTY_BYTES) + SEGMENT_BYTES + where.backend.stat().st_size

@@ -105,7 +105,10 @@ class TimelineListing:
 
 def find_timelines(archive: Archive, cluster_id: int, expected: Iterable[str]) -> TimelineListing:
     """List the timelines. Also read the claims and `expected` ids directly, as the listing may be stale."""
-    found = {one: _read_timeline(archive, one) for one in sorted({*archive.timeline_ids(), *expected})}
+    found = {
+        timeline_id: _read_timeline(archive, timeline_id)
+        for timeline_id in sorted({*archive.timeline_ids(), *expected})
+    }
 
     def is_free(timeline_id: str) -> bool:
         if timeline_id not in found:
@@ -113,13 +116,13 @@ def find_timelines(archive: Archive, cluster_id: int, expected: Iterable[str]) -
         return not found[timeline_id]
 
     free_id = next(filter(is_free, (names.derived_id(cluster_id, number) for number in count())))
-    readable = [one for one in found.values() if isinstance(one, Timeline)]
-    claims = [one for one in readable if one.is_claim and one.cluster_id == cluster_id]
-    unlisted = sorted(filter(names.TIMELINE_ID.fullmatch, {one.parent for one in claims} - set(found)))
-    parents = (_read_timeline(archive, one, lists=False) for one in unlisted)
-    readable += [one for one in parents if isinstance(one, Timeline)]
-    readable = [one for one in readable if not one.is_claim]
-    own = [one for one in readable if one.cluster_id == cluster_id]
+    readable = [timeline for timeline in found.values() if isinstance(timeline, Timeline)]
+    claims = [timeline for timeline in readable if timeline.is_claim and timeline.cluster_id == cluster_id]
+    unlisted = sorted(filter(names.TIMELINE_ID.fullmatch, {claim.parent for claim in claims} - set(found)))
+    parents = (_read_timeline(archive, timeline_id, lists=False) for timeline_id in unlisted)
+    readable += [parent for parent in parents if isinstance(parent, Timeline)]
+    readable = [timeline for timeline in readable if not timeline.is_claim]
+    own = [timeline for timeline in readable if timeline.cluster_id == cluster_id]
     own.sort(key=lambda timeline: (timeline.start_index, timeline.created_ns), reverse=True)
     return TimelineListing(own, claims, free_id, readable)
 

@@ -146,8 +146,8 @@ class Timelines:
         environment = self._environment
         place = self._backlog.notes.place
         archive = environment.archive
-        expected = [one.id for one in (self.created, self._claim) if one is not None]
-        expected += [one.parent for one in self._claims] + ([place.timeline_id] if place else [])
+        expected = [timeline.id for timeline in (self.created, self._claim) if timeline is not None]
+        expected += [claim.parent for claim in self._claims] + ([place.timeline_id] if place else [])
         ids = list(filter(names.TIMELINE_ID.fullmatch, expected))
         listing = await environment.in_thread(find_timelines, archive, self._member.cluster_id, ids)
         self._claims = listing.claims
@@ -246,7 +246,9 @@ class Timelines:
         """Raise ClaimPending for a while if another member is about to create the timeline."""
         now = self._member.clock()
         before = self._claims_seen_at
-        self._claims_seen_at = {one: before.get(one, now) for one in self._claims if one != self._claim}
+        self._claims_seen_at = {
+            claim: before.get(claim, now) for claim in self._claims if claim != self._claim
+        }
         is_alone = len(self._member.state.membership.members) == 1
         if not is_alone and any(now - since < CLAIM_WAIT_S for since in self._claims_seen_at.values()):
             raise ClaimPending
@@ -302,7 +304,7 @@ class Timelines:
         """Adopt the retention of the archive's latest timeline, and warn if it has other recipients."""
         has_retention = self._member.config.is_set("backup-retention")
         if timelines and (self._environment.archive.recipients or not has_retention):
-            latest = Survey.of_new(max(timelines, key=lambda one: one.created_ns))
+            latest = Survey.of_new(max(timelines, key=lambda timeline: timeline.created_ns))
             if (found := await self._look(latest)) is not None:
                 self._backlog.notes.inherit_retention(found.retention_s)
                 self._report.compare_recipients(found)

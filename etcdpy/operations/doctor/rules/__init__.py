@@ -94,7 +94,9 @@ _FAILING_TITLES: Final = {
 def judge(seen: Observations) -> Report:
     """Apply all rules and return the report."""
     results = list(dict.fromkeys(result for rule in RULES for result in rule(seen)))
-    findings = sorted((one for one in results if isinstance(one, Finding)), key=lambda one: -one.level)
+    findings = sorted(
+        (result for result in results if isinstance(result, Finding)), key=lambda finding: -finding.level
+    )
     findings = findings or list(availability.check_all_examined(seen))
     quorum = find_quorum(seen)
     level = findings[0].level if findings else Severity.HEALTHY
@@ -113,21 +115,25 @@ def judge(seen: Observations) -> Report:
         unarchived_age_s=backup.unarchived_age_s(seen),
         members=tuple(_row(member, quorum) for member in seen.members),
         findings=tuple(findings),
-        unchecked=tuple(one for one in results if isinstance(one, Unchecked)),
+        unchecked=tuple(result for result in results if isinstance(result, Unchecked)),
     )
 
 
 def _working_endpoints(seen: Observations) -> tuple[str, ...]:
     working = {
-        one.id
-        for one in seen.members
-        if not (one.is_learner or one.integrity.is_out_of_service)
-        and state_of(one, seen) is MemberState.WORKS
+        member.id
+        for member in seen.members
+        if not (member.is_learner or member.integrity.is_out_of_service)
+        and state_of(member, seen) is MemberState.WORKS
     }
-    own = [one for one in seen.endpoints if one.status and one.status.header.cluster_id == seen.cluster_id]
-    urls = [one.url for one in own if one.member_id in working]
-    found = [one.contact.url for one in seen.members if one.contact and one.id in working]
-    return tuple(urls or found or [one.url for one in seen.endpoints])
+    own = [
+        contact
+        for contact in seen.endpoints
+        if contact.status and contact.status.header.cluster_id == seen.cluster_id
+    ]
+    urls = [contact.url for contact in own if contact.member_id in working]
+    found = [member.contact.url for member in seen.members if member.contact and member.id in working]
+    return tuple(urls or found or [contact.url for contact in seen.endpoints])
 
 
 def _title(findings: list[Finding], seen: Observations) -> str:
@@ -159,7 +165,9 @@ def _summary(seen: Observations, quorum: Quorum, *, is_failing: bool) -> str:
         sentences.append(f"It {'can stop' if quorum.spare else 'stops'} working if one fails.")
     elif quorum.is_confirmed and not is_failing:
         sentences.append("Whether it survives a failure is not known.")
-    sentences += [f"The leader is {one.label}." for one in seen.members if one.id == quorum.leader_id]
+    sentences += [
+        f"The leader is {member.label}." for member in seen.members if member.id == quorum.leader_id
+    ]
     return " ".join(sentences)
 
 

@@ -31,7 +31,7 @@ def check_endpoints(seen: Observations) -> Iterator[Finding]:
     for contact in seen.endpoints:
         if (failure := contact.failure) is not None and contact not in of_members:
             remedy = failure.remedy
-            if failure.cause in _WITHOUT_QUORUM and all(one.failure for one in seen.endpoints):
+            if failure.cause in _WITHOUT_QUORUM and all(contact.failure for contact in seen.endpoints):
                 remedy += (
                     " Only if half of the voters or more have lost their data for good "
                     f"({page_of('no-quorum')}): {RECOVER}"
@@ -96,10 +96,12 @@ def check_quorum(seen: Observations) -> Iterator[Finding | Unchecked]:
 def _without_quorum(spare: int | None, seen: Observations) -> Finding:
     # A waiting member that is connected to its peers has its data and can vote.
     waiting = [
-        one for one in seen.members if state_of(one, seen) is MemberState.WAITING and not one.is_learner
+        member
+        for member in seen.members
+        if state_of(member, seen) is MemberState.WAITING and not member.is_learner
     ]
     if spare is not None:
-        spare += sum(not is_isolated(one, seen) for one in waiting)
+        spare += sum(not is_isolated(member, seen) for member in waiting)
     if spare is not None and spare >= 0:
         text = "A majority of the members runs, but has no leader that confirms reads and writes."
         return Finding(

@@ -44,7 +44,7 @@ def is_backup_learner(member: SeenMember, seen: Observations) -> bool:
 
     If the learner's metrics are missing, it counts if its name contains "backup".
     """
-    if not member.is_learner or any(one.backup for one in seen.members if not one.is_learner):
+    if not member.is_learner or any(other.backup for other in seen.members if not other.is_learner):
         return False
     return "backup" in member.name.lower() if member.metrics is None else member.backup is not None
 
@@ -70,8 +70,8 @@ def check_backup(seen: Observations) -> Iterator[Finding]:
             "`backup failed` has the error. The members then upload what is missing.",
             tuple(member.id for member, _ in current),
         )
-    archivers = [one for one in seen.members if one.backup or is_backup_learner(one, seen)]
-    if archivers and not any(state_of(one, seen) in _UP_TO_DATE for one in archivers):
+    archivers = [member for member in seen.members if member.backup or is_backup_learner(member, seen)]
+    if archivers and not any(state_of(member, seen) in _UP_TO_DATE for member in archivers):
         yield Finding(
             Severity.WARNING,
             "backup-stopped",
@@ -155,7 +155,7 @@ def _check_files(seen: Observations) -> Iterator[Finding]:
             tuple(member.id for member in damaged),
         )
     elif found := [
-        one for one, backup in backups if _is_younger(backup.damage_found_at, GAP_REPORTED_S, seen)
+        member for member, backup in backups if _is_younger(backup.damage_found_at, GAP_REPORTED_S, seen)
     ]:
         yield Finding(
             Severity.WARNING,
@@ -208,10 +208,10 @@ def _describe_checks(backups: list[Backup], now: float) -> str:
 
 def _describe_uploads(age_s: int, current: list[tuple[SeenMember, Backup]]) -> Iterator[str]:
     """Name the members that upload, and those that fail to. A member is an uploader as soon as it tries."""
-    working = [one for one, backup in current if backup.is_uploader and not backup.is_upload_failing]
+    working = [member for member, backup in current if backup.is_uploader and not backup.is_upload_failing]
     if working and not _is_lagging(age_s, current):  # an upload that hangs has not failed yet
         yield f"Uploads come from {_labels(working)}."
-    if failing := [one for one, backup in current if backup.is_upload_failing]:
+    if failing := [member for member, backup in current if backup.is_upload_failing]:
         yield f"Uploads fail on {_labels(failing)}; the log line `backup failed` has the error."
 
 

@@ -47,9 +47,9 @@ def check_damage(seen: Observations) -> Iterator[Finding]:
 def describe_scrubs(seen: Observations) -> Iterator[str]:
     """Yield a note on when the members' last checks of their databases ended, and on what they found."""
     passes = [
-        f"{member.label} {_age(one.scrubbed_at, seen)} ago, {_count_findings(one.scrub_findings)}"
+        f"{member.label} {_age(integrity.scrubbed_at, seen)} ago, {_count_findings(integrity.scrub_findings)}"
         for member in seen.members
-        if member.metrics is not None and (one := member.metrics.integrity).scrubbed_at
+        if member.metrics is not None and (integrity := member.metrics.integrity).scrubbed_at
     ]
     if passes:
         yield f"The last checks of the databases: {'; '.join(passes)}."

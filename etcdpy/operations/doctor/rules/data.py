@@ -110,9 +110,11 @@ def check_accounts(seen: Observations) -> Iterator[Finding]:
 
 def _comparable(seen: Observations) -> list[SeenMember]:
     """Leave out stray, rejected and outvoted members. Their own remedies preserve their writes."""
-    refused = refused_members(seen) | {one.id for one in seen.members if one.integrity.is_outvoted}
+    refused = refused_members(seen) | {member.id for member in seen.members if member.integrity.is_outvoted}
     return [
-        one for one in seen.members if one.id not in refused and state_of(one, seen) is not MemberState.STRAY
+        member
+        for member in seen.members
+        if member.id not in refused and state_of(member, seen) is not MemberState.STRAY
     ]
 
 
@@ -163,7 +165,9 @@ def check_sizes(seen: Observations) -> Iterator[Finding | Unchecked]:
             remedy = "Free space as `etcdpyctl usage` advises, or raise --quota-backend-bytes everywhere."
             yield Finding(Severity.WARNING, "quota", text, remedy, (member.id,))
     fragmented = [member for member in seen.members if _is_fragmented(member)]
-    urls = tuple(one.contact.url for one in fragmented if one.contact and not _refuses_defrag(one))
+    urls = tuple(
+        member.contact.url for member in fragmented if member.contact and not _refuses_defrag(member)
+    )
     for member in fragmented:
         assert member.status is not None
         size = member.status.dbSize
@@ -197,7 +201,7 @@ def _least_bytes(member: SeenMember, usual: int) -> int:
 def check_history(seen: Observations) -> Iterator[Finding]:
     """Report a large uncompacted history. Flags cannot show this, as clients like Kubernetes also compact."""
     retentions = [
-        one.metrics.flags.get("auto-compaction-retention", "") for one in seen.members if one.metrics
+        member.metrics.flags.get("auto-compaction-retention", "") for member in seen.members if member.metrics
     ]
     if any(re.search("[1-9]", retention) for retention in retentions):
         return

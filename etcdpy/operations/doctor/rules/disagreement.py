@@ -62,21 +62,27 @@ def reported_differences(seen: Observations) -> Iterator[Finding]:
     """Yield one finding for all differences that the members report, except those of an outvoted member."""
     labels = {member.id: member.label for member in seen.members}
     outvoted = {member.id for member in seen.members if member.integrity.is_outvoted}
-    pairs = {frozenset((one.id, peer)) for one in seen.members for peer in one.integrity.differing_peers}
+    pairs = {
+        frozenset((member.id, peer)) for member in seen.members for peer in member.integrity.differing_peers
+    }
     named = frozenset().union(*pairs)
     open_pairs = sorted(sorted(pair) for pair in pairs if not pair & outvoted)
-    unnamed = [one for one in seen.members if _reports_difference(one) and one.id not in named]
-    parts = [" against ".join(labels.get(one, f"{one:x}") for one in pair) for pair in open_pairs]
+    unnamed = [member for member in seen.members if _reports_difference(member) and member.id not in named]
+    parts = [
+        " against ".join(labels.get(member_id, f"{member_id:x}") for member_id in pair) for pair in open_pairs
+    ]
     parts += [f"{member.label} against a peer that its log names" for member in unnamed]
     if parts:
-        ids = sorted({one for pair in open_pairs for one in pair} | {member.id for member in unnamed})
+        ids = sorted(
+            {member_id for pair in open_pairs for member_id in pair} | {member.id for member in unnamed}
+        )
         text = f"The members have found that their keys differ: {'; '.join(parts)}."
         yield Finding(Severity.FAILING, "different-data", text, CHOOSE_AND_REPLACE, tuple(ids))
 
 
 def is_leader_disputed(seen: Observations) -> bool:
     """Return whether the leader is a side of a difference that no majority has decided."""
-    leaders = {one.status.leader for one in seen.members if one.status}
+    leaders = {member.status.leader for member in seen.members if member.status}
     return any(leaders.intersection(finding.member_ids) for finding in reported_differences(seen))
 
 

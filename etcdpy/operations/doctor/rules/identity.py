@@ -32,12 +32,18 @@ def refused_members(seen: Observations) -> set[int]:
     Without a quorum, every member that responds counts as working.
     """
     working = [
-        one.metrics for one in seen.members if one.metrics and state_of(one, seen) is MemberState.WORKS
+        member.metrics
+        for member in seen.members
+        if member.metrics and state_of(member, seen) is MemberState.WORKS
     ]
     refused = {member_id for metrics in working for member_id in metrics.foreign_peers}
     histories = {metrics.history_id for metrics in working} - {0}
     # Also compare the ids directly: members that are not connected cannot have noticed a mismatch.
-    known = {one.id: one.metrics.history_id for one in seen.members if one.metrics and one.metrics.history_id}
+    known = {
+        member.id: member.metrics.history_id
+        for member in seen.members
+        if member.metrics and member.metrics.history_id
+    }
     return refused or {member_id for member_id, history_id in known.items() if histories - {history_id}}
 
 
@@ -81,7 +87,7 @@ def check_leaders(seen: Observations) -> Iterator[Finding | Unchecked]:
             f"The cluster has {len(sides)} leaders, and each accepts writes: {groups}.",
             "Stop the clients, and do not reconnect the sides: each has writes that the other lacks. Save a "
             f"snapshot of each side. Remove --force-new-cluster everywhere. {KEEP_ONE}",
-            tuple(one.member_id for side in sides[1:] for one in side),
+            tuple(contact.member_id for side in sides[1:] for contact in side),
         )
     for side in sides:
         lists: defaultdict[object, list[Contact]] = defaultdict(list)
@@ -98,7 +104,7 @@ def check_leaders(seen: Observations) -> Iterator[Finding | Unchecked]:
                 "know which list is right. Replaying the log can give the wrong list again, so restart the "
                 "right voters in turn with --snapshot-count=1 --snapshot-catchup-entries=1, and let one of "
                 f"them lead. Then replace each wrong member: {REPLACE}. Remove both flags afterwards.",
-                tuple(one.member_id for part in parts[1:] for one in part),
+                tuple(contact.member_id for part in parts[1:] for contact in part),
             )
     if not all(contact.is_steady for contact in own_contacts(seen)):
         yield Unchecked("leaders and member lists", "they changed during the examination")
@@ -108,16 +114,16 @@ def check_identities(seen: Observations) -> Iterator[Finding]:
     """Report two processes that share a member id, and endpoints that are not in the member list."""
     contacts = own_contacts(seen)
     sides = find_sides(seen)
-    for one, other in combinations(contacts, 2):
-        if one.member_id == other.member_id and _are_two_processes(one, other):
+    for first, other in combinations(contacts, 2):
+        if first.member_id == other.member_id and _are_two_processes(first, other):
             yield Finding(
                 Severity.FAILING,
                 "duplicate-member",
-                f"Two processes run as {_label(one.member_id, seen)}: at {one.url} and at {other.url}.",
+                f"Two processes run as {_label(first.member_id, seen)}: at {first.url} and at {other.url}.",
                 "One runs on a copy of the data directory. Stop the clients, and save a snapshot of both. "
                 "Stop the copy and keep its directory: it can have writes that the other lacks. Copy those "
                 "writes to the cluster.",
-                (one.member_id,),
+                (first.member_id,),
             )
     ids = {member.id for member in seen.members}
     for contact in contacts if sides and not seen.member_list_problem else ():
@@ -133,10 +139,10 @@ def check_identities(seen: Observations) -> Iterator[Finding]:
             )
 
 
-def _are_two_processes(one: Contact, other: Contact) -> bool:
-    if one.metrics is None or other.metrics is None:
+def _are_two_processes(contact: Contact, other: Contact) -> bool:
+    if contact.metrics is None or other.metrics is None:
         return False
-    first = one.metrics
+    first = contact.metrics
     second = other.metrics
     return abs((first.started_at or 0) - (second.started_at or 0)) > START_JITTER_S or (
         len({first.flags.get("listen-client-urls"), second.flags.get("listen-client-urls")} - {None}) > 1
@@ -144,27 +150,27 @@ def _are_two_processes(one: Contact, other: Contact) -> bool:
 
 
 def _label(member_id: int, seen: Observations) -> str:
-    return next((one.label for one in seen.members if one.id == member_id), f"{member_id:x}")
+    return next((member.label for member in seen.members if member.id == member_id), f"{member_id:x}")
 
 
 def _names(contacts: list[Contact], seen: Observations) -> str:
-    return ", ".join(f"{_label(one.member_id, seen)} ({one.url})" for one in contacts)
+    return ", ".join(f"{_label(contact.member_id, seen)} ({contact.url})" for contact in contacts)
 
 
 def check_histories(seen: Observations) -> Iterator[Finding]:
     """Report the members that their peers reject because of a different history id."""
     ids = refused_members(seen)
-    refused = [one for one in seen.members if one.id in ids]
+    refused = [member for member in seen.members if member.id in ids]
     if not refused:
         return
-    is_serving = any(one.metrics and one.metrics.has_leader for one in refused)
+    is_serving = any(member.metrics and member.metrics.has_leader for member in refused)
     yield Finding(
         Severity.WARNING if find_quorum(seen).is_confirmed and not is_serving else Severity.FAILING,
         "different-histories",
-        f"Other members refuse {', '.join(one.label for one in refused)}: their data is from different "
+        f"Other members refuse {', '.join(member.label for member in refused)}: their data is from different "
         "clusters that were bootstrapped or restored with the same flags.",
         f"Decide which data is right; none was deleted. {KEEP_ONE}",
-        tuple(one.id for one in refused),
+        tuple(member.id for member in refused),
     )
 
 

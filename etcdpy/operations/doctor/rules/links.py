@@ -21,29 +21,33 @@ PEER_NETWORK: Final = "the network, the firewall and the certificates between th
 FAILURES_MAX: Final = 4
 
 
-def dials(one: SeenMember, other: SeenMember) -> bool | None:
-    """Return whether `one` reaches the peer port of `other`; None if `one` sent no metrics."""
+def dials(member: SeenMember, other: SeenMember) -> bool | None:
+    """Return whether `member` reaches the peer port of `other`; None if `member` sent no metrics."""
     if other.has_foreign_peer_url:
         return False
-    return None if one.metrics is None else other.id in one.metrics.connected_peers
+    return None if member.metrics is None else other.id in member.metrics.connected_peers
 
 
-def _follows(one: SeenMember, other: SeenMember) -> bool:
-    return one.contact is not None and one.contact.is_confirmed and one.contact.view.leader_id == other.id
+def _follows(member: SeenMember, other: SeenMember) -> bool:
+    return (
+        member.contact is not None
+        and member.contact.is_confirmed
+        and member.contact.view.leader_id == other.id
+    )
 
 
-def is_linked(one: SeenMember, other: SeenMember) -> bool | None:
+def is_linked(member: SeenMember, other: SeenMember) -> bool | None:
     """Return whether two members exchange raft messages; None if missing metrics leave that unknown."""
-    both = (dials(one, other), dials(other, one))
-    if any(both) or _follows(one, other) or _follows(other, one):
+    both = (dials(member, other), dials(other, member))
+    if any(both) or _follows(member, other) or _follows(other, member):
         return True
     return None if None in both else False
 
 
 def is_isolated(member: SeenMember, seen: Observations) -> bool:
     """Return whether a member has no link to any other member. False if no other member sent metrics."""
-    others = [one for one in seen.members if one is not member]
-    return any(one.metrics for one in others) and not any(is_linked(member, one) for one in others)
+    others = [other for other in seen.members if other is not member]
+    return any(other.metrics for other in others) and not any(is_linked(member, other) for other in others)
 
 
 def failures_survived(
@@ -55,18 +59,18 @@ def failures_survived(
         voters: the voters that can be part of a quorum.
         full: the voters whose volume is full. They do not count towards the quorum, but can stop all writes.
     """
-    links = {(one.id, other.id): is_linked(one, other) for one, other in combinations(voters, 2)}
+    links = {(member.id, other.id): is_linked(member, other) for member, other in combinations(voters, 2)}
 
     def is_alarm_raised(running_ids: set[int]) -> bool:
-        running = [one for one in voters if one.id in running_ids]
-        return any(_raises_alarm(one, running, majority) for one in full)
+        running = [voter for voter in voters if voter.id in running_ids]
+        return any(_raises_alarm(member, running, majority) for member in full)
 
     def survived(*, if_unknown: bool) -> int:
-        neighbours: dict[int, set[int]] = {one.id: set() for one in voters}
-        for (one, other), is_up in links.items():
+        neighbours: dict[int, set[int]] = {voter.id: set() for voter in voters}
+        for (member_id, other), is_up in links.items():
             if is_up or (is_up is None and if_unknown):
-                neighbours[one].add(other)
-                neighbours[other].add(one)
+                neighbours[member_id].add(other)
+                neighbours[other].add(member_id)
         for count in range(1, FAILURES_MAX + 1):
             rests = [neighbours.keys() - set(failed) for failed in combinations(neighbours, count)]
             if not rests or not all(_can_write(rest, neighbours, leader_id, majority) for rest in rests):
@@ -83,8 +87,8 @@ def _raises_alarm(full: SeenMember, running: Sequence[SeenMember], majority: int
 
     The member sees only its own connections, so it may raise the alarm even if the others have a quorum.
     """
-    others = sum(bool(dials(full, one)) and can_replace_full_member(one) for one in running)
-    return others < majority and any(is_linked(full, one) for one in running)
+    others = sum(bool(dials(full, other)) and can_replace_full_member(other) for other in running)
+    return others < majority and any(is_linked(full, other) for other in running)
 
 
 def _can_write(running: set[int], neighbours: dict[int, set[int]], leader_id: int, majority: int) -> bool:
@@ -95,9 +99,9 @@ def _can_write(running: set[int], neighbours: dict[int, set[int]], leader_id: in
 
     if leader_id in running:  # the leader's neighbours have its whole log, so any of them can be elected
         candidates = {leader_id} | (neighbours[leader_id] & running)
-        if any(has_majority(one, running) for one in candidates):
+        if any(has_majority(member_id, running) for member_id in candidates):
             return True
     # Assume the worst: a voter that cannot win an election may have the longest log and deny all votes.
-    while losers := {one for one in running if not has_majority(one, running)}:
+    while losers := {member_id for member_id in running if not has_majority(member_id, running)}:
         running = running - losers
     return bool(running)

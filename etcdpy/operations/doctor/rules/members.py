@@ -124,7 +124,7 @@ def _unstarted(member: SeenMember, seen: Observations) -> Finding:
 
 def _down(member: SeenMember, url: str, failure: Failure, seen: Observations) -> Finding:
     # Without a quorum, the members that respond may be the ones that are cut off.
-    is_certain = any(one.metrics for one in seen.members) and (
+    is_certain = any(other.metrics for other in seen.members) and (
         find_quorum(seen).is_confirmed or failure.cause is Cause.CLOSED_PORT
     )
     doubt = "" if is_certain else ", or cannot be reached from here"
@@ -155,7 +155,7 @@ def _unreachable(member: SeenMember, url: str, failure: Failure, seen: Observati
 def _is_peer_host(url: str, member: SeenMember) -> bool:
     """Return whether a client URL has the same host as a peer URL, so that the peers can resolve it."""
     try:
-        return Url.parse(url).host in {Url.parse(one).host for one in member.peer_urls}
+        return Url.parse(url).host in {Url.parse(peer_url).host for peer_url in member.peer_urls}
     except BadUrl:
         return False
 
@@ -167,11 +167,11 @@ def is_read_replica(member: SeenMember) -> bool:
 
 def describe_replicas(seen: Observations) -> Iterator[str]:
     """Yield notes on the read replicas, and on the limit of learners if they have reached it."""
-    replicas = [one for one in seen.members if is_read_replica(one)]
+    replicas = [member for member in seen.members if is_read_replica(member)]
     for member in replicas:
         yield f"{member.label} is a read replica. It serves clients, and does not count towards the quorum."
-    limits = {one.metrics.flags.get("max-learners") for one in replicas if one.metrics}
-    if str(learners := sum(one.is_learner for one in seen.members)) in limits:
+    limits = {member.metrics.flags.get("max-learners") for member in replicas if member.metrics}
+    if str(learners := sum(member.is_learner for member in seen.members)) in limits:
         yield (
             f"--max-learners={learners} is reached, so no member can join or replace itself with --join. "
             "Raise it on all members."
@@ -201,7 +201,7 @@ def check_learners(seen: Observations) -> Iterator[Finding]:
 
 def _can_vote(learner: SeenMember, seen: Observations) -> bool:
     """Return whether a learner is connected and has enough space for the data."""
-    size = max(one.status.dbSize for one in seen.members if one.status)
+    size = max(member.status.dbSize for member in seen.members if member.status)
     return not (is_isolated(learner, seen) or has_full_volume(learner) or 0 < quota_bytes(learner) <= size)
 
 

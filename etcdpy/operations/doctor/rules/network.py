@@ -23,26 +23,28 @@ def check_links(seen: Observations) -> Iterator[Finding | Unchecked]:
     # Isolated, rejected and stray members have their own findings, and reconnecting them can be harmful.
     refused = refused_members(seen)
     connected = [
-        one
-        for one in seen.members
-        if not (is_isolated(one, seen) or one.id in refused or state_of(one, seen) is MemberState.STRAY)
+        member
+        for member in seen.members
+        if not (
+            is_isolated(member, seen) or member.id in refused or state_of(member, seen) is MemberState.STRAY
+        )
     ]
-    members = [one for one in connected if one.metrics]
+    members = [member for member in connected if member.metrics]
     undialled = [
         member
         for member in members
-        if {dials(one, member) for one in members if one is not member} == {False}
+        if {dials(other, member) for other in members if other is not member} == {False}
     ]
     yield from map(_wrong_peer_url, undialled)
     for pair in combinations(members, 2):
-        failing = [(one, other) for one, other in (pair, pair[::-1]) if not dials(one, other)]
+        failing = [(dialer, other) for dialer, other in (pair, pair[::-1]) if not dials(dialer, other)]
         if any(other not in undialled for _, other in failing):
             text = " ".join(f"{a.label} cannot connect to {b.label} at {_urls(b)}." for a, b in failing)
             remedy = f"Check {PEER_NETWORK}. The logs have the errors. Stop no member meanwhile."
             yield Finding(Severity.WARNING, "broken-link", text, remedy, (pair[0].id, pair[1].id))
-    silent = [one for one in connected if not one.metrics]
+    silent = [member for member in connected if not member.metrics]
     if len(silent) > 1:
-        names = ", ".join(one.label for one in silent)
+        names = ", ".join(member.label for member in silent)
         yield Unchecked(f"the connections between {names}", "their metrics were not read")
 
 

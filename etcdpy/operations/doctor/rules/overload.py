@@ -26,7 +26,7 @@ def check_slowed_clients(seen: Observations) -> Iterator[Finding]:
             continue
         count = member.metrics.slowed_clients
         text = f"{member.label} slows down {count} client{'' if count == 1 else 's'}."
-        names = [_describe(one) for one in member.contact.slowed] or [
+        names = [_describe(client) for client in member.contact.slowed] or [
             "Its log names them; so does doctor for root."
         ]
         yield Finding(Severity.WARNING, "slowed-client", " ".join([text, *names]), _REMEDY, (member.id,))
@@ -35,6 +35,6 @@ def check_slowed_clients(seen: Observations) -> Iterator[Finding]:
 def _describe(client: SlowedClient) -> str:
     who = f"The user {client.user} at" if client.user else "The client at"
     calls = ", ".join(
-        f"{count:,} {name}" for name, count in sorted(client.calls.items(), key=lambda one: -one[1])
+        f"{count:,} {name}" for name, count in sorted(client.calls.items(), key=lambda counted: -counted[1])
     )
     return f"{who} {client.address} waits with {calls}, and has {human_bytes(client.response_bytes)} to read."

@@ -67,19 +67,21 @@ def find_quorum(seen: Observations) -> Quorum:
     """Count the working voters, find the leader, and compute how many more voters may fail."""
     is_confirmed = _is_confirmed(seen)
     voters = [member for member in seen.members if not member.is_learner]
-    working = sum(state_of(one, seen) in _WORKING for one in voters)
+    working = sum(state_of(voter, seen) in _WORKING for voter in voters)
     out_of_service = sum(
-        one.integrity.is_out_of_service and state_of(one, seen) in _WORKING for one in voters
+        voter.integrity.is_out_of_service and state_of(voter, seen) in _WORKING for voter in voters
     )
     majority = len(voters) // 2 + 1
     if is_confirmed:  # a successful read proves a majority, even if doctor cannot reach all of it
         unseen = max(majority - working, 0)
         working += unseen
         # A halted member can be a part of that majority although its own read fails.
-        out_of_service += min(unseen, sum(one.integrity.is_out_of_service for one in voters) - out_of_service)
-    own = [one for one in seen.members if state_of(one, seen) is not MemberState.STRAY]
-    statuses = [one.status for one in own if one.status is not None and one.status.leader]
-    leader_id = max(statuses, key=lambda one: one.raftTerm).leader if statuses and is_confirmed else 0
+        out_of_service += min(
+            unseen, sum(voter.integrity.is_out_of_service for voter in voters) - out_of_service
+        )
+    own = [member for member in seen.members if state_of(member, seen) is not MemberState.STRAY]
+    statuses = [member.status for member in own if member.status is not None and member.status.leader]
+    leader_id = max(statuses, key=lambda status: status.raftTerm).leader if statuses and is_confirmed else 0
     spare = None if seen.member_list_problem or not voters else working - majority
     survives = None
     if (
@@ -89,14 +91,14 @@ def find_quorum(seen: Observations) -> Quorum:
         and not any(map(_refuses_writes, own))
         and not are_writes_stuck(seen)
     ):
-        able = [one for one in voters if _can_stand_in(one, leader_id, seen)]
+        able = [voter for voter in voters if _can_stand_in(voter, leader_id, seen)]
         survives = failures_survived(able, list(filter(has_full_volume, voters)), leader_id, majority)
     return Quorum(is_confirmed, len(voters), working, out_of_service, spare, leader_id, survives)
 
 
 def are_writes_stuck(seen: Observations) -> bool:
     """Return whether no test write has committed, and some have failed although they were not rejected."""
-    writes = [one.contact.write for one in seen.members if one.contact and one.contact.write]
+    writes = [member.contact.write for member in seen.members if member.contact and member.contact.write]
     return any(write.is_stuck for write in writes) and all(write.error for write in writes)
 
 
@@ -118,7 +120,7 @@ def _can_stand_in(member: SeenMember, leader_id: int, seen: Observations) -> boo
         return False
     if state is MemberState.CUT_OFF or (member.contact is not None and member.contact.read_s == math.inf):
         # The read would also fail under a new leader, unless a broken link to this leader is the cause.
-        return any(one.id == leader_id and is_linked(member, one) is False for one in seen.members)
+        return any(other.id == leader_id and is_linked(member, other) is False for other in seen.members)
     return True
 
 
@@ -129,37 +131,45 @@ def find_sides(seen: Observations) -> list[list[Contact]]:
     group's member list, because that proves a split.
     """
     contacts = own_contacts(seen)
-    confirmed = [one for one in contacts if one.is_confirmed]
-    certain = [one for one in confirmed if one.is_steady and one.has_leader]
-    certain += [one for one in contacts if not one.is_confirmed and _has_left(one, confirmed)]
+    confirmed = [contact for contact in contacts if contact.is_confirmed]
+    certain = [contact for contact in confirmed if contact.is_steady and contact.has_leader]
+    certain += [contact for contact in contacts if not contact.is_confirmed and _has_left(contact, confirmed)]
     sides: defaultdict[tuple[int, int], list[Contact]] = defaultdict(list)
-    for one in certain:
-        sides[one.view.leader_id, one.view.term].append(one)
-    for one in sorted(confirmed, key=lambda one: not one.has_leader):
-        if one not in certain and any(_omits(other, one) for other in certain):
-            alike = (key for key, side in sides.items() if side[0].view.members == one.view.members)
-            sides[next(alike, (one.view.leader_id, one.view.term))].append(one)
+    for contact in certain:
+        sides[contact.view.leader_id, contact.view.term].append(contact)
+    for contact in sorted(confirmed, key=lambda contact: not contact.has_leader):
+        if contact not in certain and any(_omits(other, contact) for other in certain):
+            alike = (key for key, side in sides.items() if side[0].view.members == contact.view.members)
+            sides[next(alike, (contact.view.leader_id, contact.view.term))].append(contact)
     ids = {member.id for member in seen.members}
-    return sorted(sides.values(), key=lambda side: ({one.ID for one in side[0].listed} != ids, -len(side)))
+    return sorted(
+        sides.values(), key=lambda side: ({member.ID for member in side[0].listed} != ids, -len(side))
+    )
 
 
 def _has_left(contact: Contact, confirmed: list[Contact]) -> bool:
     """Return whether a member considers itself leader and sole voter, while other members have a quorum."""
     own_id = contact.member_id
-    voters = [one.ID for one in contact.listed if not one.isLearner]
+    voters = [member.ID for member in contact.listed if not member.isLearner]
     leads_alone = voters == [own_id] and contact.view.leader_id == own_id
-    return leads_alone and any(_omits(contact, one) and one.view.leader_id != own_id for one in confirmed)
+    return leads_alone and any(
+        _omits(contact, other) and other.view.leader_id != own_id for other in confirmed
+    )
 
 
 def _omits(contact: Contact, other: Contact) -> bool:
-    return bool(contact.listed) and all(other.member_id != one.ID for one in contact.listed)
+    return bool(contact.listed) and all(other.member_id != member.ID for member in contact.listed)
 
 
 def own_contacts(seen: Observations) -> list[Contact]:
     """Return what was observed at each client URL, given or discovered, that serves the examined cluster."""
     contacts = (*(member.contact for member in seen.members if member.contact), *seen.endpoints)
-    own = [one for one in contacts if one.status and seen.cluster_id in (0, one.status.header.cluster_id)]
-    return list({(one.url, one.member_id): one for one in own}.values())
+    own = [
+        contact
+        for contact in contacts
+        if contact.status and seen.cluster_id in (0, contact.status.header.cluster_id)
+    ]
+    return list({(contact.url, contact.member_id): contact for contact in own}.values())
 
 
 def other_cluster_of(member: SeenMember, seen: Observations) -> int:
@@ -178,7 +188,7 @@ def _is_confirmed(seen: Observations) -> bool | None:
     if reads:
         return min(reads) < math.inf
     # Without a quorum the login fails, so there is no status. If metrics are missing too, use the endpoints.
-    leaders = [one.has_leader for one in contacts or seen.endpoints if one.has_leader is not None]
+    leaders = [contact.has_leader for contact in contacts or seen.endpoints if contact.has_leader is not None]
     return False if leaders and not any(leaders) else None
 
 
@@ -213,13 +223,13 @@ def _state_without_connection(member: SeenMember, cause: Cause, seen: Observatio
     if _is_dialled(member, seen):
         is_waiting = cause is Cause.CLOSED_PORT and _is_confirmed(seen) is False
         return MemberState.WAITING if is_waiting else MemberState.UNREACHABLE
-    is_leader = any(one.status is not None and one.status.leader == member.id for one in seen.members)
+    is_leader = any(other.status is not None and other.status.leader == member.id for other in seen.members)
     may_run = cause not in _MAYBE_DOWN or (is_leader and _is_confirmed(seen))
-    return MemberState.UNREACHABLE if may_run and not any(one.metrics for one in seen.members) else absent
+    return MemberState.UNREACHABLE if may_run and not any(other.metrics for other in seen.members) else absent
 
 
 def _is_dialled(member: SeenMember, seen: Observations) -> bool:
-    return any(one.metrics and member.id in one.metrics.connected_peers for one in seen.members)
+    return any(other.metrics and member.id in other.metrics.connected_peers for other in seen.members)
 
 
 def entries_behind(member: SeenMember, seen: Observations) -> int:

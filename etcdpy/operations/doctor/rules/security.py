@@ -85,18 +85,22 @@ def check_peer_ports(seen: Observations) -> Iterator[Finding]:
 
 def describe_ports(seen: Observations) -> Iterator[str]:
     """Yield notes on open ports inside a container network. Doctor cannot see where they are published."""
-    clients = [one for one in seen.members if _open_client_urls(one) and _is_client_port_internal(one, seen)]
+    clients = [
+        member
+        for member in seen.members
+        if _open_client_urls(member) and _is_client_port_internal(member, seen)
+    ]
     if clients and seen.is_auth_enabled is False:
         yield (
-            f"Clients of {', '.join(one.label for one in clients)} need no login. Anyone who can reach the "
-            "container network or a published port can read and change all keys. Publish the ports only on "
-            "127.0.0.1 (Compose: ETCDPY_PUBLISH_IP=127.0.0.1 in .env), or enable authentication."
+            f"Clients of {', '.join(member.label for member in clients)} need no login. Anyone who can reach "
+            "the container network or a published port can read and change all keys. Publish the ports only "
+            "on 127.0.0.1 (Compose: ETCDPY_PUBLISH_IP=127.0.0.1 in .env), or enable authentication."
         )
-    open_peers = [one for one in seen.members if _open_peer_urls(one)]
-    if peers := [one for one in open_peers if _is_internal(one, one.peer_urls, seen)]:
+    open_peers = [member for member in seen.members if _open_peer_urls(member)]
+    if peers := [member for member in open_peers if _is_internal(member, member.peer_urls, seen)]:
         yield (
-            f"Peers of {', '.join(one.label for one in peers)} need no certificate, so any container in "
-            "their network can act as a member. Do not publish the peer ports."
+            f"Peers of {', '.join(member.label for member in peers)} need no certificate, so any container "
+            "in their network can act as a member. Do not publish the peer ports."
         )
 
 
@@ -156,7 +160,7 @@ def _is_internal(member: SeenMember, advertised: Iterable[str], seen: Observatio
 
 def _is_client_port_internal(member: SeenMember, seen: Observations) -> bool:
     """Like `_is_internal`, but false if the member has responded at an address outside its network."""
-    used = valid_urls(one.url for one in seen.endpoints if one.member_id == member.id)
+    used = valid_urls(contact.url for contact in seen.endpoints if contact.member_id == member.id)
     advertised = {url.host for url in valid_urls(member.client_urls)}
     is_published = any(not url.is_local and url.host not in advertised | _ANY_ADDRESS for url in used)
     return _is_internal(member, member.client_urls, seen) and not is_published

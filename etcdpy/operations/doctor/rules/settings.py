@@ -28,9 +28,9 @@ _SPECIAL_ADVICE: Final = {
 
 def check_flags(seen: Observations) -> Iterator[Finding | Unchecked]:
     """Report each flag whose value differs between members. Unreported values are not guessed."""
-    members = [one for one in seen.members if one.status]
-    yield from _compare([one for one in members if not is_backup_learner(one, seen)])
-    yield from _compare([one for one in members if is_backup_learner(one, seen)])
+    members = [member for member in seen.members if member.status]
+    yield from _compare([member for member in members if not is_backup_learner(member, seen)])
+    yield from _compare([member for member in members if is_backup_learner(member, seen)])
 
 
 def _compare(members: list[SeenMember]) -> Iterator[Finding | Unchecked]:
@@ -45,7 +45,9 @@ def _compare(members: list[SeenMember]) -> Iterator[Finding | Unchecked]:
     for name, by_value in values.items():
         if len(by_value) > 1:
             groups = sorted(by_value.items(), key=lambda pair: -len(pair[1]))
-            shown = "; ".join(f"{value} on {', '.join(one.label for one in same)}" for value, same in groups)
+            shown = "; ".join(
+                f"{value} on {', '.join(member.label for member in same)}" for value, same in groups
+            )
             yield Finding(
                 Severity.WARNING,
                 "different-flags",

@@ -69,7 +69,9 @@ def check_round_trips(seen: Observations) -> Iterator[Finding | Unchecked]:
     for member in seen.members:
         if (metrics := member.metrics) is None:
             continue
-        peers = [one for one in seen.members if one is not member and one.id in metrics.connected_peers]
+        peers = [
+            other for other in seen.members if other is not member and other.id in metrics.connected_peers
+        ]
         measured = [
             (1000 * trips.typical_s, peer.label)
             for peer in peers
@@ -127,8 +129,8 @@ def check_clocks(seen: Observations) -> Iterator[Finding | Unchecked]:
             yield Unchecked("clock", "its responses have no date", member.label)
     if not clocks:
         return
-    ahead_s, _, first = max(clocks, key=lambda one: one[0])
-    _, behind_s, last = min(clocks, key=lambda one: one[1])
+    ahead_s, _, first = max(clocks, key=lambda clock: clock[0])
+    _, behind_s, last = min(clocks, key=lambda clock: clock[1])
     remedy = "Synchronize the clocks with NTP. Certificates, tokens and the order of logs depend on them."
     if ahead_s - behind_s > DRIFT_S_MAX:
         text = f"The clock of {first.label} is {span_text(ahead_s - behind_s)} ahead of that of {last.label}."

@@ -49,7 +49,7 @@ def _writable_bytes(member: SeenMember) -> float:
     if (metrics := member.metrics) is None:
         return math.inf
     # A request can grow the database by twice its size.
-    bounds = [(one.available_bytes - reserve_bytes(one.size_bytes)) / 2 for one in metrics.volumes]
+    bounds = [(volume.available_bytes - reserve_bytes(volume.size_bytes)) / 2 for volume in metrics.volumes]
     reported = math.inf if metrics.writable_bytes is None else metrics.writable_bytes
     return min([reported, *bounds])
 
@@ -59,9 +59,11 @@ def check_volumes(seen: Observations) -> Iterator[Finding | Unchecked]:
     for member in seen.members:
         if (metrics := member.metrics) is None:
             continue
-        volumes = sorted(metrics.volumes, key=lambda one: one.available_bytes)
+        volumes = sorted(metrics.volumes, key=lambda volume: volume.available_bytes)
         low = [
-            one for one in volumes if is_volume_low(one.size_bytes, one.available_bytes, metrics.quota_bytes)
+            volume
+            for volume in volumes
+            if is_volume_low(volume.size_bytes, volume.available_bytes, metrics.quota_bytes)
         ]
         if not volumes:
             yield Unchecked("the volume", "its free space is not reported", member.label)

@@ -21,7 +21,9 @@ _CAUSES: Final = (
 
 def check_writes(seen: Observations) -> Iterator[Finding]:
     """Report that doctor's test write has committed through no member, or not through some."""
-    writes = [(one, one.contact.write) for one in seen.members if one.contact and one.contact.write]
+    writes = [
+        (member, member.contact.write) for member in seen.members if member.contact and member.contact.write
+    ]
     # A full volume and a lag have their own findings, which explain a failed write.
     failed = [
         (member, write)
@@ -46,7 +48,8 @@ def check_writes(seen: Observations) -> Iterator[Finding]:
 def check_flushes(seen: Observations) -> Iterator[Finding]:
     """Report members whose flush of the database hangs."""
     has_others = any(
-        one.status and not one.is_learner and not one.integrity.is_out_of_service for one in seen.members
+        member.status and not member.is_learner and not member.integrity.is_out_of_service
+        for member in seen.members
     )
     for member in seen.members:
         if member.integrity.is_flush_stalled:
