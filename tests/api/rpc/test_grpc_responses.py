@@ -179,7 +179,7 @@ def test_too_long_response_fails_only_its_call(
     stream: MemoryClient, service: Service, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Writes are answered while the member applies them. An exception there would stop the member."""
-    monkeypatch.setattr("etcdpy.api.rpc.port.http2_calls.REPLY_BYTES_MAX", LARGE_REPLY_BYTES)
+    monkeypatch.setattr("etcdpy.api.rpc.port.http2_call.REPLY_BYTES_MAX", LARGE_REPLY_BYTES)
     service.call.reply(bytes(LARGE_REPLY_BYTES + 1))
     stream.flush()
     code, text = stream.response(1).status

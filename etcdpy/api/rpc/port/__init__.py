@@ -4,7 +4,8 @@ member_port         which services and HTTP routes a member serves (read this fi
 listeners           binds the listen URLs, and derives the limits from the flags
 port                the registry of connections; limits on their number and memory
 connection          one connection: HTTP/2 or HTTP/1.1, reads and flushes
-http2_calls         gRPC over HTTP/2: calls and messages
+http2_calls         gRPC over HTTP/2: the calls of one connection
+http2_call          one of those calls: its messages and its response
 trailers            the status of a failed call
 http2_requests      other HTTP requests over HTTP/2
 floods              how slowly a connection is read that sends many resets or pings

@@ -13,7 +13,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from etcdpy.api.rpc.port.http2_calls import GrpcConnection, Http2Call
+    from etcdpy.api.rpc.port.http2_call import Http2Call
+    from etcdpy.api.rpc.port.http2_calls import GrpcConnection
 
 # Calls of a closed connection that are cancelled in one scheduler step.
 CANCELS_PER_STEP: Final = 256
