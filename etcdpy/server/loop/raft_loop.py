@@ -8,6 +8,7 @@ acknowledge that the entries are on its disk.
 
 from __future__ import annotations
 
+from enum import Enum, auto
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
     from etcdpy.server.core.state import State
     from etcdpy.server.disk.log_writer import Disk, RaftStorage
     from etcdpy.server.loop.ticker import Ticker
+    from etcdpy.server.repair.stalls import RecentStalls
 
 # Backpressure: new proposals wait while more than this many committed entries are unapplied.
 UNAPPLIED_ENTRIES_MAX: Final = 5000
@@ -97,16 +99,10 @@ class RaftLoop:
         self._lost = LostProposals(member, connections)
         self._forwarded = ForwardedProposals(node, clock, member.config.election_timeout_ms / 1000)
         self.committed = CommittedEntries(member, background, peers.update_peers, self.report_applied)
+        self._flush = _FlushMonitor(member, self.committed, background.repair.stalls, tick_s)
         self._leader = 0
         self._ticked_at = clock()
         self._late_s = LATE_HEARTBEATS * tick_s
-        self._is_overloaded = False  # whether backend flushes are so far behind that new writes must wait
-        self._flushed_batches = 0  # the backend's count at the last tick
-        self._counted_flush = -1  # that count when `queued_bytes` last restarted for a flush
-        self._watches_flush = False  # whether the last check has found a state that a later one must end
-        self._held_ticks = 0  # for how long the running flush has held back writes
-        self._extra_ticks = 0  # by how much the size of that flush extends its deadline
-        self._flush_bytes = 0  # an estimate: the size of the entries that had queued up before it began
         self._tick_s = tick_s
         self._election_ticks = member.config.election_ticks
         self._reported_index = member.applied_index  # last index reported to Raft and the background tasks
@@ -132,7 +128,7 @@ class RaftLoop:
             self._lost.received(message)
         if kind is MessageType.PROP:
             is_repeated = member.state.membership.may_include_3_5
-            self._forwarded.is_slowed = self._count_queued_bytes() > OVERLOAD_BYTES_OF_FOLLOWER
+            self._forwarded.is_slowed = self._flush.count_queued_bytes() > OVERLOAD_BYTES_OF_FOLLOWER
             self._forwarded.step(repeat_forwarded_login(message) if is_repeated else message)
         elif (
             kind is MessageType.APP
@@ -158,7 +154,7 @@ class RaftLoop:
 
     def _is_follower_full(self) -> bool:
         """Return whether too many entries wait to be flushed or applied."""
-        if self._count_queued_bytes() > OVERLOAD_BYTES_OF_FOLLOWER:
+        if self._flush.count_queued_bytes() > OVERLOAD_BYTES_OF_FOLLOWER:
             return True
         unapplied = len(self.committed.waiting)
         if not unapplied:
@@ -169,23 +165,6 @@ class RaftLoop:
             unapplied > UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX
             or unapplied * average_bytes > OVERLOAD_BYTES_OF_FOLLOWER
         )
-
-    def _count_queued_bytes(self) -> int:
-        """Return the size of the entries that wait for the running flush, or for the member to resume.
-
-        Large values can fill a small member's memory between two ticks, so each batch checks this.
-        """
-        state = self._member.state
-        backend = state.backend
-        committed = self.committed
-        if state.damage.is_healthy or state.damage.applies_entries:
-            if not backend.is_flushing or backend.lack_of_room is not None:
-                return 0
-            if backend.flushed_batches != self._counted_flush:
-                self._counted_flush = backend.flushed_batches
-                self._flush_bytes = committed.queued_bytes
-                committed.queued_bytes = 0
-        return committed.queued_bytes
 
     def tick(self) -> None:
         """Advance Raft's clock, process timeouts and run the tasks. Called once per heartbeat interval."""
@@ -217,7 +196,8 @@ class RaftLoop:
         if member.is_read_replica:  # or it would look healthy, and keep its watchers, while it is cut off
             member.node.forget_silent_leader()
         self._background.tick(now)
-        if self._watches_flush or self.committed.queued_bytes or self._background.has_changes:
+        is_watched = self._flush.state is not _FlushState.NORMAL
+        if is_watched or self.committed.queued_bytes or self._background.has_changes:
             self._check_flush()
         member.wakeup.wake()
 
@@ -249,54 +229,11 @@ class RaftLoop:
             member_log.loop_blocked(member.log, work, took_s)
 
     def _check_flush(self) -> None:
-        """Decide whether new writes must wait for the running flush, and whether it has stalled."""
-        state = self._member.state
-        committed = self.committed
-        backend = state.backend
-        # Skip backpressure on a full volume: the NOSPACE alarm blocks writes, and the proposal that raises
-        # the alarm must get through.
-        has_room = backend.lack_of_room is None
-        is_same_flush = has_room and backend.is_flushing and backend.flushed_batches == self._flushed_batches
-        committed.queued_bytes = self._count_queued_bytes()
-        self._flushed_batches = backend.flushed_batches
-        self._is_overloaded = has_room and (
-            backend.open_operations > OVERLOAD_OPERATIONS or committed.queued_bytes > OVERLOAD_BYTES
-        )
-        is_holding = is_same_flush and (self._is_overloaded or committed.awaits_flush)
-        if is_holding and not self._held_ticks:
-            extra_s = extra_flush_s(backend.frozen_operations, self._flush_bytes)
-            self._extra_ticks = int(extra_s / self._tick_s)
-        elif self._held_ticks and not is_holding:
-            self._background.repair.stalls.end_flush()
-        # While the log stalls too, only the other members can tell whether their disks are better. If they
-        # are, they elect a new leader, so that time does not count towards a hand-over.
-        if not is_holding:
-            self._held_ticks = 0
-        elif self._member.skipped_ticks <= self._election_ticks // 2:
-            self._held_ticks += 1
-        self._check_stall(committed.queued_bytes > OVERLOAD_BYTES_OF_FOLLOWER)
-        self._watches_flush = self._is_overloaded or is_same_flush or not state.damage.is_healthy
-
-    def _check_stall(self, is_full: bool) -> None:
-        member = self._member
-        damage = member.state.damage
-        held_ticks = self._held_ticks
-        election_ticks = member.config.election_ticks
-        deadline_ticks = (1 if is_full else STALL_TIMEOUTS) * election_ticks + self._extra_ticks
-        is_stalled = held_ticks >= deadline_ticks
-        if 2 * held_ticks >= deadline_ticks:
-            self._background.repair.stalls.record(
-                member.clock(), held_ticks * self._tick_s, is_stalled=is_stalled
-            )
-        if is_stalled:
-            if damage.maybe_move(Cause.STALL):
-                member_log.flush_stalled(member.log)
-        elif damage.is_stalled:
-            damage.move(Cause.FLUSHED)
-            member_log.flush_resumed(member.log)
+        """Check the running flush, and decide whether forwarded writes must wait for another leader."""
+        flush = self._flush
+        flush.check()
         # The longer deadline of a large flush must not raise the limit on memory.
-        is_stuck = held_ticks >= election_ticks or not damage.is_healthy
-        self._forwarded.is_blocked = is_full and member.is_leader and is_stuck
+        self._forwarded.is_blocked = flush.is_queue_full and self._member.is_leader and flush.is_stuck
 
     def _count_late_heartbeats(self, now: float) -> None:
         """Count heartbeats that were late because the process was paused or busy."""
@@ -313,15 +250,16 @@ class RaftLoop:
         node = member.node
         inbox = member.inbox
         if self._forwarded.held:
-            self._forwarded.is_slowed = self._count_queued_bytes() > OVERLOAD_BYTES_OF_FOLLOWER
+            self._forwarded.is_slowed = self._flush.count_queued_bytes() > OVERLOAD_BYTES_OF_FOLLOWER
             self._forwarded.release()
         if inbox.decisions:
             for data in inbox.propose_decisions(member.led_term):
                 if (proposal := inbox.pending.take(data)) is not None:
                     proposal.done(Result(error=LeaderChanged()))
         if inbox.requests and (node.leader == member.member_id or self._can_forward()):
-            is_behind = self._is_overloaded or len(self.committed.waiting) > UNAPPLIED_ENTRIES_MAX
-            if not is_behind and self._count_queued_bytes() <= OVERLOAD_BYTES:
+            is_overloaded = self._flush.state is _FlushState.OVERLOADED
+            is_behind = is_overloaded or len(self.committed.waiting) > UNAPPLIED_ENTRIES_MAX
+            if not is_behind and self._flush.count_queued_bytes() <= OVERLOAD_BYTES:
                 inbox.propose_requests()
         if inbox.changes and (node.leader == member.member_id or self._can_forward()):
             inbox.propose_changes()
@@ -475,3 +413,110 @@ class RaftLoop:
         if soft_state.leader:
             self._background.leader_found()
         self._peers.calls.leader_changed(soft_state.leader)
+
+
+class _FlushState(Enum):
+    """The result of the last check. Each state but `NORMAL` needs a later check, which ends it."""
+
+    NORMAL = auto()
+    WATCHED = auto()  # a flush has lasted from one check to the next, or the member is not healthy
+    OVERLOADED = auto()  # flushes are so far behind that new writes must wait
+
+
+class _FlushMonitor:
+    """Follows the backend's running flush: what queues up behind it, and how long it holds back writes."""
+
+    def __init__(
+        self, member: Member, committed: CommittedEntries, stalls: RecentStalls, tick_s: float
+    ) -> None:
+        self._member = member
+        self._committed = committed
+        self._stalls = stalls
+        self._tick_s = tick_s
+        self._election_ticks = member.config.election_ticks
+        self.state = _FlushState.NORMAL
+        self._flushed_batches = 0  # the backend's count at the last check
+        self._counted_flush = -1  # that count when `queued_bytes` last restarted for a flush
+        self._held_ticks = 0  # for how long the running flush has held back writes
+        self._extra_ticks = 0  # by how much the size of that flush extends its deadline
+        self._flush_bytes = 0  # an estimate: the size of the entries that had queued up before it began
+
+    @property
+    def is_queue_full(self) -> bool:
+        """Whether the queued entries exceed even a follower's limit. Valid right after `check`."""
+        return self._committed.queued_bytes > OVERLOAD_BYTES_OF_FOLLOWER
+
+    @property
+    def is_stuck(self) -> bool:
+        """Whether writes have been held back for an election timeout, or the member is not healthy."""
+        return self._held_ticks >= self._election_ticks or not self._member.state.damage.is_healthy
+
+    def count_queued_bytes(self) -> int:
+        """Return the size of the entries that wait for the running flush, or for the member to resume.
+
+        Large values can fill a small member's memory between two ticks, so each batch checks this.
+        """
+        state = self._member.state
+        backend = state.backend
+        committed = self._committed
+        if state.damage.is_healthy or state.damage.applies_entries:
+            if not backend.is_flushing or backend.lack_of_room is not None:
+                return 0
+            if backend.flushed_batches != self._counted_flush:
+                self._counted_flush = backend.flushed_batches
+                self._flush_bytes = committed.queued_bytes
+                committed.queued_bytes = 0
+        return committed.queued_bytes
+
+    def check(self) -> None:
+        """Decide whether new writes must wait for the running flush, and whether it has stalled."""
+        state = self._member.state
+        committed = self._committed
+        backend = state.backend
+        # Skip backpressure on a full volume: the NOSPACE alarm blocks writes, and the proposal that raises
+        # the alarm must get through.
+        has_room = backend.lack_of_room is None
+        is_same_flush = has_room and backend.is_flushing and backend.flushed_batches == self._flushed_batches
+        committed.queued_bytes = self.count_queued_bytes()
+        self._flushed_batches = backend.flushed_batches
+        is_overloaded = has_room and (
+            backend.open_operations > OVERLOAD_OPERATIONS or committed.queued_bytes > OVERLOAD_BYTES
+        )
+        if is_same_flush and (is_overloaded or committed.awaits_flush):
+            self._count_held_tick()
+        elif self._held_ticks:
+            self._stalls.end_flush()
+            self._held_ticks = 0
+        self._check_stall()
+        if is_overloaded:
+            self.state = _FlushState.OVERLOADED
+        elif is_same_flush or not state.damage.is_healthy:
+            self.state = _FlushState.WATCHED
+        else:
+            self.state = _FlushState.NORMAL
+
+    def _count_held_tick(self) -> None:
+        member = self._member
+        if not self._held_ticks:
+            extra_s = extra_flush_s(member.state.backend.frozen_operations, self._flush_bytes)
+            self._extra_ticks = int(extra_s / self._tick_s)
+        # While the log stalls too, only the other members can tell whether their disks are better. If they
+        # are, they elect a new leader, so that time does not count towards a hand-over.
+        if member.skipped_ticks <= self._election_ticks // 2:
+            self._held_ticks += 1
+
+    def _check_stall(self) -> None:
+        member = self._member
+        damage = member.state.damage
+        held_ticks = self._held_ticks
+        timeouts = 1 if self.is_queue_full else STALL_TIMEOUTS
+        deadline_ticks = timeouts * self._election_ticks + self._extra_ticks
+        is_stalled = held_ticks >= deadline_ticks
+        if 2 * held_ticks >= deadline_ticks:
+            self._stalls.record(member.clock(), held_ticks * self._tick_s, is_stalled=is_stalled)
+        if is_stalled:
+            if damage.maybe_move(Cause.STALL):
+                member_log.flush_stalled(member.log)
+        elif damage.is_stalled:
+            damage.move(Cause.FLUSHED)
+            member_log.flush_resumed(member.log)
