@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from enum import Enum, auto
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -48,17 +49,11 @@ class Scrubber:
         self._platform = platform
         self.ended_at = 0
         self.found = 0
-        self._steps: Steps | None = None
-        self._findings: dict[Finding, None] = {}  # an ordered set
-        self._began_at = 0.0
+        self._pass: _Pass | None = None
         self._owed_s = 0.0  # the time spent in steps and their fetches since the last pause
-        self._unfetched: Lookups | None = None  # what the next step will read
-        self._is_fetching = False
-        self._has_view = False
-        self._adds_sums = False
         self._urgent: Callable[[], None] | None = None
         self._generation = 0  # timers cannot be cancelled, so those of an earlier generation do nothing
-        self._job = member.scheduler.job("scrub", self._step, lambda: int(self._steps is not None))
+        self._job = member.scheduler.job("scrub", self._step, lambda: int(self._pass is not None))
         self.restart()
 
     def hurry(self, done: Callable[[], None]) -> None:
@@ -79,93 +74,54 @@ class Scrubber:
             self._platform.loop.call_later(delay_s, partial(self._begin, self._generation))
 
     def _abandon(self) -> None:
-        if self._steps is not None:
-            self._steps.close()
-        self._steps = None
-        self._has_view = False
-        self._unfetched = None
-        self._is_fetching = False
-        self._findings = {}
+        if self._pass is not None:
+            self._pass.steps.close()
+        self._pass = None
         self._generation += 1
 
     def _begin(self, generation: int) -> None:
         if generation == self._generation:
-            member = self._member
-            backend = self._member.state.backend
-            self._began_at = member.clock()
-            self._adds_sums = not backend.has_all_sums and not member.is_short_of_disk
-            self._steps = self._run(backend)
+            self._pass = _Pass(self._member)
             self._job.wake()
-
-    def _run(self, backend: Backend) -> Steps:
-        rows_max = min(STEP_ROWS, self._member.scheduler.rows_max)
-        try:
-            self._has_view = True
-            for lookups in backend.check_free_pages():
-                self._unfetched = lookups
-                yield []
-            self._has_view = False
-            for lookups in backend.check_table_pages():
-                self._unfetched = lookups
-                yield []
-            self._unfetched = fetch_small_buckets
-            yield []
-            self._has_view = True
-            with backend.view() as view:
-                yield from check_small_buckets(view, backend.explain, rows_max)
-        except READ_ERRORS as error:
-            cause = backend.explain(error)
-            if isinstance(cause, BackendCorrupt):  # otherwise too many views are open
-                yield [Finding(str(cause))]
-                return  # LMDB may abort if it scans a bad page
-        self._has_view = False
-        yield []  # so that `_step` checks whether the next step may write
-        check = CrossCheck(backend, backend.explain, rows_max, adds_sums=self._adds_sums)
-        for findings in check.steps():
-            self._unfetched = check.unfetched
-            yield findings
 
     def _step(self) -> bool:
         member = self._member
         state = self._member.state
-        if self._steps is None or self._is_fetching:
+        current = self._pass
+        if current is None or current.is_fetching:
             return False
         if state.damage.is_halted or state.backend.failure is not None:
             self._abandon()  # the next database gets a new pass
             return False
-        may_write = self._adds_sums and not self._has_view
-        if may_write and (state.applier.is_busy or state.backend.pending_operations > OPERATIONS_MAX):
+        if current.may_write and (state.applier.is_busy or state.backend.pending_operations > OPERATIONS_MAX):
             self._platform.loop.call_later(RETRY_S, self._job.wake)
             return False
-        if self._start_fetch(state.backend):
+        if self._start_fetch(current, state.backend):
             return False
         began = member.clock()
-        findings = next(self._steps, None)
+        findings = next(current.steps, None)
         self._owed_s += min(member.clock() - began, STEP_S_MAX)
         if findings is None:
-            self._end()
+            self._end(current)
             return False
-        for finding in findings:
-            if finding not in self._findings and len(self._findings) < FINDINGS_MAX:
-                self._findings[finding] = None
-                member.note_damage(finding)
+        current.report(findings)
         # The file grows while a view is open, so the pause comes afterwards.
-        if self._has_view or self._urgent is not None:
+        if current.has_view or self._urgent is not None:
             return True
         self._platform.loop.call_later(self._take_pause(), self._job.wake)
         return False
 
-    def _start_fetch(self, backend: Backend) -> bool:
+    def _start_fetch(self, current: _Pass, backend: Backend) -> bool:
         """Fetch the pages of the next step if the backend is cold. Return whether the step must wait."""
-        lookups, self._unfetched = self._unfetched, None
+        lookups, current.unfetched = current.unfetched, None
         if lookups is not None and backend.is_cold:
             fetched = partial(self._fetched, self._generation, self._member.clock())
-            self._is_fetching = backend.fetch(Queue.SCANS, lookups, fetched)
-        return self._is_fetching
+            current.is_fetching = backend.fetch(Queue.SCANS, lookups, fetched)
+        return current.is_fetching
 
     def _fetched(self, generation: int, began: float) -> None:
-        if generation == self._generation:
-            self._is_fetching = False
+        if generation == self._generation and self._pass is not None:
+            self._pass.is_fetching = False
             self._owed_s += min(self._member.clock() - began, STEP_S_MAX)
             self._job.wake()
 
@@ -174,13 +130,89 @@ class Scrubber:
         self._owed_s = 0.0
         return pause_s
 
-    def _end(self) -> None:
+    def _end(self, ended: _Pass) -> None:
         member = self._member
         self.ended_at = self._platform.unix_ns() // 1_000_000_000
-        self.found = len(self._findings)
-        member.state.damage.end_pass(list(self._findings))
+        self.found = len(ended.findings)
+        member.state.damage.end_pass(list(ended.findings))
         done, self._urgent = self._urgent, None
         if done is not None:
             self._owed_s = 0.0
             done()
-        self.restart(max(self._began_at + member.config.scrub_period_s - member.clock(), self._take_pause()))
+        self.restart(max(ended.began_at + member.config.scrub_period_s - member.clock(), self._take_pause()))
+
+
+class _Stage(Enum):
+    """What a pass is checking, in the order of the checks."""
+
+    NOT_BEGUN = auto()
+    FREE_PAGES = auto()
+    TABLE_PAGES = auto()
+    SMALL_BUCKETS = auto()
+    RECORDS = auto()
+
+
+class _Pass:
+    """One reading of the whole database. The scrubber decides when each of its steps runs.
+
+    Attributes:
+        findings: an ordered set of what the pass has found so far.
+        unfetched: what the next step will read.
+        is_fetching: whether the next step waits for its pages.
+    """
+
+    def __init__(self, member: Member) -> None:
+        backend = member.state.backend
+        self._member = member
+        self._stage = _Stage.NOT_BEGUN
+        self._adds_sums = not backend.has_all_sums and not member.is_short_of_disk
+        self.began_at = member.clock()
+        self.findings: dict[Finding, None] = {}
+        self.unfetched: Lookups | None = None
+        self.is_fetching = False
+        self.steps = self._run(backend)
+
+    @property
+    def has_view(self) -> bool:
+        """Whether a view of the database stays open until the next step."""
+        return self._stage in (_Stage.FREE_PAGES, _Stage.SMALL_BUCKETS)
+
+    @property
+    def may_write(self) -> bool:
+        """Whether the next step may add checksums."""
+        return self._adds_sums and not self.has_view
+
+    def report(self, findings: list[Finding]) -> None:
+        """Keep the new findings of a step, and report them to the member."""
+        for finding in findings:
+            if finding not in self.findings and len(self.findings) < FINDINGS_MAX:
+                self.findings[finding] = None
+                self._member.note_damage(finding)
+
+    def _run(self, backend: Backend) -> Steps:
+        rows_max = min(STEP_ROWS, self._member.scheduler.rows_max)
+        try:
+            self._stage = _Stage.FREE_PAGES
+            for lookups in backend.check_free_pages():
+                self.unfetched = lookups
+                yield []
+            self._stage = _Stage.TABLE_PAGES
+            for lookups in backend.check_table_pages():
+                self.unfetched = lookups
+                yield []
+            self.unfetched = fetch_small_buckets
+            yield []
+            self._stage = _Stage.SMALL_BUCKETS
+            with backend.view() as view:
+                yield from check_small_buckets(view, backend.explain, rows_max)
+        except READ_ERRORS as error:
+            cause = backend.explain(error)
+            if isinstance(cause, BackendCorrupt):  # otherwise too many views are open
+                yield [Finding(str(cause))]
+                return  # LMDB may abort if it scans a bad page
+        self._stage = _Stage.RECORDS
+        yield []  # so that the scrubber checks whether the next step may write
+        check = CrossCheck(backend, backend.explain, rows_max, adds_sums=self._adds_sums)
+        for findings in check.steps():
+            self.unfetched = check.unfetched
+            yield findings

@@ -190,11 +190,11 @@ def test_the_scrubber_reads_from_the_disk_in_another_thread(tmp_path, monkeypatc
     def reads():
         return [resource.getrusage(who).ru_inblock for who in (resource.RUSAGE_THREAD, resource.RUSAGE_SELF)]
 
-    def evicting(scrubber, backend):
+    def evicting(scrubber, current, backend):
         # Otherwise the check of the pages would bring in everything that the later checks read.
-        if scrubber._unfetched is not None:
+        if current.unfetched is not None:
             os.posix_fadvise(backend.database.descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
-        return start_fetch(scrubber, backend)
+        return start_fetch(scrubber, current, backend)
 
     async def scenario():
         async with cold_member(tmp_path, monkeypatch) as (server, _):
