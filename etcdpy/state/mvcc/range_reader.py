@@ -63,6 +63,11 @@ _SAMPLE_BYTES: Final = 1 << 20
 # A prime, so that the sample is not in step with a pattern of the keys.
 _SAMPLE_DISTANCE: Final = 7919
 
+# States of a reader's work on the index.
+_SELECTING: Final = 0  # it selects the keys of the result, and counts those of the range
+_SELECTED: Final = 1  # only the selected keys remain to be returned
+_SELECTING_AGAIN: Final = 2  # after a rewind, which keeps the count
+
 
 class RangeResult:
     """The complete result of a range read.
@@ -114,8 +119,7 @@ class RangeReader:
         self._scanned = 0
         self._first_ranked: list[bytes] = []  # the first entries that `_ranking` has received
         self._selected = 0
-        self._is_selected = False
-        self._is_counted = False
+        self._state = _SELECTING
         self._cached_bytes = 0
         self.may_put_off = False
         self._unfetched: Lookups | None = None
@@ -143,7 +147,7 @@ class RangeReader:
     @property
     def at_end(self) -> bool:
         """Whether all chunks have been read."""
-        return self._is_selected and not self._entries
+        return self._state == _SELECTED and not self._entries
 
     @property
     def is_put_off(self) -> bool:
@@ -288,7 +292,7 @@ class RangeReader:
         assert self.at_end, "a rewind before the end"
         if self._selected:
             self._selected = 0
-            self._is_selected = False
+            self._state = _SELECTING_AGAIN
             if self._ranking is None:
                 self._begin_scan()
             elif not keeps_order:
@@ -329,8 +333,7 @@ class RangeReader:
         # Only a damaged entry is later than the newest state. It has no link, so its key would seem absent.
         if entry is not None and entry >= self._before and self._before != store.next_revision:
             entry = follow_links(store.backend, entry, self._before, checks_end=True)[0]
-        self._is_selected = True
-        self._is_counted = True
+        self._state = _SELECTED
         if entry is not None and len(entry) != TOMBSTONE_BYTES:
             self.count = 1
             if not count_only:
@@ -345,11 +348,11 @@ class RangeReader:
         self.rows = 0
         self._unfetched = None
         is_cold = self.may_put_off and self._store.backend.is_cold
-        while not self._is_selected and len(self._entries) <= keys_max and self.rows < self.rows_max:
+        while self._state != _SELECTED and len(self._entries) <= keys_max and self.rows < self.rows_max:
             if is_cold and self._puts_off_index(self.rows_max - self.rows):
                 break
             self._advance(self.rows_max - self.rows)
-        return self._entries[:keys_max] if self._is_selected or len(self._entries) > keys_max else []
+        return self._entries[:keys_max] if self._state == _SELECTED or len(self._entries) > keys_max else []
 
     def _advance(self, rows_max: int) -> None:
         """Advance the current phase: scanning and sorting, counting, or taking the sorted keys."""
@@ -369,12 +372,10 @@ class RangeReader:
             self._take_sorted(ranking, rows_max)
         if self._scan is None and self._counter is None:
             if ranking is None:
-                self._is_selected = True
-                self._is_counted = True
+                self._state = _SELECTED
                 self.has_more = 0 < self._limit < self.count
             elif self._selected == ranking.size and not ranking.is_busy:
-                self._is_selected = True
-                self._is_counted = True
+                self._state = _SELECTED
                 self.has_more = 0 < self._limit < ranking.matches
 
     def _begin_scan(self) -> None:
@@ -410,7 +411,7 @@ class RangeReader:
         self._scan = None
         if self._ranking is not None:
             self._ranking.finish()
-        if not self._is_counted:
+        if self._state == _SELECTING:
             self.count = self._scanned
             if position is not None:
                 self._begin_count(position)
@@ -448,7 +449,7 @@ class RangeReader:
 
     def _check_entries(self, entries: list[bytes]) -> None:
         """Compare the entries of a small result with their records. Raises BackendCorrupt."""
-        if self._is_selected and self._selected <= _CHECKED_KEYS_MAX:
+        if self._state == _SELECTED and self._selected <= _CHECKED_KEYS_MAX:
             for place, entry in enumerate(entries):
                 checked_meta(self._store.backend, self._keys[place], entry)
 
