@@ -73,7 +73,7 @@ async def small_port(tmp_path, **bounds):
     # The router's checks forget ended streams, which count until then.
     await wait_until(lambda: port.router.run_checks() or not (port.response_bytes or port.request_bytes))
     shared = port.backpressure
-    assert (shared.waiting_clients, shared.receiving_bytes, shared.socket_bytes) == (0, 0, 0)
+    assert (shared.queues.size, shared.receiving_bytes, shared.socket_bytes) == (0, 0, 0)
 
 
 @pytest.fixture(params=["warm", "slow", pytest.param("cold", marks=pytest.mark.patches)])
@@ -158,7 +158,7 @@ async def test_more_lists_than_fit_into_memory_all_succeed(tmp_path, path):
         for stream_id in send_lists(peer, 60, path):
             response = await peer.response(stream_id)
             assert (response.status, LISTS[path][1](response.messages)) == (OK, KEYS)
-        assert scene.shared.waits[Need.READ]
+        assert scene.shared.queues.waits[Need.READ]
         assert scene.peak < LIMIT // 4
 
 
@@ -205,7 +205,7 @@ async def test_lists_of_a_client_that_has_gone_are_not_read(tmp_path):
         peer.abort()
         await wait_until(lambda: not scene.port.connections and not scene.port.response_bytes)
         assert scene.member.state.store.metrics.ranges < 100
-        assert not scene.shared.waiting_clients
+        assert not scene.shared.queues.size
 
 
 @run_async
@@ -606,7 +606,7 @@ async def test_large_requests_of_the_gateway_wait_for_memory(tmp_path):
         peers = [await HttpPeer.connect(scene.url) for _ in range(12)]
         responses = await asyncio.gather(*(peer.request("/v3/kv/put", body) for peer in peers))
         assert [response.status for response in responses] == [200] * 12
-        assert scene.shared.waits[Need.REQUEST]
+        assert scene.shared.queues.waits[Need.REQUEST]
 
 
 @run_async

@@ -177,7 +177,7 @@ def read_in_a_crowd(path, limit, reserved_bytes=0):
         KV(member).range(call, request.SerializeToString())
     queues.run()
     assert LISTS[path][1](call.sent) == limit
-    return queues.shared.waits[Need.READ] > 0
+    return queues.shared.queues.waits[Need.READ] > 0
 
 
 @pytest.mark.parametrize("path", [RANGE, TXN])

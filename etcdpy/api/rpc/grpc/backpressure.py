@@ -248,17 +248,7 @@ class Client(Lane):
         self.shared.wake()  # its class may have capacity
 
     def _add_waiter(self, need: Need, waiter: Waiter) -> None:
-        shared = self.shared
-        if need not in self.waiting:
-            self.waiting[need] = {}
-            shared.waiting[need][self] = None
-            shared.waiting_clients += 1
-        self.waiting[need][waiter] = None
-        queues = shared.queues[need].setdefault(waiter.size_class, {})
-        if self not in queues:
-            queues[self] = OrderedDict()
-        queues[self][waiter] = None
-        shared.waits[need] += 1
+        self.shared.queues.add(self, need, waiter)
         if need is Need.WRITE and waiter.size > NARROW_WINDOW_BYTES:
             self.add_receiving(waiter.size)
 
@@ -310,7 +300,7 @@ class Client(Lane):
             shared.writers -= 1
         self.reply_bytes >>= 1  # decay the estimates; `note_reply` raises them again
         shared.reply_bytes >>= 1
-        if shared.waiting_clients:
+        if shared.queues.size:
             shared.wake()
 
     def note_reply(self, size: int) -> None:
@@ -319,21 +309,8 @@ class Client(Lane):
         self.shared.reply_bytes = max(self.shared.reply_bytes, size)
 
     def remove_waiter(self, need: Need, waiter: Waiter) -> None:
-        """Remove a waiter, and move its client and its size class to the end of their round-robin orders."""
-        shared = self.shared
-        classes = shared.queues[need]
-        queues = classes.pop(waiter.size_class)
-        queue = queues.pop(self)
-        del queue[waiter]
-        if queue:
-            queues[self] = queue
-        if queues:
-            classes[waiter.size_class] = queues
-        waiters = self.waiting[need]
-        del waiters[waiter]
-        if not waiters:
-            del self.waiting[need], shared.waiting[need][self]
-            shared.waiting_clients -= 1
+        """Remove a waiter from its queue, and release the memory that its request holds."""
+        self.shared.queues.remove(self, need, waiter)
         if need is Need.WRITE and waiter.size > NARROW_WINDOW_BYTES:
             self.add_receiving(-waiter.size)
 
@@ -381,6 +358,62 @@ class _Turn:
         client.reserve(sign * own)
 
 
+class WaitQueues:
+    """The waiting RPCs of all clients. It keeps its indexes, and each `Client.waiting`, consistent.
+
+    Attributes:
+        by_need: the RPCs by resource, size class and client. Classes and clients are in round-robin order,
+            and RPCs in arrival order.
+        clients: for each resource, the clients with waiting RPCs.
+        size: the number of entries in `clients`, summed over all resources.
+        waits: for each resource, how many times an RPC had to wait.
+    """
+
+    def __init__(self) -> None:
+        self.by_need: dict[Need, dict[int, dict[Client, OrderedDict[Waiter, None]]]] = {
+            need: {} for need in Need
+        }
+        self.clients: dict[Need, dict[Client, None]] = {need: {} for need in Need}
+        self.size = 0
+        self.waits = dict.fromkeys(Need, 0)
+
+    def add(self, client: Client, need: Need, waiter: Waiter) -> None:
+        """Append a waiter to its client's queue for its resource and size class."""
+        if need not in client.waiting:
+            client.waiting[need] = {}
+            self.clients[need][client] = None
+            self.size += 1
+        client.waiting[need][waiter] = None
+        queues = self.by_need[need].setdefault(waiter.size_class, {})
+        if client not in queues:
+            queues[client] = OrderedDict()
+        queues[client][waiter] = None
+        self.waits[need] += 1
+
+    def remove(self, client: Client, need: Need, waiter: Waiter) -> None:
+        """Remove a waiter, and move its client and its size class to the end of their round-robin orders."""
+        classes = self.by_need[need]
+        queues = classes.pop(waiter.size_class)
+        queue = queues.pop(client)
+        del queue[waiter]
+        if queue:
+            queues[client] = queue
+        if queues:
+            classes[waiter.size_class] = queues
+        waiters = client.waiting[need]
+        del waiters[waiter]
+        if not waiters:
+            del client.waiting[need], self.clients[need][client]
+            self.size -= 1
+
+    def mark_overdue(self) -> None:
+        """Mark the first waiter of each queue as overdue."""
+        for classes in self.by_need.values():
+            for queues in classes.values():
+                for queue in queues.values():
+                    next(iter(queue)).is_overdue = True
+
+
 class Backpressure:
     """The server-wide backpressure state. It resumes waiting RPCs round-robin across clients.
 
@@ -399,11 +432,7 @@ class Backpressure:
         read_steps: schedules the later steps of reads.
         spare_slots: the reads that were admitted although memory is low.
         busiest_user: returns the user who has made most of the given calls, or "" if that is unknown.
-        queues: the waiting RPCs by resource, size class and client. Classes and clients are in round-robin
-            order, and RPCs in arrival order.
-        waiting: for each resource, the clients with waiting RPCs.
-        waiting_clients: the number of entries in `waiting`, summed over all resources.
-        waits: for each resource, how many times an RPC had to wait.
+        queues: the waiting RPCs.
         slowed: the throttled clients that are reported to the operator; set by `rpc.port.overload_report`.
     """
 
@@ -429,14 +458,9 @@ class Backpressure:
         self.read_steps = ReadSteps(scheduler)
         self.spare_slots = SpareSlots()
         self.busiest_user: Callable[[Sequence[Call]], str] = _unknown_user
-        self.queues: dict[Need, dict[int, dict[Client, OrderedDict[Waiter, None]]]] = {
-            need: {} for need in Need
-        }
-        self.waiting: dict[Need, dict[Client, None]] = {need: {} for need in Need}
-        self.waiting_clients = 0
-        self.waits = dict.fromkeys(Need, 0)
+        self.queues = WaitQueues()
         self.slowed: list[SlowedClient] = []
-        self._lines = list(self.queues.items())
+        self._lines = list(self.queues.by_need.items())
         self._work = Work("waiting_calls", lambda: sum(map(self.waiting_calls, Need)))
         # The size of each large request being received, and the time when a tick first saw the request.
         self._receiving: dict[Call, int] = {}
@@ -467,7 +491,7 @@ class Backpressure:
 
     def waiting_calls(self, need: Need) -> int:
         """Return the number of RPCs that are waiting for the given resource."""
-        return sum(len(client.waiting[need]) for client in self.waiting[need])
+        return sum(len(client.waiting[need]) for client in self.queues.clients[need])
 
     def has_spare_memory(self, waiter: Waiter) -> bool:
         """Return whether a read may exceed the memory thresholds, in a spare slot of its size class."""
@@ -506,28 +530,25 @@ class Backpressure:
         overdue = [call for call in self._receiving if now >= since.setdefault(call, now) + STALL_S]
         if self.receiving_bytes < self.request_bytes_max // 8:
             return []
-        waiting = self.waiting[Need.REQUEST]
+        waiting = self.queues.clients[Need.REQUEST]
         return [call for call in overdue if any(client is not call.client for client in waiting)]
 
     # Resuming waiting RPCs.
 
     def tick(self) -> None:
         """Drop waiters whose RPCs have ended, and mark each queue's head as overdue. Call every second."""
-        for client in {client: None for clients in self.waiting.values() for client in clients}:
+        for client in {client: None for clients in self.queues.clients.values() for client in clients}:
             client.drop_ended_calls()
             if client.waiting:
                 # A proxy's connection has many users. It belongs to the one whose calls fill its queues.
                 calls = [waiter.call for waiters in client.waiting.values() for waiter in waiters]
                 client.user = self.busiest_user(calls) or client.user
-        for classes in self.queues.values():
-            for queues in classes.values():
-                for queue in queues.values():
-                    next(iter(queue)).is_overdue = True
+        self.queues.mark_overdue()
         self.wake()
 
     def wake(self) -> None:
         """Schedule a check of the waiting RPCs, because capacity may have become available."""
-        if self.waiting_clients and not self._work.size:
+        if self.queues.size and not self._work.size:
             self.scheduler.enqueue(self._work, self._resume_next)
 
     def _resume_next(self) -> None:

@@ -357,7 +357,7 @@ class Connection(asyncio.Protocol):
             if queued_before:
                 queue.written_bytes += len(data)
             self.transport.write(data)
-        if shared.waiting_clients:
+        if shared.queues.size:
             shared.wake()
         has_output = queued_before > 0 and engine.sender.has_output
         if engine.closed or (engine.is_draining and engine.drained and not has_output):

@@ -80,7 +80,7 @@ class OverloadReport:
             queued: for each client, the RPCs that are waiting in the scheduler or in the login queue.
         """
         waiting = {client: list(calls) for client, calls in queued.items()}
-        for need, clients in self._shared.waiting.items():
+        for need, clients in self._shared.queues.clients.items():
             for client in clients.keys() - queued.keys():
                 waiting.setdefault(client, []).extend(waiter.call for waiter in client.waiting[need])
         slowed = sorted(waiting.keys() & self._were_waiting, key=lambda client: -len(waiting[client]))
@@ -115,7 +115,7 @@ class OverloadReport:
         waits = Family("etcdpy_client_waits_total", "counter", "Total number of request delays, by resource.")
         for need in Need:
             waiting.add(shared.waiting_calls(need), labels(need=need.value))
-            waits.add(shared.waits[need], labels(need=need.value))
+            waits.add(shared.queues.waits[need], labels(need=need.value))
         text = "Client requests and connections that were refused or aborted because of a limit."
         ended = Family("etcdpy_client_ended_total", "counter", text)
         for reason, count in self._ended.items():
