@@ -141,13 +141,7 @@ class BackgroundTasks:
             member, storage, disk, self.transfers, platform.limits, self._log_compacting
         )
         self.has_changes = True
-        self._log_metrics = storage.log_metrics
-        self._housekeeping_s = _housekeeping_interval_s(member.config, platform.limits)
-        self._housekeeping_at = 0.0
-        self._alert_until = 0.0
-        # The bytes written to the WAL, and the applied index, at the last housekeeping.
-        self._written_bytes = 0
-        self._applied_index = 0
+        self._pace = _Pace(member, storage, _housekeeping_interval_s(member.config, platform.limits))
 
     def tick(self, now: float) -> None:
         """Run the periodic tasks. Called once per heartbeat interval."""
@@ -157,8 +151,8 @@ class BackgroundTasks:
         if is_leader or self.copies.stuck_ticks:
             self.copies.tick()
         if self._is_unusual():
-            self._alert_until = now + ALERT_S
-        if now >= self._housekeeping_at or now < self._alert_until:
+            self._pace.alert(now)
+        if self._pace.is_due(now):
             self._keep_house(now)
         state = member.state
         if not state.damage.is_healthy and not state.damage.applies_entries:
@@ -176,7 +170,6 @@ class BackgroundTasks:
 
     def _is_unusual(self) -> bool:
         """Return whether a housekeeping task may have to react sooner than in a second."""
-        member = self._member
         state = self._member.state
         return (
             not state.damage.is_healthy
@@ -186,15 +179,13 @@ class BackgroundTasks:
             or state.backend.lack_of_room is not None
             or state.backend.is_defragmenting
             or self.space.volumes.writable_bytes is not None
-            or self._log_metrics.written_bytes > self._written_bytes + QUIET_BYTES_MAX
-            or (not state.quota.fits_any_request and member.applied_index != self._applied_index)
+            or self._pace.has_written_much
+            or (not state.quota.fits_any_request and self._pace.has_applied_entries)
         )
 
     def _keep_house(self, now: float) -> None:
         member = self._member
-        self._housekeeping_at = now + self._housekeeping_s
-        self._written_bytes = self._log_metrics.written_bytes
-        self._applied_index = member.applied_index
+        self._pace.record_run(now)
         self.has_changes = True
         self.repair.tick(now)
         member.history_id.tick(now)
@@ -211,8 +202,8 @@ class BackgroundTasks:
         if self.space.volumes.needs_log_trimmed:
             self._snapshots.trim_log()
         if member.state.store.compactor.is_pending:
-            self._alert_until = now + ALERT_S
-        if now >= self._alert_until:
+            self._pace.alert(now)
+        if not self._pace.is_alert(now):
             self._maybe_flush(now)
             backend = member.state.backend
             self.has_changes = backend.is_flushing or backend.pending_operations > 0
@@ -229,11 +220,11 @@ class BackgroundTasks:
         self._snapshots.maybe_snapshot()
         if self._member.state.store.compactor.is_pending:
             self.compactions.resume()
-            self._housekeeping_at = 0.0
+            self._pace.make_due()
 
     def leader_found(self) -> None:
         """Schedule the publication of this member's attributes, which server startup is waiting for."""
-        self._alert_until = self._member.clock() + ALERT_S
+        self._pace.alert(self._member.clock())
         if not self.publishing.is_published:
             self.call_later(0, self._publish_soon)
 
@@ -274,6 +265,49 @@ class BackgroundTasks:
 
     def _flushed(self, _error: Exception | None) -> None:
         self._member.wakeup.wake()  # writes may have waited for the flush
+
+
+class _Pace:
+    """Decides when housekeeping runs: once in each interval, and at every tick during an alert."""
+
+    def __init__(self, member: Member, storage: RaftStorage, interval_s: float) -> None:
+        self._member = member
+        self._log_metrics = storage.log_metrics
+        self.interval_s = interval_s
+        self._due_at = 0.0
+        self._alert_until = 0.0
+        # The bytes written to the WAL, and the applied index, at the last run.
+        self._written_bytes = 0
+        self._applied_index = 0
+
+    @property
+    def has_written_much(self) -> bool:
+        """Whether the member has written more log since the last run than a quiet member does."""
+        return self._log_metrics.written_bytes > self._written_bytes + QUIET_BYTES_MAX
+
+    @property
+    def has_applied_entries(self) -> bool:
+        """Whether the member has applied entries since the last run."""
+        return self._member.applied_index != self._applied_index
+
+    def is_due(self, now: float) -> bool:
+        return now >= self._due_at or self.is_alert(now)
+
+    def is_alert(self, now: float) -> bool:
+        return now < self._alert_until
+
+    def alert(self, now: float) -> None:
+        """Make housekeeping due at every tick for the next `ALERT_S` seconds."""
+        self._alert_until = now + ALERT_S
+
+    def make_due(self) -> None:
+        """Make housekeeping due at the next tick."""
+        self._due_at = 0.0
+
+    def record_run(self, now: float) -> None:
+        self._due_at = now + self.interval_s
+        self._written_bytes = self._log_metrics.written_bytes
+        self._applied_index = self._member.applied_index
 
 
 def _housekeeping_interval_s(config: Config, limits: Limits) -> float:

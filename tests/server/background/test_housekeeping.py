@@ -21,7 +21,7 @@ def cluster():
     cluster = ThreeMembers(quota_backend_bytes=0)
     cluster.elect()
     for process in cluster.processes:
-        process.runtime.background._housekeeping_s = tasks.HOUSEKEEPING_S  # the simulator's limits shorten it
+        process.runtime.background._pace.interval_s = tasks.HOUSEKEEPING_S  # the simulator shortens it
     cluster.run_for(15)
     return cluster
 

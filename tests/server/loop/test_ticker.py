@@ -149,7 +149,7 @@ def test_a_new_leader_sends_heartbeats_at_its_own_ticks():
 def test_a_lease_expires_on_time_between_two_housekeepings():
     ticking = Ticking(0.3)
     leader = ticking.leader
-    leader.runtime.background._housekeeping_s = 3600
+    leader.runtime.background._pace.interval_s = 3600
     leader.run_pending(leader.propose, "lease_grant", pb.LeaseGrantRequest(ID=LEASE, TTL=5))
     lessor = leader.member.state.lessor
     granted_at = ticking.time_of(lambda: len(lessor))
