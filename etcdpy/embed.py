@@ -32,6 +32,7 @@ from etcdpy.api.callbacks import result_of
 from etcdpy.api.peer.initial_cluster import find_cluster
 from etcdpy.api.peer.local_member import LocalMemberAdapter
 from etcdpy.api.peer.port import PeerPort, local_address_of
+from etcdpy.api.peer.startup import Startup
 from etcdpy.api.rpc.port.member_port import member_listeners
 from etcdpy.api.v2.extension import V2Extension
 from etcdpy.api.v2.http.keys import V2Api
@@ -52,7 +53,7 @@ from etcdpy.operations.fencing.files import read_append_time
 from etcdpy.operations.fencing.first_start import check_set_aside
 from etcdpy.operations.fencing.guard import Guard
 from etcdpy.raft.errors import MalformedMessage
-from etcdpy.server.background.corruption_check import DataInconsistent, check_before_start
+from etcdpy.server.background.corruption_check import DataInconsistent
 from etcdpy.server.background.tasks import TaskHooks
 from etcdpy.server.base.errors import PermanentlyRemoved
 from etcdpy.server.base.extension import CorruptExtension
@@ -69,7 +70,6 @@ from etcdpy.server.report import startup_settings as config_report
 from etcdpy.server.report.metrics import member_families
 from etcdpy.server.report.raft_status import raft_status
 from etcdpy.server.runtime import NS_PER_S, Runtime
-from etcdpy.server.space.defragmentation import defragment, is_worthwhile
 from etcdpy.server.startup import bootstrap, force_flag, root_user
 from etcdpy.server.startup.advice import with_archive, with_database_reminder, with_way_out
 from etcdpy.server.startup.crash_note import CrashNote, may_be_damage
@@ -151,10 +151,7 @@ class Server:
         self.config = config
         self.log = log
         self._loop = asyncio.get_running_loop()
-        self._others = () if cluster is None else cluster.others
-        self._had_data = cluster is None
         self.failed: asyncio.Future[Exception] = self._loop.create_future()
-        self._published: asyncio.Future[None] = self._loop.create_future()
         loop = MemberLoop(self._loop)
         login_threads = min(processor_count(), LOGIN_THREADS_MAX)
         self._logins_pool = ThreadPoolExecutor(login_threads, "login")
@@ -193,7 +190,8 @@ class Server:
         # These statistics are only used by `/v2/stats`.
         statistics = Statistics(self.member, transport, time.time_ns) if config.enable_v2 else None
         host.observer = statistics
-        hooks = TaskHooks(on_published=self._on_published, on_lease_expired=self._on_lease_expired)
+        self._startup = Startup(runtime, self.peers, cluster, self.failed)
+        hooks = TaskHooks(on_published=self._startup.on_published, on_lease_expired=self._on_lease_expired)
         runtime.connect(self._disk, statistics or transport, self.peers, hooks)
         self.api = runtime.api
         self._console = (
@@ -210,7 +208,6 @@ class Server:
         self.root_password = ""
         self._secures_existing = False
         self.is_founder = not config.is_joining
-        self._advancer: asyncio.Task[None] | None = None
         self._listeners: Listeners | None = None
         self._tracing: Tracing | None = None
 
@@ -237,10 +234,6 @@ class Server:
     def _reopen_audit_log(self) -> None:
         if self._audit is not None:
             self._audit.reopen()
-
-    def _on_published(self) -> None:
-        if not self._published.done():
-            self._published.set_result(None)
 
     def _on_lease_expired(self, lease_id: int, result: Result) -> None:
         if self._audit is not None:
@@ -277,12 +270,11 @@ class Server:
         await self.peers.bind(self.config.listen_peer_urls)
         if any(url.port == 0 for url in self.config.advertise_client_urls):
             self.config.advertise_client_urls = parse_urls(self._listeners.urls)
-        await self._prepare_raft()
+        read_ends = None if self.backup is None else self.backup.read_ends
+        await self._startup.prepare_raft(partial(self._guard.start, read_ends=read_ends))
         if self.failed.done():
             return
-        self._runtime.start()
-        if self.config.initial_election_tick_advance:
-            self._advancer = self._loop.create_task(self._shorten_first_election())
+        self._startup.start_raft()
         await self._listeners.start_metrics()
         for url in self._listeners.metrics_urls:
             self.log.info("serving metrics", address=url)
@@ -295,7 +287,7 @@ class Server:
             listen_client_urls=self.config.listen_client_urls,
             listen_metrics_urls=self.config.listen_metrics_urls,
         )
-        await _first(self._published, self.failed)
+        await self._startup.wait_until_published()
         if self.config.join and self.member.is_learner and not self.failed.done():
             await self._become_voter()
         if self.root_password and not self.failed.done():
@@ -309,18 +301,6 @@ class Server:
         self.log.info("ready to serve client requests")
         self._report_client_traffic(self._listeners)
 
-    async def _prepare_raft(self) -> None:
-        """Check the data, open the peer port, and find out whether a recovered member may serve."""
-        await self._maybe_defragment()
-        if self._had_data and self.config.features["InitialCorruptCheck"]:
-            await self._check_data()
-        if self._had_data and self.config.force_new_cluster:
-            await self._apply_log()
-            if self.failed.done():
-                return
-        await self.peers.start(self._others)
-        await self._guard.start(self._others, None if self.backup is None else self.backup.read_ends)
-
     def _report_client_traffic(self, listeners: Listeners) -> None:
         traffic = "grpc" if listeners.http_urls else "grpc+http"
         served = [(traffic, url) for url in listeners.urls] + [("http", url) for url in listeners.http_urls]
@@ -330,29 +310,6 @@ class Server:
             self.log.info(
                 f"serving client traffic {manner}", traffic=traffic, address=url.partition("://")[2]
             )
-
-    async def _maybe_defragment(self) -> None:
-        """Defragment the backend at startup if the reclaimable space reaches the configured threshold."""
-        threshold_megabytes = self.config.bootstrap_defrag_threshold_megabytes
-        backend = self.member.state.backend
-        if not threshold_megabytes or self.member.state.damage.is_found:
-            return
-        if not is_worthwhile(backend, self.log, threshold_megabytes):
-            return
-        await result_of(partial(defragment, backend, self.log, time.monotonic))
-        if backend.failure is not None:  # other errors leave the database unchanged
-            raise backend.failure
-
-    async def _apply_log(self) -> None:
-        """Apply all committed entries before the peer port opens.
-
-        With `--force-new-cluster`, these entries remove the other members. Those members may still be
-        running, and their messages must not be accepted.
-        """
-        applied: asyncio.Future[Exception | None] = self._loop.create_future()
-        self.member.when_caught_up(applied.set_result)
-        self.member.wakeup.wake()
-        await _first(applied, self.failed)
 
     async def _become_voter(self) -> None:
         """Wait for promotion to voter. The client port opens afterwards, so only voters appear healthy."""
@@ -408,21 +365,6 @@ class Server:
             yield self._certificates.family()
         yield from process_families()
 
-    async def _check_data(self) -> None:
-        if self.member.state.damage.is_found:
-            return
-        self.log.info("starting initial corruption check")
-        hashing = self._runtime.background.hashing
-        error = await result_of(partial(check_before_start, self.member, self.peers.calls, hashing))
-        if error is not None:
-            raise error
-        self.log.info("initial corruption checking passed; no corruption")
-
-    async def _shorten_first_election(self) -> None:
-        """Fast-forward the election timer once the peers are connected, to speed up the first election."""
-        if not self.member.node.is_alone and await self.peers.wait_for_peers():
-            self.member.run(self._runtime.skip_ticks)
-
     def _fail(self, error: Exception) -> None:
         if not self.failed.done():
             self.failed.set_result(error)
@@ -457,8 +399,7 @@ class Server:
                 self.member.state.hub.drain()  # events of acknowledged writes may be in a pause
             await self._listeners.stop()
         await self._transfer_leadership()
-        if self._advancer is not None:
-            self._advancer.cancel()
+        self._startup.cancel()
         if self.backup is not None:
             await self.backup.stop()
         self.member.stop()

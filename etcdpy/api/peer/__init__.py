@@ -31,5 +31,6 @@ Files:
     calls                     requests for versions, hashes and free space
     leader_requests           requests to the leader, queued, batched and retried by `forwarded_calls`
     initial_cluster           finds the cluster on first start, using `discovery` or `srv_discovery` if needed
+    startup                   checks the data, opens the port and starts Raft
     tls, probing, metrics     peer certificates; round-trip times; `etcd_network_*`
 """

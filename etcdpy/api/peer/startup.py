@@ -1,0 +1,120 @@
+"""Brings a member into its cluster: checks its data, opens the peer port and starts Raft."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from etcdpy.api.callbacks import result_of
+from etcdpy.server.background.corruption_check import check_before_start
+from etcdpy.server.space.defragmentation import defragment, is_worthwhile
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Sequence
+
+    from etcdpy.api.peer.port import PeerPort
+    from etcdpy.server.runtime import Runtime
+    from etcdpy.state.cluster import MemberRecord
+    from etcdpy.state.cluster.bootstrap import Cluster
+
+
+class Startup:
+    """One start of a member, until it has published its attributes.
+
+    Args:
+        cluster: the cluster of a new member, or None if the member has data.
+        failed: resolves when the member cannot continue, which ends the waits for its log.
+    """
+
+    def __init__(
+        self, runtime: Runtime, peers: PeerPort, cluster: Cluster | None, failed: asyncio.Future[Exception]
+    ) -> None:
+        self._runtime = runtime
+        self._member = runtime.member
+        self._config = runtime.member.config
+        self._log = runtime.member.log
+        self._peers = peers
+        self._others = () if cluster is None else cluster.others
+        self._had_data = cluster is None
+        self._failed = failed
+        self._published: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        self._advancer: asyncio.Task[None] | None = None
+
+    async def prepare_raft(self, start_guard: Callable[[Sequence[MemberRecord]], Awaitable[None]]) -> None:
+        """Check the data and open the peer port.
+
+        Args:
+            start_guard: finds out whether a recovered member may serve. It receives a new member's peers.
+        """
+        await self._maybe_defragment()
+        if self._had_data and self._config.features["InitialCorruptCheck"]:
+            await self._check_data()
+        if self._had_data and self._config.force_new_cluster:
+            await self._apply_log()
+            if self._failed.done():
+                return
+        await self._peers.start(self._others)
+        await start_guard(self._others)
+
+    def start_raft(self) -> None:
+        """Start the member's timers. Call this after `prepare_raft`."""
+        self._runtime.start()
+        if self._config.initial_election_tick_advance:
+            self._advancer = asyncio.create_task(self._shorten_first_election())
+
+    def on_published(self) -> None:
+        """Record that the member's name and client URLs have been applied."""
+        if not self._published.done():
+            self._published.set_result(None)
+
+    async def wait_until_published(self) -> None:
+        """Wait until `on_published` is called, or the member fails."""
+        await self._wait_for(self._published)
+
+    def cancel(self) -> None:
+        """Stop waiting for the peers, because the member stops."""
+        if self._advancer is not None:
+            self._advancer.cancel()
+
+    async def _maybe_defragment(self) -> None:
+        """Defragment the backend at startup if the reclaimable space reaches the configured threshold."""
+        threshold_megabytes = self._config.bootstrap_defrag_threshold_megabytes
+        backend = self._member.state.backend
+        if not threshold_megabytes or self._member.state.damage.is_found:
+            return
+        if not is_worthwhile(backend, self._log, threshold_megabytes):
+            return
+        await result_of(partial(defragment, backend, self._log, time.monotonic))
+        if backend.failure is not None:  # other errors leave the database unchanged
+            raise backend.failure
+
+    async def _apply_log(self) -> None:
+        """Apply all committed entries before the peer port opens.
+
+        With `--force-new-cluster`, these entries remove the other members. Those members may still be
+        running, and their messages must not be accepted.
+        """
+        applied: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
+        self._member.when_caught_up(applied.set_result)
+        self._member.wakeup.wake()
+        await self._wait_for(applied)
+
+    async def _check_data(self) -> None:
+        if self._member.state.damage.is_found:
+            return
+        self._log.info("starting initial corruption check")
+        hashing = self._runtime.background.hashing
+        error = await result_of(partial(check_before_start, self._member, self._peers.calls, hashing))
+        if error is not None:
+            raise error
+        self._log.info("initial corruption checking passed; no corruption")
+
+    async def _shorten_first_election(self) -> None:
+        """Fast-forward the election timer once the peers are connected, to speed up the first election."""
+        if not self._member.node.is_alone and await self._peers.wait_for_peers():
+            self._member.run(self._runtime.skip_ticks)
+
+    async def _wait_for(self, future: asyncio.Future[Any]) -> None:
+        await asyncio.wait([future, self._failed], return_when=asyncio.FIRST_COMPLETED)
