@@ -26,16 +26,28 @@ BROAD = {"Exception", "BaseException"}
 # `sleep(0)` is no polling: it steps through the iterations of the event loop.
 SLEEP = re.compile(r"(time|await asyncio)\.sleep\((?!0\)).*\)")
 WAITING = Path("tests/support/waiting.py")
+# Tests and benchmarks may pack assignments, and name a variable `one`.
+PRODUCT_FOLDERS = ("etcdpy", "deploy", "examples")
+# Callers may pass `one=` to these released functions, so the parameter keeps its name.
+RELEASED_WITH_ONE = {
+    Path("etcdpy/testing/firewall/partition.py"): ("cut", "delay", "heal"),
+    Path("etcdpy/testing/deprecated.py"): ("heal",),
+}
 
 # "path: complaint", as the test prints it.
 EXCEPTIONS: frozenset[str] = frozenset()
 
-SOURCES = sorted(
-    path.relative_to(ROOT)
-    for folder in FOLDERS
-    for path in (ROOT / folder).rglob("*.py")
-    if not GENERATED.search(path.name) and "__pycache__" not in path.parts
-)
+
+def python_files(folders: tuple[str, ...]) -> list[Path]:
+    return sorted(
+        path.relative_to(ROOT)
+        for folder in folders
+        for path in (ROOT / folder).rglob("*.py")
+        if not GENERATED.search(path.name) and "__pycache__" not in path.parts
+    )
+
+
+SOURCES = python_files(FOLDERS)
 
 
 def complaints(path: Path, text: str) -> Iterator[str]:
@@ -110,11 +122,51 @@ def is_missing(module: str) -> bool:
     return module.startswith(FOLDERS) and not path.is_dir() and not path.with_suffix(".py").exists()
 
 
+def habits(path: Path, text: str) -> Iterator[str]:
+    """Packed assignments and variables named `one` in a file of the product."""
+    nodes = list(ast.walk(ast.parse(text)))
+    released = {
+        parameter
+        for node in nodes
+        if isinstance(node, ast.FunctionDef) and node.name in RELEASED_WITH_ONE.get(path, ())
+        for parameter in node.args.args
+    }
+    for node in nodes:
+        if isinstance(node, ast.Assign) and is_packed(node):
+            yield f"line {node.lineno} assigns several things: give each a line"
+        elif binds_one(node) and node not in released:
+            yield f"line {node.lineno} has a variable `one`: name it for what it holds"
+
+
+def is_packed(assignment: ast.Assign) -> bool:
+    """Whether an assignment is chained or parallel. Unpacking is neither, nor is `a, b = b, []`."""
+    if len(assignment.targets) > 1:
+        return True
+    targets = assignment.targets[0]
+    values = assignment.value
+    if not isinstance(targets, ast.Tuple) or not isinstance(values, ast.Tuple):
+        return False
+    return set(map(ast.unparse, targets.elts)).isdisjoint(map(ast.unparse, values.elts))
+
+
+def binds_one(node: ast.AST) -> TypeGuard[ast.Name | ast.arg]:
+    if isinstance(node, ast.Name):
+        return node.id == "one" and isinstance(node.ctx, ast.Store)
+    return isinstance(node, ast.arg) and node.arg == "one"
+
+
 def test_files_are_tidy() -> None:
     assert len(SOURCES) > 1000
     found = {f"{path}: {one}" for path in SOURCES for one in complaints(path, (ROOT / path).read_text())}
     assert found <= EXCEPTIONS, "\n".join(sorted(found - EXCEPTIONS))
     assert found >= EXCEPTIONS, f"no longer needed: {sorted(EXCEPTIONS - found)}"
+
+
+def test_the_product_has_no_packed_assignment_and_no_variable_named_one() -> None:
+    paths = python_files(PRODUCT_FOLDERS)
+    assert {path.parts[0] for path in paths} == set(PRODUCT_FOLDERS)
+    found = [f"{path}: {habit}" for path in paths for habit in habits(path, (ROOT / path).read_text())]
+    assert not found, "\n".join(found)
 
 
 def test_each_rule_can_fail() -> None:
@@ -127,6 +179,16 @@ def test_each_rule_can_fail() -> None:
     )
     assert len(list(complaints(Path("etcdpy/untidy.py"), untidy))) == 10
     assert list(complaints(Path("tests/test_untidy.py"), "while not ready():\n    time.sleep(0.1)\n"))
+    packed = ("a, b = 1, 2", "a, b = b + 1, 0", "a = b = 0")
+    named_one = ("one = 1", "for one in a: pass", "[0 for one in a]", "lambda one: 0", "def heal(one): pass")
+    for line in (*packed, *named_one):
+        assert len(list(habits(Path("deploy/untidy.py"), line))) == 1, line
+    for line in ("a, b = b, a", "taken, self.queue = self.queue, []", "a, b = pair", "cut(one=a)"):
+        assert not list(habits(Path("deploy/tidy.py"), line)), line
+    for path in RELEASED_WITH_ONE:
+        assert not list(habits(path, "def heal(one): return one"))
+        assert list(habits(path, "def heal(): one = 1"))
+        assert list(habits(path, "def isolate(one): pass"))
 
 
 def compiled_files() -> list[Path]:
