@@ -427,7 +427,7 @@ class Http2Call(Call):
             self.flush_batch()
 
     def _start_batch(self) -> list[bytes]:
-        batch = []
+        batch: list[bytes] = []
         self._batch = batch
         self._connection.batching_calls.append(self)
         self._connection.schedule_flush()
