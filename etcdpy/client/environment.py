@@ -75,7 +75,8 @@ def _read_credentials(given: Mapping[str, Any]) -> dict[str, Any]:
     if token and not given.keys() & {"user", "password", "token"}:
         return {"token": token}
     if "user" in given:
-        user, password = given["user"], _text("password") or None
+        user = given["user"]
+        password = _text("password") or None
     else:
         user, password = split_user(_text("user"), _text("password"))
     if not user:
@@ -109,7 +110,7 @@ def _read_endpoints() -> tuple[str, ...]:
 
 
 def _parse_endpoints(text: str) -> tuple[str, ...]:
-    return tuple(Endpoint.parse(one).text for one in split_list(text))
+    return tuple(Endpoint.parse(endpoint).text for endpoint in split_list(text))
 
 
 def _parse(flag: str, parse: Callable[[str], T], default: T) -> T:

@@ -131,7 +131,8 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
         """Start renewing a lease. `granted_at` is when its last grant or renewal was sent. Raises Closed."""
         with self.lock:
             self.ensure_running()
-            lease = self._leases[lease_id] = self._find_held(lease_id) or LeaseState(lease_id)
+            lease = self._find_held(lease_id) or LeaseState(lease_id)
+            self._leases[lease_id] = lease
             self._released.pop(lease_id, None)
             lease.confirm(granted_at, ttl_s)
             handle = LeaseHandle(lease, self.caller.transport.new_condition(self.lock))
@@ -241,7 +242,9 @@ class LeaseStream(PersistentStream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveRe
     def after_fork(self) -> None:
         """Forget the parent's leases, without running their callbacks."""
         super().after_fork()
-        self._leases, self._released, self._is_timer_running = {}, WeakValueDictionary(), False
+        self._leases = {}
+        self._released = WeakValueDictionary()
+        self._is_timer_running = False
 
     # The timer.
 

@@ -34,7 +34,8 @@ from etcdpy.foundation.text_input import split_list
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-CA_FILE, CA_KEY_FILE = "ca.pem", "ca-key.pem"
+CA_FILE = "ca.pem"
+CA_KEY_FILE = "ca-key.pem"
 CA_LIFETIME: Final = datetime.timedelta(days=3650)
 LIFETIME: Final = datetime.timedelta(days=365)
 # Certificates are backdated, because a client's clock may be behind.
@@ -118,7 +119,8 @@ def renew(directory: Path, members: Sequence[str], hosts: Sequence[str], user: i
             _create_authority(directory)
         authority = _read_authority(directory)
         for member in members:
-            own, folder = x509.DNSName(member), directory / member
+            own = x509.DNSName(member)
+            folder = directory / member
             folder.mkdir(exist_ok=True)
             folder.chmod(0o755)
             _inherit_owner(folder)
@@ -180,14 +182,16 @@ def _read_authority(directory: Path) -> Authority:
         raise CannotIssue(f"{CA_KEY_FILE} is not a PEM key without a passphrase. {advice}") from None
     if not isinstance(key, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey):
         raise CannotIssue(f"{CA_KEY_FILE} must be an ECDSA or RSA key")
-    matching = [one for one in certificates if one.public_key() == key.public_key()]
+    matching = [certificate for certificate in certificates if certificate.public_key() == key.public_key()]
     if not matching:
         raise CannotIssue(f"{CA_KEY_FILE} is not the key of {CA_FILE}. {advice}")
-    certificate = max(matching, key=lambda one: one.not_valid_after_utc)
+    certificate = max(matching, key=lambda certificate: certificate.not_valid_after_utc)
     if certificate.not_valid_after_utc <= _now():
         raise CannotIssue(f"{CA_FILE} expired on {certificate.not_valid_after_utc:%F}; replace the CA")
     # The members get only the certificates, even if the file also contains the key.
-    return Authority(key, certificate, b"".join(one.public_bytes(PEM) for one in certificates))
+    return Authority(
+        key, certificate, b"".join(certificate.public_bytes(PEM) for certificate in certificates)
+    )
 
 
 def _builder(name: str, key: ec.EllipticCurvePrivateKey, *, is_ca: bool) -> x509.CertificateBuilder:

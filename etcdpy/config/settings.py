@@ -95,9 +95,11 @@ class Config(
 
     def __post_init__(self) -> None:
         if self.backup_url == NONE:
-            self.backup_url, self.declined = "", self.declined | {"backup-url"}
+            self.backup_url = ""
+            self.declined = self.declined | {"backup-url"}
         if self.backup_recipient == (NONE,):
-            self.backup_recipient, self.declined = (), self.declined | {"backup-recipient"}
+            self.backup_recipient = ()
+            self.declined = self.declined | {"backup-recipient"}
         if self.data_dir == DATA_DIR_DEFAULT:
             self.data_dir = self.data_dir.parent / f"{self.name}.etcd"
         self.compaction_batch_limit = max(self.compaction_batch_limit, 0)
@@ -114,7 +116,8 @@ class Config(
     @classmethod
     def for_test(cls, data_dir: Path) -> Config:
         """Create settings for a single-member cluster on free local ports, with short election timeouts."""
-        client, peer = Url("http://127.0.0.1:0"), PEER_URL_DEFAULT
+        client = Url("http://127.0.0.1:0")
+        peer = PEER_URL_DEFAULT
         return cls(
             data_dir=data_dir,
             listen_client_urls=(client,),

@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-_V1, _V2 = "cgroup", "cgroup2"
+_V1 = "cgroup"
+_V2 = "cgroup2"
 _USUAL_MOUNT = "/sys/fs/cgroup"
 # `memory.high` counts as a limit because the kernel severely throttles a process that exceeds it.
 _LIMIT_FILES = ("memory.max", "memory.high", "memory.limit_in_bytes")
@@ -124,7 +125,7 @@ def _group_directories(root: Path, controller: str) -> Iterator[Path]:
         for top, mount_point in _mounts(root, _V1 if controllers else _V2, controller):
             if group.is_relative_to(top):
                 below = group.relative_to(top)
-                yield from (root / mount_point.lstrip("/") / one for one in (below, *below.parents))
+                yield from (root / mount_point.lstrip("/") / cgroup for cgroup in (below, *below.parents))
 
 
 def _mounts(root: Path, version: str, controller: str) -> Iterator[tuple[str, str]]:

@@ -33,7 +33,8 @@ def propose(core: Core, datas: Sequence[bytes]) -> None:
         ProposalDropped: the leader cannot accept proposals now.
     """
     _check_proposal(core)
-    term, normal = core.term, EntryType.NORMAL
+    term = core.term
+    normal = EntryType.NORMAL
     core.log.append(
         [Entry(term, index, normal, data) for index, data in enumerate(datas, core.log.last_index + 1)]
     )
@@ -44,21 +45,23 @@ def _handle_propose(core: Core, message: Message) -> None:
     """Append proposals forwarded by a follower, and this member's own configuration changes."""
     # Decode all configuration changes first, so that a malformed change raises before any state is modified.
     changes = [
-        None if one.type is EntryType.NORMAL else codec.decode_conf_change(one.data)
-        for one in message.entries
+        None if entry.type is EntryType.NORMAL else codec.decode_conf_change(entry.data)
+        for entry in message.entries
     ]
     _check_proposal(core)
     entries = []
     for index, (proposed, change) in enumerate(
         zip(message.entries, changes, strict=True), core.log.last_index + 1
     ):
-        type_, data = proposed.type, proposed.data
+        type_ = proposed.type
+        data = proposed.data
         if change is not None:
             refusal = _conf_change_refusal(core, change)
             if refusal:
                 # As in etcd, a rejected configuration change is replaced with a no-op entry.
                 core.trace("refused_conf_change", reason=refusal)
-                type_, data = EntryType.NORMAL, b""
+                type_ = EntryType.NORMAL
+                data = b""
             else:
                 core.pending_conf_index = index
         entries.append(Entry(core.term, index, type_, data))

@@ -63,7 +63,11 @@ def encode_instance(instance: Instance) -> bytes:
 def decode_instance(value: bytes) -> Instance:
     """Decode a stored instance. As in Go, field names are case-insensitive."""
     parsed = json.loads(value)
-    fields = {name.lower(): one for name, one in parsed.items()} if isinstance(parsed, dict) else {}
+    fields = (
+        {name.lower(): field_value for name, field_value in parsed.items()}
+        if isinstance(parsed, dict)
+        else {}
+    )
     address = fields.get("addr")
     if not isinstance(address, str) or not address:
         raise ValueError('an instance is a JSON object with an address in "Addr"')
@@ -205,10 +209,12 @@ class BaseRegistration:
             await self._follower.wait_for_revision(revision, LOOK_INTERVAL_S)
 
     async def _put(self) -> int:
-        client, lease = self._client, self._lease
+        client = self._client
+        lease = self._lease
         if lease is None or not lease.is_held:
             self._follower.check_open()
-            lease = self._lease = await client._lease(self._ttl, 0)
+            lease = await client._lease(self._ttl, 0)
+            self._lease = lease
             if self._follower.has_ended:  # a concurrent `close` missed this lease
                 await lease._revoke()
         self._follower.check_open()

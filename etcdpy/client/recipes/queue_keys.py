@@ -123,7 +123,8 @@ class QueueKeys:
         cursor, slots, *_ = reads_of(done)
         state = QueueState(done.header.revision, b"", 0, {}, set())
         if cursor.kv is not None:
-            state.cursor, state.cursor_revision = cursor.kv.value, cursor.kv.mod_revision
+            state.cursor = cursor.kv.value
+            state.cursor_revision = cursor.kv.mod_revision
         for kv in slots:
             slot, _, kind = kv.key.removeprefix(self._slots).partition(b"/")
             if kind == b"item":
@@ -147,7 +148,7 @@ class QueueKeys:
         ]
         if not returned:
             return None
-        id, slot, kv = min(returned, key=lambda one: one[0])
+        id, slot, kv = min(returned, key=lambda candidate: candidate[0])
         return Delivery(id, slot, kv.version + 1, [compare.mod_revision(kv.key, "==", kv.mod_revision)])
 
     def searches(self, state: QueueState) -> Iterator[op.KeyOperation[GetResult]]:
@@ -164,12 +165,12 @@ class QueueKeys:
         """Return the first never-delivered item in the result of a search."""
         delivered = {kv.value for kv in state.delivered.values()}
         ids = (kv.key.removeprefix(self.items) for kv in found)
-        id = next((one for one in ids if one not in delivered), None)
+        id = next((item_id for item_id in ids if item_id not in delivered), None)
         if id is None:
             return None
         slots = (b"%d" % number for number in itertools.count())
         used = {*state.delivered, *state.owned, *state.delayed}
-        slot = next(one for one in slots if one not in used)
+        slot = next(slot for slot in slots if slot not in used)
         # The cursor must not pass an item that was added after these reads.
         passed = KeyRange(self.items + state.cursor, self.items + id + b"\0")
         conditions = [
@@ -210,7 +211,9 @@ class QueueKeys:
         The transaction is safe to retry, because `is_first` is false once `entry` is deleted. Both branches
         read the owner key, the item and `entry`.
         """
-        item, slot, owner = self.items + delivery.id, self._slot(delivery), self.owner(delivery)
+        item = self.items + delivery.id
+        slot = self._slot(delivery)
+        owner = self.owner(delivery)
         conditions = [is_first, *delivery.conditions]
         writes: list[op.KeyOperation[object]] = [
             op.delete(entry),

@@ -134,8 +134,12 @@ class AsyncTransport:
     def after_fork(self) -> None:
         """Abandon the parent's channels and tasks without closing them."""
         forks.abandon(*self._channels.values(), *self._retired, self._routes, *self._tasks, *self._shielded)
-        self._routes, self._retired = Routes(self._settings), []
-        self._channels, self._methods, self._tasks, self._shielded = {}, {}, set(), set()
+        self._routes = Routes(self._settings)
+        self._retired = []
+        self._channels = {}
+        self._methods = {}
+        self._tasks = set()
+        self._shielded = set()
 
     async def send(
         self,
@@ -251,7 +255,8 @@ class AsyncTransport:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         channels = [*self._channels.values(), *self._retired]
-        self._channels, self._retired = {}, []
+        self._channels = {}
+        self._retired = []
         self._methods.clear()
         for channel in channels:
             await channel.close()
@@ -270,7 +275,7 @@ class AsyncTransport:
     def _retire_outdated(self) -> None:
         for endpoint in self._routes.take_outdated() & self._channels.keys():
             self._retired.append(self._channels.pop(endpoint))
-            self._methods = {key: one for key, one in self._methods.items() if key[0] != endpoint.text}
+            self._methods = {key: method for key, method in self._methods.items() if key[0] != endpoint.text}
             self.run_in_background(self._close_if_failing(self._retired[-1]), "retire")
 
     async def _close_if_failing(self, channel: grpc.aio.Channel) -> None:

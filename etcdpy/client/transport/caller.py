@@ -147,11 +147,13 @@ class Caller:
     def remove_endpoint(self, endpoint: Endpoint) -> None:
         """Remove an endpoint, unless it is the only one."""
         with self._endpoints_lock:
-            self._endpoints[:] = [one for one in self._endpoints if one != endpoint] or [endpoint]
+            self._endpoints[:] = [other for other in self._endpoints if other != endpoint] or [endpoint]
 
     def find_endpoint(self, text: str) -> Endpoint:
         """Return the client's endpoint with this text, or else parse the text. Raises BadEndpoint."""
-        return next((one for one in self._endpoints if one.text == text), None) or Endpoint.parse(text)
+        return next(
+            (endpoint for endpoint in self._endpoints if endpoint.text == text), None
+        ) or Endpoint.parse(text)
 
     # RPCs.
 
@@ -197,7 +199,8 @@ class Caller:
                     else:
                         response = await self._first_response(target, rpc, request, _left(deadline), metadata)
                 except (grpc.RpcError, Unavailable, ValueError) as raw:
-                    error, is_refused = self._error_of_attempt(raw, deadline), is_unprocessed(raw)
+                    error = self._error_of_attempt(raw, deadline)
+                    is_refused = is_unprocessed(raw)
                 else:
                     if self.namespace is not None:
                         self.namespace.leave(response)
@@ -355,7 +358,8 @@ class Caller:
         return "" if self.settings.user is None else await self._token_cache.get(deadline)
 
     async def _authenticate(self, deadline: float | None) -> str:
-        password, second = self.settings.password, self.settings.second_password
+        password = self.settings.password
+        second = self.settings.second_password
         assert password is not None, "there is no user"
         try:
             return await self._log_in(password, deadline)

@@ -117,8 +117,12 @@ class SyncTransport:
     def after_fork(self) -> None:
         """Abandon the parent's channels without closing them. The next RPC opens a new channel."""
         forks.abandon(*self._channels.values(), *self._retired, self._routes)
-        self._routes, self._retired = Routes(self._settings), []
-        self._channels, self._methods, self._callbacks, self._calls = {}, {}, {}, {}
+        self._routes = Routes(self._settings)
+        self._retired = []
+        self._channels = {}
+        self._methods = {}
+        self._callbacks = {}
+        self._calls = {}
         if not self._closing.is_set():
             self._closing = threading.Event()
 
@@ -149,7 +153,9 @@ class SyncTransport:
         timeout: float | None,
         metadata: Metadata,
     ) -> AsyncIterator[Response]:
-        call_id, call, pid = self._begin_call(endpoint), None, os.getpid()
+        call_id = self._begin_call(endpoint)
+        call = None
+        pid = os.getpid()
         try:
             call = self._method(endpoint, rpc, "unary_stream")(request, timeout=timeout, metadata=metadata)
             forks.running_calls.add(call)
@@ -228,7 +234,8 @@ class SyncTransport:
         self._closing.set()
         with self._lock:
             channels = [*self._channels.values(), *self._retired]
-            self._channels, self._retired = {}, []
+            self._channels = {}
+            self._retired = []
             self._methods.clear()
         for channel in channels:
             channel.close()
@@ -246,13 +253,15 @@ class SyncTransport:
         with self._lock:
             for endpoint in self._routes.take_outdated() & self._channels.keys():
                 self._retired.append(self._channels.pop(endpoint))
-                self._methods = {key: one for key, one in self._methods.items() if key[0] != endpoint.text}
-                calls = [one for one, text in self._calls.copy().items() if text == endpoint.text]
+                self._methods = {
+                    key: method for key, method in self._methods.items() if key[0] != endpoint.text
+                }
+                calls = [call for call, text in self._calls.copy().items() if text == endpoint.text]
                 self.run_in_background(self._close_after_calls(self._retired[-1], calls), "retire")
 
     async def _close_after_calls(self, channel: grpc.Channel, calls: list[object]) -> None:
         """Close a retired channel once these RPCs have ended. It would otherwise reconnect forever."""
-        while not self._closing.is_set() and any(one in self._calls for one in calls):
+        while not self._closing.is_set() and any(call in self._calls for call in calls):
             await self.sleep(RETIRE_S)
         with self._lock:
             if channel in self._retired:
@@ -275,13 +284,14 @@ class SyncTransport:
         if method is None:
             with self._lock:
                 make = getattr(self._channel(endpoint), shape)
-                method = self._methods[endpoint.text, rpc] = make(
+                method = make(
                     rpc.path,
                     request_serializer=rpc.request.SerializeToString,
                     response_deserializer=rpc.response.FromString,
                     # As in generated stubs, so that grpcio prepares the path only once
                     _registered_method=True,
                 )
+                self._methods[endpoint.text, rpc] = method
         return method
 
     def _channel(self, endpoint: Endpoint) -> grpc.Channel:

@@ -162,14 +162,15 @@ class BaseWatch:
         """Return the rest of a partly consumed batch, or else the next received batch."""
         with self._stream.lock:
             if self._pending_events:
-                events, self._pending_events = list(self._pending_events), deque()
+                events = list(self._pending_events)
+                self._pending_events = deque()
                 self._advance(events[-1].kv.mod_revision)
                 return Batch(events[-1].kv.mod_revision, events)
             received = self._stream.pop_batch(self._state)
             if received is None:
                 return None
             self._advance(received.revision, is_in_order=received.is_in_order)
-        return Batch(received.revision, [event(one) for one in received.events])
+        return Batch(received.revision, [event(message) for message in received.events])
 
     def _pop_event(self) -> Event | None:
         """Return the next received event. `revision` advances only with the last event of a revision."""
@@ -179,7 +180,7 @@ class BaseWatch:
                 received = self._stream.pop_batch(self._state)
                 if received is None:
                     return None
-                pending.extend(event(one) for one in received.events)
+                pending.extend(event(message) for message in received.events)
                 if not pending:
                     self._advance(received.revision, is_in_order=received.is_in_order)
             found = pending.popleft()
@@ -291,7 +292,8 @@ class WatchCalls(Calls):
                 raise ValueError(f'`only` is "put", "delete" or None, not {only!r}')
             request.filters.append(unwanted)
         cls: type[Watch | AsyncWatch] = AsyncWatch if isinstance(self, AsyncMixin) else Watch
-        stream, other = self._watch_stream, self._prev_kv_stream
+        stream = self._watch_stream
+        other = self._prev_kv_stream
         if prev_kv:
             stream, other = other, stream
         watch = cls(stream, keys, request, self._caller.namespace, other)

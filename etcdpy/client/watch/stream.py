@@ -248,7 +248,8 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         watch.watch_id = self._last_id
         request = pb.WatchCreateRequest()
         request.CopyFrom(watch.request)
-        request.start_revision, request.watch_id = watch.next_revision, watch.watch_id
+        request.start_revision = watch.next_revision
+        request.watch_id = watch.watch_id
         request.fragment = watch.needs_fragments
         self._creating.append(watch)
         self.send(pb.WatchRequest(create_request=request))
@@ -274,7 +275,8 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         if watch.next_revision == 0:
             watch.next_revision = header.revision + 1
         if watch.header is None:  # keep the original values when the watch resumes on a new stream
-            watch.header, watch.start_revision = header, watch.next_revision
+            watch.header = header
+            watch.start_revision = watch.next_revision
         watch.changed.notify()
 
     def _handle_cancelled(self, watch: WatchState, response: pb.WatchResponse) -> None:
@@ -319,7 +321,8 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         return True
 
     def _end_watch(self, watch: WatchState, error: EtcdError | None) -> None:
-        watch.stage, watch.error = Stage.ENDED, error
+        watch.stage = Stage.ENDED
+        watch.error = error
         self._watches.pop(watch, None)
         self._unsent.pop(watch, None)
         watch.changed.notify()
@@ -336,7 +339,9 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
     def _handle_events(self, watch: WatchState, response: pb.WatchResponse) -> None:
         if watch.namespace is not None:
             watch.namespace.leave_events(response.events)
-        watch.fragments += [one for one in response.events if one.kv.mod_revision >= watch.next_revision]
+        watch.fragments += [
+            event for event in response.events if event.kv.mod_revision >= watch.next_revision
+        ]
         if response.fragment:
             return
         events, watch.fragments = watch.fragments, []

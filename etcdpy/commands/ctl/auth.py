@@ -243,7 +243,8 @@ def _key_range(words: Sequence[str], options: Options) -> tuple[bytes, bytes]:
 
     Raises CommandError.
     """
-    prefix, from_key = options.is_set("prefix"), options.is_set("from-key")
+    prefix = options.is_set("prefix")
+    from_key = options.is_set("from-key")
     key = text_bytes(words[0])
     if key and len(words) > 1:
         for name, is_set in (("prefix", prefix), ("from-key", from_key)):

@@ -30,7 +30,8 @@ def doctor(arguments: Sequence[str], options: Options) -> None:
     """Examine the cluster and print the findings. The most severe finding determines the exit code."""
     check_argument_count(arguments, 0, "doctor command accepts no arguments; use --endpoints")
     with closing(open_quiet_client(options, authenticate=False)) as client:
-        printer, settings = client.printer, client.settings
+        printer = client.printer
+        settings = client.settings
     printer.require_format("simple", "table", "json")
     if client.command_timeout <= 0 or settings.dial_timeout <= 0:
         raise CommandError("doctor needs a positive --command-timeout and --dial-timeout", EXIT_BAD_ARGUMENTS)
@@ -39,7 +40,7 @@ def doctor(arguments: Sequence[str], options: Options) -> None:
         access = Access(settings, hash_timeout_s=max(client.command_timeout, HASH_TIMEOUT_S_MIN))
     report = judge(gather(access))
     # Suggested commands set their own `--endpoints`, to exclude stopped members and other clusters.
-    flags = [one for one in connection_flags(options) if not one.startswith("--endpoints=")]
+    flags = [flag for flag in connection_flags(options) if not flag.startswith("--endpoints=")]
     program = Program(flags, "ETCDCTL_ENDPOINTS" in os.environ)
     if printer.format == "json":
         printer.show(Output(json=lambda: report_json(report, program)))

@@ -243,7 +243,9 @@ def _endpoints(
 ) -> Output:
     return Output(
         simple=lambda: _comma_separated(table),
-        json=lambda: [{"Endpoint": url, json_name: json_format.message_json(one)} for url, one in results],
+        json=lambda: [
+            {"Endpoint": url, json_name: json_format.message_json(response)} for url, response in results
+        ],
         fields=lambda in_hex: fields(results, in_hex),
         table=lambda: table,
     )
@@ -310,7 +312,8 @@ def _role_text(response: pb.AuthRoleGetResponse, name: str) -> bytes:
 
 
 def _key_range_text(permission: auth.Permission) -> bytes:
-    key, end = permission.key, permission.range_end
+    key = permission.key
+    end = permission.range_end
     if not end:
         return key
     text = b"[%b, <open ended>" % key if end == UNBOUNDED else b"[%b, %b)" % (key, end)

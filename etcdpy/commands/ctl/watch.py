@@ -56,13 +56,15 @@ class WatchArguments:
         """Build the request that creates the watch. Raises CommandError."""
         if not self.keys:
             raise CommandError(BAD_ARGUMENT_COUNT, EXIT_BAD_ARGUMENTS)
-        key, end = text_bytes(self.keys[0]), b""
+        key = text_bytes(self.keys[0])
+        end = b""
         if len(self.keys) == 2:
             if self.options.is_set("prefix"):
                 raise CommandError("`range_end` and `--prefix` are mutually exclusive", EXIT_BAD_ARGUMENTS)
             end = text_bytes(self.keys[1])
         if self.options.is_set("prefix"):
-            key, end = key or b"\0", prefix_end(key)
+            end = prefix_end(key)
+            key = key or b"\0"
         return pb.WatchCreateRequest(
             key=key,
             range_end=end,

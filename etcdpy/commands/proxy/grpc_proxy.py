@@ -122,7 +122,8 @@ def start(arguments: Sequence[str], options: Options) -> None:
 
 def check(options: Options) -> None:
     """Raise CommandError for settings that contradict each other."""
-    prefix, ttl = options.text("resolver-prefix"), options.number("resolver-ttl")
+    prefix = options.text("resolver-prefix")
+    ttl = options.number("resolver-ttl")
     if prefix and ttl < 1:
         raise CommandError(f"invalid resolver-ttl {ttl}")
     if not prefix and ttl > 0:
@@ -175,7 +176,7 @@ async def serve(options: Options, port: Config, log: Logger) -> signal.Signals:
     found = await endpoints.find_endpoints(options, options.text("cacert"), log)
     received = process.stop_signal()
     try:
-        proxy = Proxy(read_settings(options, port, tuple(one.url for one in found)), log)
+        proxy = Proxy(read_settings(options, port, tuple(server.url for server in found)), log)
         await proxy.start()
     except (OSError, BadCertificate, BadEndpoint, ValueError) as error:
         raise CommandError(error_text(error)) from error

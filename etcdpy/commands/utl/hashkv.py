@@ -40,7 +40,8 @@ FUTURE_REVISION = "mvcc: required revision is a future revision"
 def hashkv(arguments: Sequence[str], options: Options) -> None:
     """Print the hash of a snapshot, or of a stopped etcd or etcdpy member's database."""
     check_format(options.text("write-out"))
-    path, revision = Path(arguments[0]), options.number("rev")
+    path = Path(arguments[0])
+    revision = options.number("rev")
     require_exists(path)
     with lock_database(path, options.seconds("timeout")):
         if _has_usable_index(path):
@@ -48,7 +49,8 @@ def hashkv(arguments: Sequence[str], options: Options) -> None:
         else:
             with open_backup(path) as contents:
                 result = hash_contents(contents, revision)
-    revision, compacted = result.revision, result.compact_revision
+    revision = result.revision
+    compacted = result.compact_revision
     values = (
         ResultValue("hash", str(result.hash), "Hash", "hash", result.hash),
         ResultValue("hash revision", str(revision), "Hash revision", "hashRevision", revision),
@@ -61,7 +63,9 @@ def _has_usable_index(path: Path) -> bool:
     """Return whether we can open the file as a member's database and use its index, which saves memory."""
     is_in_data_directory = (path.parent.parent / LOCK_FILE_NAME).is_file()
     return (
-        is_in_data_directory and is_lmdb(path) and all(os.access(one, os.W_OK) for one in (path, path.parent))
+        is_in_data_directory
+        and is_lmdb(path)
+        and all(os.access(place, os.W_OK) for place in (path, path.parent))
     )
 
 

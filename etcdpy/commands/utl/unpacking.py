@@ -44,12 +44,14 @@ BLOCK_BYTES: Final = 1 << 20
 LAYERS_MAX: Final = 6  # limits nesting, because an archive can contain itself
 ZSTD_WINDOW_LOG_MAX: Final = 31  # needed for files written by `zstd --long=31`
 ZIP_MAGICS: Final = (b"PK\x03\x04", b"PK\x05\x06")
-TAR_MAGIC, TAR_MAGIC_OFFSET = b"ustar", 257
+TAR_MAGIC = b"ustar"
+TAR_MAGIC_OFFSET = 257
 TAR_BLOCK_BYTES: Final = 512
 TAR_HEADER_BYTES_MAX: Final = 16 << 20  # `tarfile` keeps long names and pax attributes in memory
 PAGE_STARTS: Final = (0, *(1 << bits for bits in range(9, 17)))
 # Unpacking must leave this many bytes or this fraction of the volume free, whichever is smaller.
-KEPT_BYTES, KEPT_SHARE = 256 << 20, 0.05
+KEPT_BYTES = 256 << 20
+KEPT_SHARE = 0.05
 # Error messages of the external decompressors that indicate truncated input.
 EARLY_END_TEXTS: Final = ("premature end", "unexpected end", "ends unexpectedly", "unfinished stream")
 
@@ -162,10 +164,12 @@ class _Unpacker:
         with self._explained("tar"):
             try:
                 with tarfile.open(fileobj=cast("IO[bytes]", _TarFile(file)), mode="r:") as archive:
-                    files = [one for one in archive.getmembers() if one.isfile()]
+                    files = [member for member in archive.getmembers() if member.isfile()]
                     if archive.offset + TAR_BLOCK_BYTES > size:  # the end-of-archive block is missing
                         raise EOFError
-                    return self._extract(file, {one.name: partial(archive.extractfile, one) for one in files})
+                    return self._extract(
+                        file, {member.name: partial(archive.extractfile, member) for member in files}
+                    )
             except tarfile.ReadError as error:
                 if size < TAR_BLOCK_BYTES or any(
                     word in str(error) for word in ("end of", "truncated", "empty")
@@ -178,9 +182,11 @@ class _Unpacker:
             if not zipfile.is_zipfile(file):  # a truncated zip file lacks its central directory
                 raise EOFError
             with zipfile.ZipFile(file) as archive:
-                files = [one for one in archive.infolist() if not one.is_dir()]
+                files = [member for member in archive.infolist() if not member.is_dir()]
                 try:
-                    return self._extract(file, {one.filename: partial(archive.open, one) for one in files})
+                    return self._extract(
+                        file, {member.filename: partial(archive.open, member) for member in files}
+                    )
                 except RuntimeError as error:  # encrypted, or an unsupported compression method
                     raise CommandError(f"cannot read {self.name}: unpack it first ({error})") from error
 
@@ -241,7 +247,8 @@ class _TarFile:
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
         self._read_bytes = 0
-        self.tell, self.seekable = file.tell, file.seekable
+        self.tell = file.tell
+        self.seekable = file.seekable
 
     def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
         self._read_bytes = 0
@@ -263,7 +270,7 @@ def _check_room(file: IO[bytes], size: int) -> None:
 
 
 def _compression_of(head: bytes) -> Compression | None:
-    return next((one for one in COMPRESSIONS if head.startswith(one.magics)), None)
+    return next((compression for compression in COMPRESSIONS if head.startswith(compression.magics)), None)
 
 
 def _is_tar(head: bytes) -> bool:

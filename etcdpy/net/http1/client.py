@@ -121,7 +121,7 @@ class HttpClient:
 
     def has_idle_connection(self, url: str) -> bool:
         """Return whether a request to a URL would need no new connection."""
-        return any(not one.transport.is_closing() for one in self._idle[url])
+        return any(not connection.transport.is_closing() for connection in self._idle[url])
 
     def postpone_timeouts(self, before: float) -> None:
         """Restart the streams' timers that would fire before this time, so that they wake nothing in vain."""
@@ -340,7 +340,8 @@ class _ClientConnection(FlowControl):
             self.is_reusable = self._parser.should_keep_alive()
             self._complete()
         else:
-            self._headers, self.status = {}, 0  # "100 Continue"
+            self._headers = {}  # "100 Continue"
+            self.status = 0
 
     # Event loop callbacks.
 

@@ -127,7 +127,9 @@ def _build_steps() -> tuple[list[tuple[int, str]], frozenset[int]]:
     steps: list[tuple[int, str]] = []
     for prefix in prefixes:
         for nibble in range(16):
-            bits, emitted, target = prefix, "", -1
+            bits = prefix
+            emitted = ""
+            target = -1
             for bit in format(nibble, "04b"):
                 bits += bit
                 symbol = symbols.get(bits)
@@ -135,7 +137,8 @@ def _build_steps() -> tuple[list[tuple[int, str]], frozenset[int]]:
                     target = dead
                     break
                 if symbol is not None:
-                    bits, emitted = "", chr(symbol)
+                    bits = ""
+                    emitted = chr(symbol)
             steps.append((number[bits] if target < 0 else target, emitted))
     steps.extend([(dead, "")] * 16)
     return steps, frozenset(number["1" * count] for count in range(8))

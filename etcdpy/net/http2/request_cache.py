@@ -61,7 +61,8 @@ class RequestCache:
         self._templates: dict[tuple[Field, ...], Template] = {}
         self._latest: Template | None = None
         """The most recently used template. Comparing against it is faster than a dictionary lookup."""
-        self._exact_bytes = self._template_bytes = 0
+        self._exact_bytes = 0
+        self._template_bytes = 0
         # After the dynamic table changes, the same bytes may decode to different headers.
         decoder.on_table_change = self.exact.clear
 
@@ -144,7 +145,9 @@ class RequestCache:
             self._template_bytes = 0
         if others not in self._templates:
             self._template_bytes += _list_bytes(fields)
-        self._templates[others] = self._latest = Template(list(others), name, position)
+        template = Template(list(others), name, position)
+        self._templates[others] = template
+        self._latest = template
 
 
 def _list_bytes(fields: list[Field]) -> int:

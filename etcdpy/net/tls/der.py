@@ -12,10 +12,23 @@ import datetime
 import re
 from dataclasses import dataclass, field
 
-BOOLEAN, INTEGER, OCTET_STRING, OID, SEQUENCE, VERSION, EXTENSIONS = 0x01, 0x02, 0x04, 0x06, 0x30, 0xA0, 0xA3
-BIT_STRING, T61_STRING, UTC_TIME, UNIVERSAL_STRING, BMP_STRING = 0x03, 0x14, 0x17, 0x1C, 0x1E
+BOOLEAN = 0x01
+INTEGER = 0x02
+OCTET_STRING = 0x04
+OID = 0x06
+SEQUENCE = 0x30
+VERSION = 0xA0
+EXTENSIONS = 0xA3
+BIT_STRING = 0x03
+T61_STRING = 0x14
+UTC_TIME = 0x17
+UNIVERSAL_STRING = 0x1C
+BMP_STRING = 0x1E
 # Tags of the subject alternative name types.
-EMAIL_ADDRESS, DNS_NAME, URI, IP_ADDRESS = 0x81, 0x82, 0x86, 0x87
+EMAIL_ADDRESS = 0x81
+DNS_NAME = 0x82
+URI = 0x86
+IP_ADDRESS = 0x87
 # Text encoding by ASN.1 string type. All other string types are UTF-8 or a subset of it.
 ENCODINGS = {T61_STRING: "latin-1", UNIVERSAL_STRING: "utf-32-be", BMP_STRING: "utf-16-be"}
 ALTERNATIVE_NAME_OID = b"\x55\x1d\x11"
@@ -27,7 +40,9 @@ ISSUER_KEY_ID, POLICY_CONSTRAINTS, EXTENDED_KEY_USAGE, INHIBIT_ANY_POLICY = (
 )
 NETSCAPE_TYPE = bytes.fromhex("6086480186f8420101")
 # Key usages.
-DIGITAL_SIGNATURE, CERTIFICATE_SIGNING, LIST_SIGNING = 0x80, 0x04, 0x02
+DIGITAL_SIGNATURE = 0x80
+CERTIFICATE_SIGNING = 0x04
+LIST_SIGNING = 0x02
 # Extended key usages.
 SERVER_AUTH, CLIENT_AUTH, ANY_USAGE = map(bytes.fromhex, ("2b06010505070301", "2b06010505070302", "551d2500"))
 ATTRIBUTE_NAMES = {b"\x55\x04\x03": "CN", b"\x55\x04\x0a": "O", b"\x55\x04\x0b": "OU"}
@@ -68,7 +83,7 @@ class Certificate:
 
     def extension(self, oid: bytes) -> bytes | None:
         """Return the value of an extension, or None if the certificate does not have it."""
-        return next((one.value for one in self.extensions if one.oid == oid), None)
+        return next((extension.value for extension in self.extensions if extension.oid == oid), None)
 
     def sequence(self, oid: bytes) -> list[Element]:
         """Return the elements of a SEQUENCE extension, or an empty list if the extension is absent."""
@@ -95,8 +110,10 @@ def decode_certificate(data: bytes) -> Certificate:
     (_, serial), _, (_, issuer), (_, validity), (_, subject), public_key, *optional = fields
     not_before, not_after = map(_time, decode_elements(validity))
     listed = dict(optional).get(EXTENSIONS) if version >= 3 else None  # as in Go
-    extensions = tuple(_extension(one) for _, one in decode_sequence(listed)) if listed else ()
-    names = (decode_sequence(one.value) for one in extensions if one.oid == ALTERNATIVE_NAME_OID)
+    extensions = tuple(_extension(encoded) for _, encoded in decode_sequence(listed)) if listed else ()
+    names = (
+        decode_sequence(extension.value) for extension in extensions if extension.oid == ALTERNATIVE_NAME_OID
+    )
     return Certificate(
         data=data,
         version=version,
@@ -117,7 +134,7 @@ def name_text(name: Name) -> str:
     """Format the CN, O and OU attributes of a distinguished name for use in messages."""
     known = [(ATTRIBUTE_NAMES[oid], value) for oid, value in name if oid in ATTRIBUTE_NAMES]
     text = ",".join(f"{label}={decode_text(value, 'replace')}" for label, value in known)
-    return "".join(one if one.isprintable() else "?" for one in text[:200])
+    return "".join(character if character.isprintable() else "?" for character in text[:200])
 
 
 def decode_list_issuer(data: bytes) -> Name:
@@ -153,7 +170,8 @@ def decode_sequence(data: bytes) -> list[Element]:
 
 def decode_elements(data: bytes) -> list[Element]:
     """Split `data` into consecutive DER elements."""
-    elements, position = [], 0
+    elements = []
+    position = 0
     while position < len(data):
         tag, length = data[position : position + 2]
         position += 2
@@ -183,7 +201,7 @@ def _version(content: bytes) -> int:
 
 def _name(content: bytes) -> Name:
     groups = (decode_elements(group) for _, group in decode_elements(content))
-    attributes = (decode_elements(one) for group in groups for _, one in group)
+    attributes = (decode_elements(attribute) for group in groups for _, attribute in group)
     return tuple((oid, value) for (_, oid), value in attributes)
 
 

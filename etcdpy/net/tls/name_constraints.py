@@ -20,7 +20,8 @@ if TYPE_CHECKING:
 
 NAME_CONSTRAINTS_OID = b"\x55\x1d\x1e"
 KINDS = (der.DNS_NAME, der.IP_ADDRESS, der.EMAIL_ADDRESS, der.URI)
-_PERMITTED, _EXCLUDED = 0xA0, 0xA1
+_PERMITTED = 0xA0
+_EXCLUDED = 0xA1
 _ADDRESS = re.compile(rb"\d+(\.\d+){3}|.*:.*:.*")
 _USER = re.compile(rb"[\w!#$%&'*+/=?^`{|}~-]+(\.[\w!#$%&'*+/=?^`{|}~-]+)*")
 _DOMAIN = re.compile(rb"[!-\-/-~]+(\.[!-\-/-~]+)*")
@@ -54,7 +55,11 @@ def read_constraints(authority: der.Certificate) -> tuple[list[der.Element], lis
         raise ValueError("the name constraints are malformed")
     lists = dict(groups)
     permitted, excluded = (
-        [name for _, one in der.decode_elements(lists.get(tag, b"")) for name in der.decode_elements(one)[:1]]
+        [
+            name
+            for _, subtree in der.decode_elements(lists.get(tag, b""))
+            for name in der.decode_elements(subtree)[:1]
+        ]
         for tag in (_PERMITTED, _EXCLUDED)
     )
     if not permitted and not excluded:
@@ -80,10 +85,10 @@ def _is_range(value: bytes) -> bool:
 def _is_allowed(kind: int, name: bytes, permitted: list[der.Element], excluded: list[der.Element]) -> bool:
     if kind != der.IP_ADDRESS:
         _host_of(kind, name)  # Go rejects a malformed name even if no constraint covers its type
-    inside = [_is_within(kind, name, one) for tag, one in permitted if tag == kind]
+    inside = [_is_within(kind, name, base) for tag, base in permitted if tag == kind]
     if inside and not any(inside):
         return False
-    for constraint in (one for tag, one in excluded if tag == kind):
+    for constraint in (base for tag, base in excluded if tag == kind):
         # A wildcard name that covers an excluded name is excluded too.
         first, _, parent = (b"" if kind == der.IP_ADDRESS else _host_of(kind, name)).partition(b".")
         is_covered = first.startswith(b"*") and b"" != parent == constraint.lower().partition(b".")[2]
@@ -94,11 +99,13 @@ def _is_allowed(kind: int, name: bytes, permitted: list[der.Element], excluded: 
 
 def _is_within(kind: int, name: bytes, constraint: bytes) -> bool:
     if kind == der.IP_ADDRESS:
-        network, mask = int.from_bytes(constraint[: len(name)]), int.from_bytes(constraint[len(name) :])
+        network = int.from_bytes(constraint[: len(name)])
+        mask = int.from_bytes(constraint[len(name) :])
         return len(constraint) == 2 * len(name) and int.from_bytes(name) & mask == network & mask
     if kind == der.EMAIL_ADDRESS and b"@" in constraint:
         return _mailbox(name) == _mailbox(constraint)
-    domain, suffix = _host_of(kind, name), constraint.lower()
+    domain = _host_of(kind, name)
+    suffix = constraint.lower()
     return not suffix or domain == suffix or domain.endswith(b"." + suffix.removeprefix(b"."))
 
 

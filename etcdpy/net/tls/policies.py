@@ -11,7 +11,8 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 _ANY = der.POLICIES + b"\0"
-_REQUIRE_POLICY, _INHIBIT_MAPPING = 0x80, 0x81
+_REQUIRE_POLICY = 0x80
+_INHIBIT_MAPPING = 0x81
 
 
 def lacks_required_policy(path: Sequence[der.Certificate]) -> bool:
@@ -28,7 +29,9 @@ def lacks_required_policy(path: Sequence[der.Certificate]) -> bool:
     # The policies that the next certificate may have. The rest of RFC 5280's policy tree is not needed.
     expected = {_ANY}
     # Each counter holds the number of certificates left before its constraint takes effect.
-    until_required = until_no_mapping = until_no_any = len(path)
+    until_required = len(path)
+    until_no_mapping = until_required
+    until_no_any = until_required
     has_policies = True
     for authority in reversed(intermediates):
         is_self_issued = authority.raw_subject == authority.raw_issuer
@@ -48,13 +51,13 @@ def lacks_required_policy(path: Sequence[der.Certificate]) -> bool:
 
 def _continue(expected: set[bytes], certificate: der.Certificate, *, allows_any: bool) -> set[bytes]:
     """Return the policies that are valid for the path down to and including `certificate`."""
-    own = {der.decode_elements(one)[0][1] for _, one in certificate.sequence(der.POLICIES)}
+    own = {der.decode_elements(policy)[0][1] for _, policy in certificate.sequence(der.POLICIES)}
     valid = own - {_ANY} if _ANY in expected else own & expected
     return valid | expected if _ANY in own and allows_any else valid
 
 
 def _map(valid: set[bytes], authority: der.Certificate, *, is_allowed: bool) -> set[bytes]:
-    fields = (der.decode_elements(one) for _, one in authority.sequence(der.POLICY_MAPPINGS))
+    fields = (der.decode_elements(mapping) for _, mapping in authority.sequence(der.POLICY_MAPPINGS))
     pairs = [(source, target) for (_, source), (_, target), *_ in fields]
     if is_allowed and any(_ANY in pair for pair in pairs):
         raise BadCertificate(f"the CA {authority} maps anyPolicy")

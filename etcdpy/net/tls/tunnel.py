@@ -68,7 +68,8 @@ class Tunnel:
         self._timeout_s = timeout_s
         self._writers: set[asyncio.StreamWriter] = set()
         self._stop: Future[None] = Future()
-        self.target = self.failure = ""
+        self.target = ""
+        self.failure = ""
         ready: Future[None] = Future()
         self._thread = threading.Thread(
             target=lambda: asyncio.run(self._run(ready)), name="etcd-client-tunnel", daemon=True
@@ -117,15 +118,18 @@ class Tunnel:
             )
         if sys.platform == "linux":  # an abstract socket leaves no file behind if the process is killed
             name = f"etcdpy-{secrets.token_hex(16)}"
-            self.target, path = f"unix-abstract:{name}", f"\0{name}"
+            self.target = f"unix-abstract:{name}"
+            path = f"\0{name}"
         else:
             directory = tempfile.mkdtemp(prefix="etcdpy-")
             stack.callback(shutil.rmtree, directory, ignore_errors=True)
-            self.target, path = f"unix:{directory}/tls", f"{directory}/tls"
+            self.target = f"unix:{directory}/tls"
+            path = f"{directory}/tls"
         return path
 
     async def _connect(self) -> Streams:
-        address, context = self._address, self._context
+        address = self._address
+        context = self._context
         async with asyncio.timeout(self._timeout_s):
             if isinstance(address, str):
                 return await asyncio.open_unix_connection(address, ssl=context, server_hostname=self._name)
@@ -151,9 +155,9 @@ class Tunnel:
         except OSError as error:
             self.failure = _reason(error)
         finally:
-            for one in writers:
-                one.transport.abort()
-                self._writers.discard(one)
+            for stream_writer in writers:
+                stream_writer.transport.abort()
+                self._writers.discard(stream_writer)
 
     async def _copy(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Copy until EOF or an error, then close `writer`, which also ends the opposite direction."""

@@ -53,15 +53,18 @@ class Heads:
 
     def __init__(self, member_name: str) -> None:
         self._member = text_field("member", member_name)
-        self._unix_ms = self._unix_s = -1
-        self._second = self._head = ""
+        self._unix_ms = -1
+        self._unix_s = -1
+        self._second = ""
+        self._head = ""
 
     def now(self) -> str:
         unix_ms: int = time.time_ns() // 1_000_000
         if unix_ms != self._unix_ms:
             unix_s = unix_ms // 1000
             if unix_s != self._unix_s:
-                self._unix_s, self._second = unix_s, time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(unix_s))
+                self._second = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(unix_s))
+                self._unix_s = unix_s
             self._unix_ms = unix_ms
             self._head = f'{{"ts":"{self._second}.{str(unix_ms % 1000).zfill(3)}Z"{self._member}'
         return self._head

@@ -31,8 +31,10 @@ def decode_document(kind: type[Document], name: str, data: bytes) -> Document:
     """Decode the file or header `name`, ignoring unknown fields. Raises DamagedError or NewerFormatError."""
     try:
         fields = json.loads(decode_text(data))
-        checksum, number = fields.pop("checksum"), fields["format"]
-        is_intact, is_newer = checksum == _checksum(fields), number > FORMAT
+        checksum = fields.pop("checksum")
+        number = fields["format"]
+        is_intact = checksum == _checksum(fields)
+        is_newer = number > FORMAT
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         problem = "is truncated, damaged or not an archive file" if data else "is empty"
         raise DamagedError(name, problem) from None
@@ -72,7 +74,7 @@ def _build(kind: Any, value: Any) -> Any:
     if isinstance(kind, types.UnionType):
         return None if value is None else _build(typing.get_args(kind)[0], value)
     if isinstance(value, list) and typing.get_origin(kind) is tuple:
-        return tuple(_build(kind.__args__[0], one) for one in value)
+        return tuple(_build(kind.__args__[0], element) for element in value)
     if isinstance(value, dict) and isinstance(kind, type) and dataclasses.is_dataclass(kind):
         return kind(**{name: _build(hint, value[name]) for name, hint in _hints(kind) if name in value})
     raise TypeError(f"found {type(value).__name__} instead of {kind.__name__}")

@@ -153,7 +153,7 @@ class ArchivedLog:
         log = self.scan()
         if log.undelivered and log.following(log.undelivered[-1]) is None:
             raise self.error_of(log.undelivered[-1])
-        last = max(reversed(log.segments), key=lambda one: one.end.index, default=None)
+        last = max(reversed(log.segments), key=lambda segment: segment.end.index, default=None)
         return None if last is None else self.header(last.first_index)
 
     def reach(self, start: Mark) -> Mark:
@@ -169,7 +169,9 @@ class ArchivedLog:
         At an unreadable header, scan and return None.
         """
         firsts = self.first_indexes
-        found, low, high = None, max(bisect_right(firsts, after_index) - 1, 0), len(firsts)
+        found = None
+        low = max(bisect_right(firsts, after_index) - 1, 0)
+        high = len(firsts)
         while low < high:
             middle = high - 1 if high == len(firsts) else (low + high) // 2  # usually the last
             header = None
@@ -179,7 +181,8 @@ class ArchivedLog:
                 self.scan()
                 return None
             if is_reached(segment := Segment.of(header)):
-                found, low = segment, middle + 1
+                found = segment
+                low = middle + 1
             else:
                 high = middle
         return found
@@ -204,7 +207,9 @@ class ArchivedLog:
 
     def headers(self, after_index: int, last_index: int) -> Iterator[SegmentHeader]:
         """Yield the headers of the segments in a range, checking their sizes. Raises DamagedError."""
-        found = self._follow(lambda one: (self._check_header(one), b""), lambda _: 0, after_index, last_index)
+        found = self._follow(
+            lambda header: (self._check_header(header), b""), lambda _: 0, after_index, last_index
+        )
         return (header for header, _ in found)
 
     def exclude_foreign(self) -> None:
@@ -222,19 +227,22 @@ class ArchivedLog:
         """Yield the result of `read` for each segment in a range, checking the links between them."""
         expected = self.listed(after_index, last_index) if self._archive.store.is_remote else ()
         with closing(ReadAhead(read, expected, size_of)) as ahead:
-            previous, index = None, after_index + 1
+            previous = None
+            index = after_index + 1
             while index <= last_index:
                 header, body = ahead.get(self.segment_with(index))
                 segment = Segment.of(self._note_overlap(header))
                 if previous is not None:
                     self._check_link(previous, segment)
                 yield header, body
-                previous, index = segment, header.last_index + 1
+                previous = segment
+                index = header.last_index + 1
 
     def _check_link(self, previous: Segment, segment: Segment) -> None:
         if decision.is_same_history(self._bases, previous, segment):
             return
-        log, index = self.scan(), previous.end.index
+        log = self.scan()
+        index = previous.end.index
         if decision.is_same_history(self._bases, previous, segment, log.containing(index)):
             return
         unread = decision.undelivered_overlap(self._bases, log, index)
@@ -269,7 +277,8 @@ class ArchivedLog:
         position = 0
         with suppress(StoreError):
             for start in (firsts[0], *(base.index for base in self._bases)):
-                position, reach = max(position, bisect_right(firsts, start) - 1), start
+                position = max(position, bisect_right(firsts, start) - 1)
+                reach = start
                 while position < len(firsts) and firsts[position] <= reach:
                     with suppress(DamagedError, NewerFormatError):
                         header = self._note_overlap(self._read_header(self._id, firsts[position]))
@@ -296,7 +305,9 @@ class ArchivedLog:
         # A member may have pruned since the listing.
         oldest = min(self._archive.base_indexes(self._id), default=0)
         pruned = {index for index in missing if index < oldest}
-        return LogMap(log.segments, {index: one for index, one in log.errors.items() if index not in pruned})
+        return LogMap(
+            log.segments, {index: error for index, error in log.errors.items() if index not in pruned}
+        )
 
     def _name(self, first_index: int) -> str:
         return names.segment_name(self._id, first_index)

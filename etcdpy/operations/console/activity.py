@@ -57,10 +57,12 @@ class Activity:
 
     def sample(self) -> None:
         """Record the activity since the last sample. Must be called every `INTERVAL_S` seconds."""
-        before, now = self._before, self._totals()
+        before = self._before
+        now = self._totals()
         self._before = now
         buckets = [new - old for new, old in zip(now.buckets, before.buckets, strict=True)]
-        requests, reads = sum(buckets), now.reads - before.reads
+        requests = sum(buckets)
+        reads = now.reads - before.reads
         taken_ms = 1000 * (now.seconds - before.seconds)
         backend = self._member.state.backend
         self.samples.append(
@@ -78,9 +80,12 @@ class Activity:
     def _totals(self) -> _Totals:
         histograms = self._member.metrics.requests.histograms
         return _Totals(
-            sum(one.count for (kind, _), one in histograms.items() if kind in READS),
-            sum(one.sum for one in histograms.values()),
-            [sum(counts) for counts in zip(*(one.counts for one in histograms.values()), strict=True)]
+            sum(histogram.count for (kind, _), histogram in histograms.items() if kind in READS),
+            sum(histogram.sum for histogram in histograms.values()),
+            [
+                sum(counts)
+                for counts in zip(*(histogram.counts for histogram in histograms.values()), strict=True)
+            ]
             or [0] * (len(REQUEST_BOUNDS) + 1),
         )
 

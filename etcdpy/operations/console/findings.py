@@ -47,7 +47,8 @@ class Findings:
     async def report(self, token: str | None) -> dict[str, object]:
         """Return the report as JSON."""
         if token not in self._running:
-            self._running[token] = task = asyncio.create_task(self._run(token))
+            task = asyncio.create_task(self._run(token))
+            self._running[token] = task
             task.add_done_callback(lambda _: self._running.pop(token))
         return await asyncio.shield(self._running[token])
 
@@ -61,7 +62,8 @@ class Findings:
     async def _run(self, token: str | None) -> dict[str, object]:
         async with self._slots:
             if time.monotonic() - self._ports_since > HANDSHAKES_S:
-                self._ports, self._ports_since = {}, time.monotonic()
+                self._ports = {}
+                self._ports_since = time.monotonic()
             return await asyncio.wrap_future(threads.start(self._examine, asyncio.get_running_loop(), token))
 
     def _examine(self, loop: asyncio.AbstractEventLoop, token: str | None) -> dict[str, object]:

@@ -97,7 +97,8 @@ class LocalSource:
     def _status(self) -> pb.StatusResponse:
         member = self._member
         status = pb.StatusResponse.FromString(member.status())
-        status.header.cluster_id, status.header.member_id = member.cluster_id, member.member_id
+        status.header.cluster_id = member.cluster_id
+        status.header.member_id = member.member_id
         status.header.revision = member.state.store.revision
         return status
 
@@ -117,7 +118,7 @@ class LocalSource:
         result = self._wait_for(applied)
         if result.error is not None:
             status = to_rpc_error(result.error)
-            code = next(one for one in grpc.StatusCode if one.value[0] == status.code)
+            code = next(code for code in grpc.StatusCode if code.value[0] == status.code)
             raise error_from_status(code, status.message)
         return b"" if result.response is None else result.response.SerializeToString()
 

@@ -45,7 +45,8 @@ if TYPE_CHECKING:
     from etcdpy.server.core.member import Member
     from etcdpy.state.cluster.bootstrap import Cluster
 
-PAUSE_S_MIN, PAUSE_S_MAX = 0.05, 0.5
+PAUSE_S_MIN = 0.05
+PAUSE_S_MAX = 0.5
 REPEAT_LOG_S = 30.0
 
 
@@ -106,7 +107,7 @@ async def promote(member: Member, log: Logger, root_password: str) -> None:
             # The leader is preferred, because etcd before 3.7 forwards a promotion without the credentials.
             leader = member.state.membership.get(member.leader_id)
             listings = await api.list_members(api.usable_urls([leader] if leader else []))
-            if all(one.view is None for one in listings):
+            if all(listing.view is None for listing in listings):
                 listings += await api.list_members(api.join_urls)
             try:
                 # Retrying is harmless: the cluster refuses to promote a member that is already a voter.
@@ -183,7 +184,7 @@ class _Steps:
     async def _check_versions(self, step: Adopt | Add | Remove) -> None:
         """Check the cluster version before changing anything. A new cluster briefly has no version."""
         members = step.cluster.members if isinstance(step, Adopt) else step.view.members
-        others = [one for one in members if set(one.peer_urls) != set(self._applicant.peer_urls)]
+        others = [member for member in members if set(member.peer_urls) != set(self._applicant.peer_urls)]
         self._is_compatible = await is_version_reported(self._http, others, self._log)
         if not self._is_compatible:
             await self._waiting.pause("no member reports the version of the cluster")
@@ -229,7 +230,8 @@ class _Waiting:
         now = asyncio.get_running_loop().time()
         if reason != self._reason or now - self._logged_at >= REPEAT_LOG_S:
             self._log.warn(self._message, reason=reason)
-            self._reason, self._logged_at = reason, now
+            self._reason = reason
+            self._logged_at = now
         await asyncio.sleep(self._pause_s)
         self._pause_s = min(1.25 * self._pause_s, PAUSE_S_MAX)
 

@@ -61,7 +61,8 @@ class Copies:
 
     def obstacle(self, recipient: Recipient) -> str:
         """Return why the database must not be sent, or "". This starts no new comparison."""
-        damage, standing = self._member.state.damage, self._comparison.standing
+        damage = self._member.state.damage
+        standing = self._comparison.standing
         copy = Copy(
             recipient_id=recipient.id,
             is_repair=recipient.is_repair,
@@ -78,7 +79,8 @@ class Copies:
         if obstacle := self.obstacle(recipient):
             done(obstacle)
             return
-        comparison, peers = self._comparison, self._comparison.connected_peers()
+        comparison = self._comparison
+        peers = self._comparison.connected_peers()
 
         def compare_unproven() -> None:
             since = self._member.clock() - PROOF_S
@@ -91,7 +93,7 @@ class Copies:
 
     def check_entries(self, recipient: Recipient, index: int, done: Checked) -> None:
         """Compare the entries up to that of an open snapshot."""
-        peers = [one for one in self._comparison.connected_peers() if not one.is_foreign]
+        peers = [peer for peer in self._comparison.connected_peers() if not peer.is_foreign]
         self._compare_marks(peers, recipient, index, self._member.clock() + LAG_S_MAX, done)
 
     def _compare_marks(

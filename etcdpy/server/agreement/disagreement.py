@@ -86,13 +86,16 @@ class Disagreement:
                 self._log.warn("failed to store a disagreement", path=str(self._path), error=error)
             self._has_failed = True
         else:
-            self._stored, self._has_failed = content, False
+            self._stored = content
+            self._has_failed = False
 
     def _encode(self) -> bytes:
         if not self.differences:
             return b""
         fields = {
-            "differences": {f"{member_id:x}": asdict(one) for member_id, one in self.differences.items()},
+            "differences": {
+                f"{member_id:x}": asdict(difference) for member_id, difference in self.differences.items()
+            },
             "majority": [f"{member_id:x}" for member_id in self.majority],
             "has_bad_index": self.has_bad_index,
         }
@@ -103,7 +106,9 @@ class Disagreement:
         try:
             content = self._files.read(self._path)
             fields = json.loads(content)
-            differences = {int(name, 16): _difference(one) for name, one in fields["differences"].items()}
+            differences = {
+                int(name, 16): _difference(stored) for name, stored in fields["differences"].items()
+            }
             majority = [int(name, 16) for name in fields["majority"]]
             self.has_bad_index = bool(fields["has_bad_index"])
         except FileNotFoundError:
@@ -111,7 +116,8 @@ class Disagreement:
         except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
             self._log.warn("ignored an unreadable disagreement", path=str(self._path), error=error)
             return None
-        self.differences, self.majority = differences, majority
+        self.differences = differences
+        self.majority = majority
         return content
 
 

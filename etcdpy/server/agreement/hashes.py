@@ -67,7 +67,8 @@ class HashRound:
 
     def _is_comparable(self) -> bool:
         """Without any key, etcd's hash also covers records that a running compaction has yet to remove."""
-        store, state = self._store, self._member.state
+        store = self._store
+        state = self._member.state
         if self._member.is_stopped or store is not state.store or state.damage.is_found:
             return False
         if store.compact_revision <= 0:
@@ -84,7 +85,8 @@ class HashRound:
         if own is None:
             self._done(self)
             return
-        self.own, self._compact_revision = own.hash, own.compact_revision
+        self.own = own.hash
+        self._compact_revision = own.compact_revision
         self._ask(self._member_ids)
 
     def _ask(self, member_ids: list[int]) -> None:
@@ -119,7 +121,8 @@ class HashRound:
         if not 0 < revision < self.revision:
             self._done(self)
             return
-        self.revision, self.is_current = revision, False
+        self.revision = revision
+        self.is_current = False
         self.start()
 
     def _caught_up(self, error: Exception | None) -> None:

@@ -74,8 +74,11 @@ class Standing:
 
     def own_report(self) -> Report:
         differences = self._stored.differences
-        unexplained = frozenset(member_id for member_id, one in differences.items() if one.is_unexplained)
-        found, opponents = self._found(), frozenset(differences)
+        unexplained = frozenset(
+            member_id for member_id, difference in differences.items() if difference.is_unexplained
+        )
+        found = self._found()
+        opponents = frozenset(differences)
         return Report(self._member.member_id, self._applied(), found, opponents, unexplained, self._agreed)
 
     def _found(self) -> Found:
@@ -89,7 +92,8 @@ class Standing:
 
     def evidence(self) -> Evidence:
         """Return the facts for one decision. They share this object's tables, so do not keep them."""
-        stored, voters = self._stored, self._member.node.conf_state.voters
+        stored = self._stored
+        voters = self._member.node.conf_state.voters
         return Evidence(self.own_report(), self._reports, stored.differences, stored.majority, voters)
 
     # Results.
@@ -127,12 +131,15 @@ class Standing:
 
     def forget_agreements(self, index: int) -> None:
         """Count a peer as agreeing only if all records are equal at this index or later."""
-        self._agreed, self._counts_from = {}, max(index, self._counts_from)
+        self._agreed = {}
+        self._counts_from = max(index, self._counts_from)
 
     def state_replaced(self) -> None:
         """Forget what was known about the old database."""
         self._stored.clear()
-        self._reports, self._agreed, self._differed_at = {}, {}, {}
+        self._reports = {}
+        self._agreed = {}
+        self._differed_at = {}
         self.update()
 
     def _scrubbed(self) -> None:
@@ -150,7 +157,8 @@ class Standing:
         )
 
     def _log_majority(self) -> None:
-        log, majority = self._member.log, [f"{member_id:x}" for member_id in self._stored.majority]
+        log = self._member.log
+        majority = [f"{member_id:x}" for member_id in self._stored.majority]
         if self.has_seen_difference:
             log.error("stepping aside, because a majority has other data", majority=majority)
         else:
@@ -158,7 +166,8 @@ class Standing:
 
     def update(self) -> None:
         """Count the votes again. Call this when anything has changed, and once per tick."""
-        member, stored = self._member, self._stored
+        member = self._member
+        stored = self._stored
         damage = member.state.damage
         for known in (stored.differences, self._reports, self._agreed):
             for member_id in list(filter(member.state.membership.is_removed, known)):

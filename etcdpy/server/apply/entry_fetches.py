@@ -69,7 +69,9 @@ class _Batch:
                     self.rows_ahead += ROWS_MAX + 1 - part.rows_left
                     break
             self._entries.popleft()
-            self._lookups, self.fetched_index, self.rows_ahead = None, entry.index, 0
+            self._lookups = None
+            self.fetched_index = entry.index
+            self.rows_ahead = 0
         self.is_paused = bool(self._entries)
 
 
@@ -98,7 +100,8 @@ class EntryFetches:
             has_previous_watchers: see `lookups_of`.
             covered_index: the entries up to this index need no fetch.
         """
-        batches, applied_index = self._batches, self._waiting[0].index - 1
+        batches = self._batches
+        applied_index = self._waiting[0].index - 1
         while batches and batches[0].last_index <= applied_index:
             batches.popleft()
         ready_index = max(applied_index, covered_index)

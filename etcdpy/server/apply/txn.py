@@ -54,7 +54,8 @@ def apply_put(writer: WriteTxn, lessor: Lessor, put: DecodedPut) -> bytes | None
     Raises:
         LeaseNotFound, KeyNotFound: the Put is rejected. Nothing has been written.
     """
-    value, lease = put.value, put.lease
+    value = put.value
+    lease = put.lease
     if lease:
         _check_lease(lessor, lease)
     keeps_field = put.ignore_value or put.ignore_lease
@@ -171,7 +172,11 @@ def _evaluate_compares(reader: TxnReader, request: DecodedTxn) -> Steps[list[boo
             else:
                 if ranges is None:
                     ranges = RangeCompares(
-                        [one for other in nested_txns(request) for one in other.compares()]
+                        [
+                            nested_compare
+                            for other in nested_txns(request)
+                            for nested_compare in other.compares()
+                        ]
                     )
                     yield from ranges.steps(reader)
                 succeeded = ranges.holds(compare)
@@ -180,7 +185,7 @@ def _evaluate_compares(reader: TxnReader, request: DecodedTxn) -> Steps[list[boo
                 break
         outcomes.append(succeeded)
         operations = txn.branch(succeeded)
-        waiting += [one for one in reversed(operations) if isinstance(one, DecodedTxn)]
+        waiting += [operation for operation in reversed(operations) if isinstance(operation, DecodedTxn)]
         if txn is not request:
             yield len(operations)  # `branch` converts each operation, and there may be 100,000.
     return outcomes
@@ -274,8 +279,10 @@ class _Execution:
 
     def steps(self, plan: TxnPlan) -> Steps[TxnResponse | LargeTxnResponse]:
         """Execute all operations in order."""
-        request, remaining = plan.request, iter(plan.outcomes)
-        outermost = response = TxnResponse()
+        request = plan.request
+        remaining = iter(plan.outcomes)
+        outermost = TxnResponse()
+        response = outermost
         response.succeeded = next(remaining)
         levels = [(iter(request.branch(response.succeeded)), response)]
         while levels:
@@ -301,7 +308,8 @@ class _Execution:
         return LargeTxnResponse(outermost, self._open_ranges) if self._open_ranges else outermost
 
     def _put(self, request: DecodedPut, response: PutResponse) -> None:
-        writer, lessor = self._writer, self._lessor
+        writer = self._writer
+        lessor = self._lessor
         assert writer is not None, "a put in a read-only Txn"
         assert lessor is not None, "a put in a read-only Txn"
         previous = apply_put(writer, lessor, request)
@@ -310,7 +318,8 @@ class _Execution:
             response.prev_kv.MergeFromString(previous)
 
     def _delete(self, request: DecodedDelete, response: DeleteRangeResponse) -> Steps[None]:
-        writer, lessor = self._writer, self._lessor
+        writer = self._writer
+        lessor = self._lessor
         assert writer is not None, "a delete in a read-only Txn"
         assert lessor is not None, "a delete in a read-only Txn"
         yield from delete_steps(writer, lessor, request, response, self._needs_response)
@@ -325,8 +334,8 @@ class _Execution:
             self._get(single[0], operation)
         except READ_ERRORS as error:
             if self._writer is None:
-                for one in self._open_ranges:
-                    one.reader.close()
+                for open_range in self._open_ranges:
+                    open_range.reader.close()
                 raise
             self._writer.fail_response(error)
             return 1
@@ -334,7 +343,8 @@ class _Execution:
 
     def _get(self, key: bytes, operation: ResponseOp) -> None:
         """Fast path of `_range` for the current value of one key, which needs no range reader."""
-        data, kv = encode_operation_header(self._reader.revision), self._reader.get(key)
+        data = encode_operation_header(self._reader.revision)
+        kv = self._reader.get(key)
         if kv is not None:
             self._bytes_left -= len(kv)
             data = encode_single(data, kv)
@@ -342,7 +352,8 @@ class _Execution:
 
     def _range(self, request: RangeRequest, operation: ResponseOp) -> int:
         """Open a range and read its first step if the budget allows. Return the number of rows visited."""
-        revision, reader = self._reader.revision, self._reader.open_range(request)
+        revision = self._reader.revision
+        reader = self._reader.open_range(request)
         reader.may_put_off = self._writer is None  # an entry cannot wait for a fetch here
         kvs: list[bytes] = []
         if self._range_rows < reader.rows_max and self._bytes_left > 0:

@@ -158,7 +158,8 @@ class CommittedEntries:
                 return False
         started_at = member.clock()
         first_index = member.applied_index
-        self._budget = budget = StepBudget(self.rows_left)
+        budget = StepBudget(self.rows_left)
+        self._budget = budget
         trail = self._trail
         try:
             while waiting and budget.rows_left > 0 and self._apply(waiting[0]):
@@ -200,7 +201,8 @@ class CommittedEntries:
             self._apply_conf_change(entry, entry.index <= self._covered_index)
         while member.applied_index < changes[-1].index:
             entry = self.waiting.popleft()
-            member.applied_index, member.applied_term = entry.index, entry.term
+            member.applied_index = entry.index
+            member.applied_term = entry.term
 
     def _record(self, started_at: float, entries: int) -> None:
         member = self._member

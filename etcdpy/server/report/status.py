@@ -38,8 +38,11 @@ class StatusReport:
 
     def encoded(self) -> bytes:
         """Return the serialized StatusResponse without its header."""
-        member, state = self._member, self._member.state
-        node, backend, membership = member.node, state.backend, state.membership
+        member = self._member
+        state = self._member.state
+        node = member.node
+        backend = state.backend
+        membership = state.membership
         values: tuple[object, ...] = (
             node.leader,
             node.term,
@@ -60,7 +63,8 @@ class StatusReport:
         return self._encoded
 
     def _message(self) -> pb.StatusResponse:
-        member, state = self._member, self._member.state
+        member = self._member
+        state = self._member.state
         errors = [] if member.leader_id else ["etcdserver: no leader"]
         response = pb.StatusResponse(
             version=ETCD_VERSION,
@@ -103,13 +107,17 @@ def _damage_texts(state: State) -> list[str]:
     """Describe what is wrong. With authentication, name no keys: every user can read this."""
     findings = state.damage.findings
     texts = [
-        DAMAGED + one.reason + (f" (key {quoted(one.key)})" if one.key and not state.auth.is_enabled else "")
-        for one in findings[:FINDINGS_SHOWN]
+        DAMAGED
+        + finding.reason
+        + (f" (key {quoted(finding.key)})" if finding.key and not state.auth.is_enabled else "")
+        for finding in findings[:FINDINGS_SHOWN]
     ]
     if len(findings) > FINDINGS_SHOWN:
         texts.append(f"{DAMAGED}at least {len(findings)} findings")
     errors = [with_code(text, StatusCode.DAMAGED) for text in texts]
-    errors += [with_code(f"{DIFFERS}{one:x}", StatusCode.DIFFERS) for one in state.damage.opponents]
+    errors += [
+        with_code(f"{DIFFERS}{member_id:x}", StatusCode.DIFFERS) for member_id in state.damage.opponents
+    ]
     if state.damage.is_stalled:
         errors.append(with_code(STALLED, StatusCode.STALLED))
     return errors

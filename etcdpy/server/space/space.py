@@ -46,7 +46,8 @@ class Space:
         self._member = member
         scale = platform.limits.maintenance_time_scale
         self._log_metrics = storage.log_metrics
-        self._measure_at, self._measure_at_bytes = 0.0, 0
+        self._measure_at = 0.0
+        self._measure_at_bytes = 0
         self.actions = Actions(member.log, on_action)
         self.alarm = OwnAlarm(member)
         self.allowance = AccountAllowance(member)
@@ -65,7 +66,8 @@ class Space:
         """Start the tasks that are due. Called at each housekeeping."""
         written = self._log_metrics.written_bytes
         if now >= self._measure_at or written >= self._measure_at_bytes or not self._is_ample():
-            self._measure_at, self._measure_at_bytes = now + QUIET_MEASURE_S, written + QUIET_MEASURE_BYTES
+            self._measure_at = now + QUIET_MEASURE_S
+            self._measure_at_bytes = written + QUIET_MEASURE_BYTES
             self.volumes.tick(now)
             self._member.state.backend.is_space_short = self._is_short()
         self.allowance.tick()
@@ -82,7 +84,8 @@ class Space:
         return self.volumes.writable_bytes is None and not is_alarmed and not state.backend.is_defragmenting
 
     def _is_short(self) -> bool:
-        state, writable = self._member.state, self.volumes.writable_bytes
+        state = self._member.state
+        writable = self.volumes.writable_bytes
         is_near_quota = 0 < state.quota.limit_bytes < state.backend.quota_bytes + SHORT_BYTES
         return is_near_quota or (writable is not None and writable < SHORT_BYTES)
 

@@ -218,7 +218,8 @@ def url_difference(
         resolve: replaces a URL's host name (except `localhost`) with its IP address, or raises OSError. It is
             called only if the lists differ as strings.
     """
-    left, right = sorted(left), sorted(right)
+    left = sorted(left)
+    right = sorted(right)
     if len(left) != len(right):
         return f"len({quote_list(left)}) != len({quote_list(right)})"
     if left == right:
@@ -230,9 +231,9 @@ def url_difference(
         resolved_right = sorted(resolve(url) for url in right)
     except OSError as error:
         return f"failed to resolve {error}"
-    for one, other in zip(resolved_left, resolved_right, strict=True):
-        if one != other:
-            return f'resolved urls: "{one}" != "{other}"'
+    for left_url, right_url in zip(resolved_left, resolved_right, strict=True):
+        if left_url != right_url:
+            return f'resolved urls: "{left_url}" != "{right_url}"'
     return None
 
 

@@ -124,7 +124,8 @@ class Compaction:
 
     def step(self, limit: int) -> bool:
         """Read about `limit` rows and remove the obsolete records. Return whether work remains."""
-        self._rows_max, self._budget = limit, StepBudget(bytes_max=PAGE_BYTES)
+        self._rows_max = limit
+        self._budget = StepBudget(bytes_max=PAGE_BYTES)
         self.unfetched = None
         has_more = next(self._steps, False)
         self._hashes.add_digests(self.revision, self._digests)
@@ -319,7 +320,8 @@ class Compaction:
             else:
                 if stop < end and is_tombstone(stop):
                     self._remove_tombstone(stop, self._peek(stop) or b"")
-                start, stop = stop + AFTER, end
+                start = stop + AFTER
+                stop = end
 
     def _find_survivor(self) -> Iterator[bool]:
         """Determine whether any record up to the compacted revision survives. The hash depends on this."""

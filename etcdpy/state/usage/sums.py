@@ -151,7 +151,8 @@ class UsageSums:
 
     def _close(self) -> None:
         level = self._open.pop()
-        parent, depth = self._open[-1], len(self._open)
+        parent = self._open[-1]
+        depth = len(self._open)
         parent.keys += level.keys
         parent.live_bytes += level.live_bytes
         parent.history_bytes += level.history_bytes
@@ -169,4 +170,4 @@ def _in_tree_order(rows: list[PrefixUsage]) -> list[PrefixUsage]:
     for _, rank in sorted([(row.prefix, rank) for rank, row in enumerate(rows)]):
         path = [*path[: rows[rank].depth - 1], rank]
         paths.append(path)
-    return [rows[one[-1]] for one in sorted(paths)]
+    return [rows[path[-1]] for path in sorted(paths)]

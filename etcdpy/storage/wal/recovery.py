@@ -183,8 +183,10 @@ class Recovery:
         """Read one segment. Segments must be passed in name order."""
         self._path = scan.path
         head = [_METADATA, RecordKind.CRC]
-        record, crc_before = scan.record, 0
-        self.synced_offset = entries_end = 0
+        record = scan.record
+        crc_before = 0
+        self.synced_offset = 0
+        entries_end = 0
         while scan.advance():
             self._offset = record.start
             kind = record.kind
@@ -227,7 +229,8 @@ class Recovery:
             # entered the entries' term, but never saved a vote in that term. The corrected hard state is
             # written to the log, because a lower term after these entries would look like corruption.
             state = raft_pb2.HardState(term=self._terms[-1], vote=0, commit=state.commit)
-            self.hard_state, self.hard_state_bytes = state, state.SerializeToString()
+            self.hard_state_bytes = state.SerializeToString()
+            self.hard_state = state
         return Recovered(self.metadata, state, self.encoded, next_snapshot=self._next_snapshot)
 
     def _corrupt(self, reason: str) -> CorruptRecord:

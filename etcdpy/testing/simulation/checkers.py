@@ -57,7 +57,8 @@ class DurableLog:
             del self.terms[entries[0].index :]
             self.terms += [entry.term for entry in entries]
         if hard_state is not None:
-            self.term, self.vote = hard_state.term, hard_state.vote
+            self.term = hard_state.term
+            self.vote = hard_state.vote
 
     def has(self, index: int, term: int) -> bool:
         """Return whether the entry is on disk."""
@@ -217,7 +218,9 @@ class RaftChecker:
                 raise Violation(f"{node.id:x} comes back without the committed {entry}, which it had synced")
         terms = self._committed_terms(node.first_index - 1)
         terms += [node.term_at(index) or 0 for index in range(node.first_index, node.last_index + 1)]
-        before.terms, before.term, before.vote = terms, node.term, node.vote
+        before.terms = terms
+        before.term = node.term
+        before.vote = node.vote
 
 
 class ProgressChecker:
@@ -235,7 +238,8 @@ class ProgressChecker:
     def check_progress(self) -> None:
         """Compare the member's term, role and commit index with their values after its previous event."""
         node = self._node
-        term, commit = node.term, node.commit
+        term = node.term
+        commit = node.commit
         if node.role is Role.LEADER:
             if not self.is_leader or term != self._term:
                 self.is_leader = True

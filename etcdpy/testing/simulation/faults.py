@@ -25,7 +25,9 @@ class Faults:
     """Injects faults until the world is healed. Each fault in `Conditions.weights` is a `_fault_*` method."""
 
     def __init__(self, world: World, conditions: Conditions, size: int) -> None:
-        self._world, self._rng, self._clock = world, world.rng, world.clock
+        self._world = world
+        self._rng = world.rng
+        self._clock = world.clock
         self._conditions = conditions
         self._size = size
         self.crashes = 0
@@ -44,7 +46,9 @@ class Faults:
     def victim(self) -> Machine:
         """Choose a machine for a fault: the leader at least half of the time, otherwise a random one."""
         machines = list(self._world.machines.values())
-        leaders = [one for one in machines if one.process and one.process.node.role is Role.LEADER]
+        leaders = [
+            machine for machine in machines if machine.process and machine.process.node.role is Role.LEADER
+        ]
         wants_leader = (
             self._conditions.only_pauses or self._conditions.only_resets or self._rng.random() < 0.5
         )
@@ -58,7 +62,8 @@ class Faults:
             self._clock.later(down_s, Machine.boot, machine)
 
     def _fault_crash(self) -> None:
-        machine, down_s = self.victim(), self._rng.choice((0.01, 0.5, 3.0)) * self._rng.random()
+        machine = self.victim()
+        down_s = self._rng.choice((0.01, 0.5, 3.0)) * self._rng.random()
         if self._rng.random() < 0.5:
             self.crash(machine, down_s)
         else:
@@ -69,7 +74,8 @@ class Faults:
             self.crash(machine, self._rng.random())
 
     def _fault_partition(self) -> None:
-        rng, network = self._rng, self._world.network
+        rng = self._rng
+        network = self._world.network
         ids = list(self._world.machines)
         if not network.is_whole and rng.random() < 0.5:
             network.cut(())
@@ -78,7 +84,7 @@ class Faults:
         apart = self._maybe_with_replica(self.victim().id)
         if self._size > 3 and rng.random() < 0.5:
             apart.add(rng.choice(ids))
-        pairs = [(one, other) for one in ids for other in ids if (one in apart) != (other in apart)]
+        pairs = [(sender, other) for sender in ids for other in ids if (sender in apart) != (other in apart)]
         draw = rng.random()
         if draw < 0.25:
             pairs = [pair for pair in pairs if pair[0] in apart]
@@ -87,13 +93,13 @@ class Faults:
         elif draw < 0.6:
             pairs = rng.sample(pairs, len(pairs) // 2)
         network.cut(pairs, rng.choice((Cut.DROP, Cut.NO_ROUTE)))
-        self._world.trace("partition", [f"{one:x}>{other:x}" for one, other in pairs])
+        self._world.trace("partition", [f"{sender:x}>{other:x}" for sender, other in pairs])
         self._clock.later(6 * rng.random(), self._heal)
 
     def _maybe_with_replica(self, victim_id: int) -> set[int]:
         """Return the members to cut off. A deposed leader on the replica's side must confirm no read."""
         running = filter(None, (machine.process for machine in self._world.machines.values()))
-        replicas = {one.machine.id for one in running if one.member.is_read_replica}
+        replicas = {process.machine.id for process in running if process.member.is_read_replica}
         if not (replicas and self._conditions.has_replica and self._rng.random() < REPLICA_PARTITIONS):
             return {victim_id}
         self._world.events["replica: partition"] += 1
@@ -101,7 +107,9 @@ class Faults:
 
     def _fault_reset(self) -> None:
         """Reset and refuse a running member's connections, sometimes after a period of congestion."""
-        victim, now, draw = self.victim(), self._clock.now, self._rng.random
+        victim = self.victim()
+        now = self._clock.now
+        draw = self._rng.random
         congestion_s = self._rng.choice((0.0, CONGESTION_S, CONGESTION_S))
         if congestion_s:
             self._world.trace("congestion", victim.name)
@@ -173,7 +181,8 @@ class Faults:
 
     def _fault_full(self) -> None:
         """Let a few more disk operations succeed, then report ENOSPC until the member is restarted."""
-        machine, rng = self.victim(), self._rng
+        machine = self.victim()
+        rng = self._rng
         if machine.process is not None:
             machine.disk.allow(rng.randrange(4), short_write_bytes=rng.choice((0, 40, 600)))
             self._world.trace("full", machine.name)

@@ -122,8 +122,8 @@ def _windows(calls: list[Call]) -> list[_Window]:
     for call in calls:
         if not call.is_known and call.kind in (Kind.PUT, Kind.SWAP) and call.value in observers:
             # With their own start times, all writes in a long backlog would be concurrent.
-            start = max(call.start, min(one.start for one in observers[call.value]))
-            windows.append(_Window(start, min(one.end for one in observers[call.value]), call))
+            start = max(call.start, min(observer.start for observer in observers[call.value]))
+            windows.append(_Window(start, min(observer.end for observer in observers[call.value]), call))
     return sorted(windows, key=lambda window: window.start)
 
 
@@ -150,7 +150,8 @@ class _Search:
         # A state that has failed also fails with fewer deletes left.
         fewest_deletes: dict[tuple[int, bytes | None], int] = {}
         while stack:
-            pending, value, deletes = state = stack.pop()
+            state = stack.pop()
+            pending, value, deletes = state
             if not pending:
                 return True
             if deletes < fewest_deletes.get((pending, value), inf):
@@ -185,7 +186,8 @@ class _Search:
 
     def _ready(self, pending: int) -> tuple[list[tuple[int, Call]], float]:
         """Return the bit and call of each pending window that starts before the first end, and that end."""
-        ready, deadline = [], inf
+        ready = []
+        deadline = inf
         while pending:
             bit = pending & -pending
             start, end, call = self._windows[bit.bit_length() - 1]

@@ -54,13 +54,17 @@ REPLICA_S = (1.5, 3.0, 6.0)
 # Every 11th seed runs a continuous backup.
 BACKUP_SEEDS = 11
 # The last four of every 13 seeds damage databases.
-DAMAGE_SEEDS, FIRST_DAMAGE_SEED = 13, 9
+DAMAGE_SEEDS = 13
+FIRST_DAMAGE_SEED = 9
 # In the last three of every 17 seeds one member goes wrong. In a third of these runs, another one is down.
-DIVERGENCE_SEEDS, FIRST_DIVERGENCE_SEED = 17, 14
+DIVERGENCE_SEEDS = 17
+FIRST_DIVERGENCE_SEED = 14
 # In the last two of every 7 seeds, the databases are larger than memory.
-COLD_SEEDS, FIRST_COLD_SEED = 7, 5
+COLD_SEEDS = 7
+FIRST_COLD_SEED = 5
 # In these ten of every 23 seeds, small batches wait for their flush, as they do by default.
-WAITING_SEEDS, WITH_WAIT = 23, range(5, 15)
+WAITING_SEEDS = 23
+WITH_WAIT = range(5, 15)
 
 
 class Failed(Exception):
@@ -95,7 +99,8 @@ class Simulator:
         self.seed = seed
         self.size = members
         self.turn = 0
-        self.rng = rng = random.Random(seed * 16 + members)
+        rng = random.Random(seed * 16 + members)
+        self.rng = rng
         self.clock = SimClock()
         self.network = SimNetwork(self.clock, rng, Counter())
         self._trace: deque[tuple[Any, ...]] = deque(maxlen=TRACE_EVENTS)
@@ -109,7 +114,8 @@ class Simulator:
         self.world.is_cold = seed % COLD_SEEDS >= FIRST_COLD_SEED
         if seed % WAITING_SEEDS in WITH_WAIT:
             self.world.small_batch_wait_s = SMALL_BATCH_WAIT_S
-        self._conditions = conditions = Conditions(self.world, seed)
+        conditions = Conditions(self.world, seed)
+        self._conditions = conditions
         has_divergence = has_divergence or (
             seed % DIVERGENCE_SEEDS >= FIRST_DIVERGENCE_SEED and not (has_backup or has_damage or scenario)
         )
@@ -137,7 +143,9 @@ class Simulator:
             self.operators.append(damage.DamageOperator(self.world, self.faults))
 
     def _make_clients(self) -> None:
-        world, rng, conditions = self.world, self.rng, self._conditions
+        world = self.world
+        rng = self.rng
+        conditions = self._conditions
         keys = [b"k%d" % number for number in range(rng.randrange(1, 5))]
         workload = Workload(keys, conditions.pause_s, conditions.timeout_s, rng.choice((0.2, 0.4, 0.8)))
         self.clients = [
@@ -147,7 +155,8 @@ class Simulator:
             self.clients.append(KeyClient(world, AT_NEWEST, self.history, replace(workload, read_share=0.7)))
         refusals = rng.choice((0.0, 0.1))
         self.watchers = [
-            WatchClient(world, refusals, uses_newest=one) for one in (False, conditions.has_replica)
+            WatchClient(world, refusals, uses_newest=uses_newest)
+            for uses_newest in (False, conditions.has_replica)
         ]
         self.groups = [GroupClient(world, conditions.pause_s) for _ in range(rng.choice((0, 1, 2)))]
         self.lease_clients = [
@@ -167,7 +176,8 @@ class Simulator:
         self.operators.append(self._make_membership_operator())
 
     def _make_membership_operator(self) -> MembershipOperator:
-        world, rng = self.world, self.rng
+        world = self.world
+        rng = self.rng
         if self._conditions.has_replica:
             return MembershipOperator(world, 0.1, self._add_machine, True, rng.choice(REPLICA_S))
         return MembershipOperator(world, rng.choice((0.2, 1.0)), self._add_machine, rng.random() < 0.5)
@@ -183,7 +193,8 @@ class Simulator:
         """Start a member that has been added to the cluster."""
         name = f"m{len(self.raft_checker.durable) + 1}"
         known = [
-            MemberRecord(one.ID, tuple(one.peerURLs), one.name, is_learner=one.isLearner) for one in members
+            MemberRecord(member.ID, tuple(member.peerURLs), member.name, is_learner=member.isLearner)
+            for member in members
         ]
         local = next(member for member in known if member.id == added.ID)
         cluster = Cluster(self._cluster_id, tuple(known), local)
@@ -264,10 +275,12 @@ class Simulator:
             machine.disk.allow(None)
             machine.speed = INSTANT_DISK
             machine.boot()
-        deadline, compacted = self.clock.now + CALM_S, 0
+        deadline = self.clock.now + CALM_S
+        compacted = 0
         while not self._is_calm():
             if (finished := self._sum_of_finished_compactions()) > compacted:
-                deadline, compacted = self.clock.now + CALM_S, finished
+                deadline = self.clock.now + CALM_S
+                compacted = finished
             self._end_removed_members()
             for _ in range(20):
                 self._next_turn()
@@ -285,7 +298,9 @@ class Simulator:
         """Stop removed members that cannot learn of their removal because every peer they know is gone."""
         running = [machine.process for machine in self.machines.values() if machine.process is not None]
         for removed in running:
-            informed = {one.machine.id for one in running if one.peer_api.is_removed(removed.machine.id)}
+            informed = {
+                process.machine.id for process in running if process.peer_api.is_removed(removed.machine.id)
+            }
             if informed and informed.isdisjoint(removed.peers.transport.ids()):
                 removed.peer_api.permanently_removed()
 
@@ -300,7 +315,11 @@ class Simulator:
         if self._divergence is not None and not all(map(_has_compared, filter(None, processes))):
             return False
         revisions = {member.state.store.revision for member in members}
-        revisions |= {one.last_revision for one in self.watchers if one.last_revision > 1 or revisions != {1}}
+        revisions |= {
+            watcher.last_revision
+            for watcher in self.watchers
+            if watcher.last_revision > 1 or revisions != {1}
+        }
         nodes = [member.node for member in members]
         ends = {(node.term, node.leader, node.commit, node.applied, node.last_index) for node in nodes}
         return (
@@ -311,7 +330,7 @@ class Simulator:
             and {member.id for member in members[0].state.membership.members} == set(self.machines)
             and not any(member.state.store.compactor.is_pending for member in members)
             and not (self._conditions.awaits_leases and any(len(member.state.lessor) for member in members))
-            and not _must_clear_alarm([one for one in processes if one is not None])
+            and not _must_clear_alarm([process for process in processes if process is not None])
             and (self._backups is None or self._backups.is_calm)
         )
 
@@ -366,7 +385,7 @@ def _has_compared(process: Process) -> bool:
 def _must_clear_alarm(processes: list[Process]) -> bool:
     """Return whether a member still has a quota alarm although every member's live data fits the quota."""
     states = [process.member.state for process in processes]
-    return any(one.runtime.background.space.alarm.cause is Cause.QUOTA for one in processes) and all(
+    return any(process.runtime.background.space.alarm.cause is Cause.QUOTA for process in processes) and all(
         has_room(state.backend.live_bytes, state.quota.limit_bytes) for state in states
     )
 

@@ -69,7 +69,8 @@ def log_requests(router: Router, config: Config, log: Logger, *, is_always_timed
 
 def _fields(call: Call, seconds: float, user: str) -> dict[str, object]:
     request_type, response_type = _SHOWN.get(call.path, (None, None))
-    request, response = _decode(request_type, call.request), _decode(response_type, call.response)
+    request = _decode(request_type, call.request)
+    response = _decode(response_type, call.response)
     return {
         "start time": f"{datetime.now(UTC) - timedelta(seconds=seconds):%Y-%m-%dT%H:%M:%S.%fZ}",
         "time spent": duration_text(seconds),
@@ -124,9 +125,9 @@ def _pieces(message: Message) -> Iterator[str]:
         elif isinstance(value, bytes):
             yield f'{field.name}:"{text_encoding.CEscape(value[:CONTENT_LENGTH_MAX], as_utf8=False)}" '
         elif field.message_type is not None:
-            for one in [value] if isinstance(value, Message) else value:
+            for part in [value] if isinstance(value, Message) else value:
                 yield f"{field.name}:<"
-                yield from _pieces(one)
+                yield from _pieces(part)
                 yield "> "
         else:
             named = None if field.enum_type is None else field.enum_type.values_by_number.get(value)

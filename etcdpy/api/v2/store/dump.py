@@ -152,10 +152,11 @@ def _read_events(fields: Mapping[str, object], index: int) -> list[V2Event]:
     queue = history.get("Queue") if isinstance(history, dict) else None
     if not isinstance(queue, dict):
         return []
-    ring, front = queue.get("Events"), read_integer(queue, "Front")
+    ring = queue.get("Events")
+    front = read_integer(queue, "Front")
     if not isinstance(ring, list):
         return []
-    events = [parse_event(one) for one in ring[front:] + ring[:front] if one is not None]
+    events = [parse_event(stored) for stored in ring[front:] + ring[:front] if stored is not None]
     kept: list[V2Event] = []
     for event in reversed(events):
         if event.index != index - len(kept):

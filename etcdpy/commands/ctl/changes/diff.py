@@ -50,9 +50,11 @@ def _diff(old: bytes | None, new: bytes | None) -> Iterator[str]:
 
 def _hunks(old: list[str], new: list[str]) -> Iterator[str]:
     start = _count_skipped(old, new)
-    old, new = old[start:], new[start:]
+    old = old[start:]
+    new = new[start:]
     end = _count_skipped(reversed(old), reversed(new))
-    old, new = old[: len(old) - end], new[: len(new) - end]
+    old = old[: len(old) - end]
+    new = new[: len(new) - end]
     if max(len(old), len(new)) > LINES_MAX:
         yield f"too many differences to show, from line {start + 1:,} on"
         return
@@ -63,8 +65,8 @@ def _hunks(old: list[str], new: list[str]) -> Iterator[str]:
 def _count_skipped(old: Iterable[str], new: Iterable[str]) -> int:
     """Return the number of equal first lines that are not needed as context."""
     equal = 0
-    for one, other in zip(old, new, strict=False):
-        if one != other:
+    for old_line, other in zip(old, new, strict=False):
+        if old_line != other:
             break
         equal += 1
     return max(equal - CONTEXT_LINES, 0)

@@ -118,16 +118,19 @@ def side_by_side(
     left: Iterable[KeyValue], right: Iterable[KeyValue]
 ) -> Iterator[tuple[bytes, KeyValue | None, KeyValue | None]]:
     """Merge two sequences sorted by key. Yield `(key, left pair, right pair)`; a missing pair is None."""
-    lefts, rights = iter(left), iter(right)
-    one, other = next(lefts, None), next(rights, None)
-    while one is not None or other is not None:
-        key = min(pair.key for pair in (one, other) if pair is not None)
-        in_left, in_right = one is not None and one.key == key, other is not None and other.key == key
-        yield key, one if in_left else None, other if in_right else None
+    lefts = iter(left)
+    rights = iter(right)
+    left_pair = next(lefts, None)
+    right_pair = next(rights, None)
+    while left_pair is not None or right_pair is not None:
+        key = min(pair.key for pair in (left_pair, right_pair) if pair is not None)
+        in_left = left_pair is not None and left_pair.key == key
+        in_right = right_pair is not None and right_pair.key == key
+        yield key, left_pair if in_left else None, right_pair if in_right else None
         if in_left:
-            one = next(lefts, None)
+            left_pair = next(lefts, None)
         if in_right:
-            other = next(rights, None)
+            right_pair = next(rights, None)
 
 
 def net_events(earlier: Iterable[KeyValue], later: Iterable[KeyValue]) -> Iterator[Event]:

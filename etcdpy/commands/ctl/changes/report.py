@@ -149,7 +149,9 @@ class PlanReport(ABC):
             yield from (f"    {line}\n" for line in diff_lines(old, new))
 
     def _summary(self, transactions: int) -> Iterator[str]:
-        counts = [f"{self.plan.count(KeyState.PENDING, one):,} to {mark}" for one, mark in WRITES.items()]
+        counts = [
+            f"{self.plan.count(KeyState.PENDING, action):,} to {mark}" for action, mark in WRITES.items()
+        ]
         has_work = self.plan.count(KeyState.PENDING) > 0
         yield f"Endpoints: {printable(','.join(self._endpoints))}"
         yield from self._headlines(", ".join(counts) if has_work else "nothing to do")
@@ -172,7 +174,8 @@ class PlanReport(ABC):
 
     def result_lines(self, revisions: Collection[int]) -> Iterator[str]:
         """Yield the summary of a run that has tried to write, and the command that undoes it."""
-        restored, pending = self.plan.count(KeyState.RESTORED), self.plan.count(KeyState.PENDING)
+        restored = self.plan.count(KeyState.RESTORED)
+        pending = self.plan.count(KeyState.PENDING)
         where = f", up to revision {max(revisions)}" if revisions else ""
         left = f" Not confirmed: {count_text(pending, 'key')}." if pending else ""
         amount = f"{count_text(restored, 'key')}, in {count_text(len(revisions), 'transaction')}"

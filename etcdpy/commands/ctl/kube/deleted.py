@@ -47,7 +47,8 @@ def deleted(arguments: Sequence[str], options: Options) -> None:
         (options.number("limit") < 0, "--limit must not be negative; 0 shows all deletions"),
     )
     check_problems(problems)
-    layout, limit = parse_layout(options), options.number("limit") or sys.maxsize
+    layout = parse_layout(options)
+    limit = options.number("limit") or sys.maxsize
     with closing(open_quiet_client(options)) as client, command_errors():
         client.printer.require_format("simple", "json")
         registry = Registry(client, layout)
@@ -101,7 +102,8 @@ def _is_shown(group: Group, options: Options, since_ns: int) -> bool:
 
 
 def _make_row(registry: Registry, group: Group, timeline: str) -> _Row:
-    subject, command = group.cause.subject, None
+    subject = group.cause.subject
+    command = None
     current = registry.read(subject.place)
     if current is None:
         state = "deleted"
@@ -116,7 +118,7 @@ def _make_row(registry: Registry, group: Group, timeline: str) -> _Row:
         if not (subject.encryption_key and subject.place.is_container):  # its mark is hidden
             flags.append(f"--deleted-at={group.cause.began}")
         command = kube_command(registry, "undelete", *subject.place.arguments, *flags)
-    dependents = Counter(one.kind for one in group.others if not is_bookkeeping(one))
+    dependents = Counter(other.kind for other in group.others if not is_bookkeeping(other))
     return _Row(group.cause, dependents, state, command)
 
 

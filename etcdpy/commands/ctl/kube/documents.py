@@ -35,7 +35,7 @@ class Document:
         return found if isinstance(found, list) else [found]
 
     def children(self, field: Field) -> list[Document]:
-        return [Document(one) for one in self.values(field) if isinstance(one, (bytes, dict))]
+        return [Document(value) for value in self.values(field) if isinstance(value, (bytes, dict))]
 
     def child(self, field: Field) -> Document:
         found = self.children(field)
@@ -44,9 +44,9 @@ class Document:
     def texts(self, field: Field) -> list[str]:
         # JSON can spell lone surrogates, which no output could encode.
         return [
-            (one if isinstance(one, bytes) else one.encode(errors="replace")).decode(errors="replace")
-            for one in self.values(field)
-            if isinstance(one, (bytes, str))
+            (value if isinstance(value, bytes) else value.encode(errors="replace")).decode(errors="replace")
+            for value in self.values(field)
+            if isinstance(value, (bytes, str))
         ]
 
     def text(self, field: Field) -> str:
@@ -61,14 +61,15 @@ class Document:
         return next((entry.text(("value", 2)) for entry in entries), "")
 
     def number(self, field: Field) -> int:
-        return next((one for one in self.values(field) if isinstance(one, int)), 0)
+        return next((value for value in self.values(field) if isinstance(value, int)), 0)
 
 
 def decode_value(value: bytes) -> tuple[str, str, Document]:
     """Return the API version, the kind and the object. Raises Malformed."""
     if value.startswith(PROTOBUF_MAGIC):
         envelope = Document(value[len(PROTOBUF_MAGIC) :])
-        head, body = envelope.child(("typeMeta", 1)), envelope.child(("raw", 2))
+        head = envelope.child(("typeMeta", 1))
+        body = envelope.child(("raw", 2))
     else:
         try:
             content = _decode_cbor(value, 0)[0] if value.startswith(CBOR_MAGIC) else json.loads(value)
@@ -76,13 +77,15 @@ def decode_value(value: bytes) -> tuple[str, str, Document]:
             raise Malformed from None
         if not isinstance(content, dict):
             raise Malformed
-        head = body = Document(content)
+        head = Document(content)
+        body = head
     return head.text(("apiVersion", 1)), head.text(("kind", 2)), body
 
 
 def _decode_protobuf(data: bytes) -> dict[int, list[bytes | int]]:
     fields: dict[int, list[bytes | int]] = {}
-    position, end = 0, len(data)
+    position = 0
+    end = len(data)
     try:
         while position < end:
             tag, start, position = read_field(data, position, end)

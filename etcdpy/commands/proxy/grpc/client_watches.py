@@ -185,7 +185,8 @@ class ClientWatches:
     def _await_progress(self, watchers: set[ClientWatch]) -> None:
         self._unreported = watchers
         for watcher in watchers:
-            watcher.awaits_progress, watcher.is_progress_due = True, False
+            watcher.awaits_progress = True
+            watcher.is_progress_due = False
         if watchers:
             self.joined.request_progress(watchers)
         else:
@@ -195,7 +196,8 @@ class ClientWatches:
         """Record that a watch has reported progress or ended. After the last watch, reply to the client."""
         if watcher in self._unreported:
             self._unreported.remove(watcher)
-            watcher.awaits_progress = watcher.is_progress_due = False
+            watcher.awaits_progress = False
+            watcher.is_progress_due = False
             if not self._unreported:
                 self._answer_progress()
 
@@ -205,12 +207,14 @@ class ClientWatches:
         Clients resume all their watches after that revision, so any other would lose or repeat events.
         """
         watchers = [watcher for watcher in self._watchers.values() if watcher.is_open]
-        newest = max((min(one.next_revision - 1, one.header.revision) for one in watchers), default=0)
+        newest = max(
+            (min(watcher.next_revision - 1, watcher.header.revision) for watcher in watchers), default=0
+        )
         if lagging := {watcher for watcher in watchers if watcher.header.revision < newest}:
             self._await_progress(lagging)
             return
         headers = (watcher.header for watcher in watchers)
-        header = min(headers, key=lambda one: one.revision, default=self.cluster.header)
+        header = min(headers, key=lambda candidate: candidate.revision, default=self.cluster.header)
         self.send(pb.WatchResponse(header=header, watch_id=INVALID_WATCH_ID))
         self._start_progress()
 
@@ -261,7 +265,8 @@ class ClientWatches:
                 self.joined.add(watcher)
 
     def _close(self) -> None:
-        watchers, self._watchers = list(self._watchers.values()), {}
+        watchers = list(self._watchers.values())
+        self._watchers = {}
         watchers += (request for request in self._queue if isinstance(request, ClientWatch))
         self._queue.clear()
         self._unreported = set()
@@ -288,9 +293,11 @@ class ClientWatch:
         self.next_revision = request.start_revision
         self.watch_id = request.watch_id
         self.header = pb.ResponseHeader()
-        self.is_accepted = self.is_open = False
+        self.is_accepted = False
+        self.is_open = False
         self.error: EtcdError | None = None
-        self.awaits_progress = self.is_progress_due = False
+        self.awaits_progress = False
+        self.is_progress_due = False
         self._has_missed_events = False
         self._watches = watches
         self._request = request

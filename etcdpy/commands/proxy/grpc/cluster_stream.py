@@ -51,8 +51,10 @@ class ClusterStream(WatchStream):
         self._is_requesting = False
         self._asked = asyncio.Event()
         self._answered = asyncio.Event()
-        self._requests = self._responses = 0
-        """The numbers of progress requests and responses since the stream was last opened."""
+        self._requests = 0
+        """The number of progress requests since the stream was last opened."""
+        self._responses = 0
+        """The number of responses to them."""
         self._earlier_requests: dict[WatchState, int] = {}
         """For each watch, the number of progress requests that were sent before its creation."""
 
@@ -96,7 +98,8 @@ class ClusterStream(WatchStream):
             await watch.changed.wait_for(lambda: watch.stage is Stage.ENDED, None)
 
     def on_open(self) -> None:
-        self._requests = self._responses = 0
+        self._requests = 0
+        self._responses = 0
         super().on_open()
 
     def on_response(self, response: pb.WatchResponse) -> None:

@@ -66,7 +66,8 @@ def describe_replay(catalog: Catalog, replay: Replay, extra_warnings: list[str])
     """Describe the chosen recovery target, with any warnings."""
     changes, warnings = _compare_accounts(replay)
     warnings += [*_warnings(catalog, replay), *extra_warnings]
-    mark, time = replay.mark, time_text(replay.mark.time_ns)
+    mark = replay.mark
+    time = time_text(replay.mark.time_ns)
     # The time may be later than the write: markers are written after a batch of entries or during catch-up.
     is_approximate = mark.is_approximate or mark.index != replay.index
     is_approximate |= replay.timeline.is_time_uncertain(mark.time_ns, mark.index)
@@ -107,8 +108,8 @@ def _compare_accounts(replay: Replay) -> tuple[list[str] | None, list[str]]:
 def _warnings(catalog: Catalog, replay: Replay) -> Iterator[str]:
     timeline = replay.timeline
     end = timeline.newest()
-    for one in catalog.timelines:
-        for error in one.problems.values():
+    for listed in catalog.timelines:
+        for error in listed.problems.values():
             # After a store error, another read of the same file may have succeeded.
             yield str(error) if isinstance(error, StoreError) else f"{error}; it was not used"
     yield from replay.time_warnings
@@ -119,7 +120,11 @@ def _warnings(catalog: Catalog, replay: Replay) -> Iterator[str]:
             "later entries have the same revision, such as lease grants or changes of users; "
             f"--index={end.index} includes them"
         )
-    if later := [one.id for one in catalog.timelines[catalog.timelines.index(timeline) + 1 :] if one.bases]:
+    if later := [
+        successor.id
+        for successor in catalog.timelines[catalog.timelines.index(timeline) + 1 :]
+        if successor.bases
+    ]:
         yield f"the archive has later timelines: {', '.join(later)}"
     start = timeline.timeline
     for parent in catalog.timelines:

@@ -53,7 +53,8 @@ def restore(arguments: Sequence[str], options: Options) -> None:
 
     A multi-member cluster needs all `EXPLICIT_FLAGS`. If any is missing, just print each member's command.
     """
-    url, moment = arguments[0], read_moment(options)
+    url = arguments[0]
+    moment = read_moment(options)
     is_alone = len(parse_initial_cluster(options.text("initial-cluster"))) <= 1
     if not is_alone and not EXPLICIT_FLAGS.issubset(options.given):
         _demand_explicit_flags(url, moment, options)
@@ -67,9 +68,9 @@ def restore(arguments: Sequence[str], options: Options) -> None:
             revision = _new_revision(catalog, options, replay.revision, [timeline])
             cluster = _new_cluster(options, replay, revision, is_alone=is_alone)
             # Other members of the restored cluster may already be running and writing a new timeline.
-            own = [one for one in catalog.timelines if one.timeline.cluster_id == cluster.id]
+            own = [listed for listed in catalog.timelines if listed.timeline.cluster_id == cluster.id]
             _check_above(catalog, replay.revision, revision, set(catalog.timelines).difference(own))
-            outcome = describe_replay(catalog, replay, [_repetition_warning(one) for one in own])
+            outcome = describe_replay(catalog, replay, [_repetition_warning(listed) for listed in own])
             with data_of(replay.state.backend, backup_notes(replay)) as data:
                 write_new_member(data, staging, cluster, revision)
             bump = revision - replay.revision
@@ -152,7 +153,8 @@ def backup_notes(replay: Replay) -> list[tuple[bytes, bytes]]:
     """Return the rows that record the parent timeline, its encryption and its retention."""
     timeline = replay.timeline
     retention_s = recorded_retention_s(timeline.log.last_header(), timeline.bases[-1])
-    origin, settings = Origin(timeline.id, replay.index), Settings(bool(recipients_of(replay)), retention_s)
+    origin = Origin(timeline.id, replay.index)
+    settings = Settings(bool(recipients_of(replay)), retention_s)
     return [(ORIGIN_KEY, origin.encode()), (SETTINGS_KEY, settings.encode())]
 
 

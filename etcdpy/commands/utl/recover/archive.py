@@ -68,8 +68,8 @@ class ArchiveSource(Source):
             timeline = self.choice.choose(read_timeline_id(options), replaced)
         self._timeline = timeline
         if options.number("bump-revision") < REVISION_MARGIN // 2:
-            for one in self._catalog.timelines:
-                one.log.scan()  # an overlapping segment may end later; the default margin covers that
+            for listed in self._catalog.timelines:
+                listed.log.scan()  # an overlapping segment may end later; the default margin covers that
         damage = ""
         try:
             base = timeline.choose().base
@@ -122,7 +122,8 @@ class ArchiveSource(Source):
         return self._catalog.highest_revision()
 
     def read_entries(self, windows: Sequence[range]) -> Mapping[int, Fingerprint]:
-        log, found = self._timeline.log, {}
+        log = self._timeline.log
+        found = {}
         for window in windows:
             index = window.start
             while index < window.stop:
@@ -213,10 +214,15 @@ class ArchiveSource(Source):
 
     def _named_entries(self) -> dict[int, Fingerprint]:
         """Return the entries that the metadata describes. No segment may contain them."""
-        timeline, start = self._timeline, self._timeline.timeline
+        timeline = self._timeline
+        start = self._timeline.timeline
         points = [(start.start_index, start.start_term, start.anchor)]
         points += [(base.index, base.term, base.anchor) for base in timeline.bases]
         if (header := timeline.log.last_header()) is not None:
             points.append((header.last_index, header.last_term, header.anchor))
         terms = {index: Fingerprint(term) for index, term, _ in points if index and term}
-        return terms | {one.index: Fingerprint(one.term, anchor=one.digest) for _, _, one in points if one}
+        return terms | {
+            position.index: Fingerprint(position.term, anchor=position.digest)
+            for _, _, position in points
+            if position
+        }

@@ -145,10 +145,12 @@ def read_cluster(
     options: Options, directories: Sequence[DirectorySource], replaced: Replaced | None
 ) -> Cluster:
     """Return the new cluster. Its member defaults to that of the replaced or the first directory."""
-    name, urls = options.text("name"), options.text("initial-advertise-peer-urls")
+    name = options.text("name")
+    urls = options.text("initial-advertise-peer-urls")
     if options.text("initial-cluster"):
         ((listed_name, listed_urls),) = parse_initial_cluster(options.text("initial-cluster")).items()
-        name, urls = name or listed_name, urls or ",".join(listed_urls)
+        name = name or listed_name
+        urls = urls or ",".join(listed_urls)
     if replaced is None:
         place = directories[0].facts.name if directories else ""
         own_ids = [directory.facts.member_id for directory in directories[:1]]
@@ -165,7 +167,8 @@ def read_cluster(
         urls = urls or ",".join(member.peer_urls)
     if place and not (name and urls):
         raise _bad(f"{place} does not name its member: pass --name and --initial-advertise-peer-urls")
-    name, urls = name or "default", urls or "http://localhost:2380"
+    name = name or "default"
+    urls = urls or "http://localhost:2380"
     values = {
         "name": name,
         "initial-advertise-peer-urls": urls,
@@ -214,7 +217,11 @@ def _check_form(names: Sequence[str], options: Options) -> None:
 def _read_wal_dirs(directories: Sequence[str], options: Options) -> dict[str, str]:
     wal_dirs = {}
     for value in options.texts("from-wal-dir"):
-        name = max((one for one in directories if value.startswith(f"{one}=")), key=len, default=None)
+        name = max(
+            (directory_name for directory_name in directories if value.startswith(f"{directory_name}=")),
+            key=len,
+            default=None,
+        )
         if name is None and len(directories) != 1:
             raise _bad(
                 f"--from-wal-dir={value} must name one of the directories: --from-wal-dir=SOURCE=WAL-DIR"
@@ -224,7 +231,8 @@ def _read_wal_dirs(directories: Sequence[str], options: Options) -> dict[str, st
 
 
 def _find_layout(name: str, wal_dir: str, options: Options) -> Layout:
-    path, layout = Path(name), resolve_layout(name, wal_dir)
+    path = Path(name)
+    layout = resolve_layout(name, wal_dir)
     if not (path / "member").exists() and ((path / "snap").is_dir() or (path / "wal").is_dir()):
         layout = MemberLayout(path, Path(wal_dir) if wal_dir else path / "wal")
     if options.is_set("in-place") and not wal_dir:

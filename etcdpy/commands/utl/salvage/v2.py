@@ -32,7 +32,8 @@ def rebuild_v2(tables: Mapping[Bucket, SmallTable], log: Log, position: int, rep
     store = tables[Bucket.V2]
     if not _is_membership_readable(tables):
         for bucket in _MEMBERSHIP:
-            tables[bucket].rows, tables[bucket].is_intact = {}, False
+            tables[bucket].rows = {}
+            tables[bucket].is_intact = False
     if store.digest is None and store.is_intact:
         store.is_intact = _is_v2_readable(store.rows)
     damaged = [bucket for bucket in (*_MEMBERSHIP, Bucket.V2) if not tables[bucket].is_intact]
@@ -40,13 +41,15 @@ def rebuild_v2(tables: Mapping[Bucket, SmallTable], log: Log, position: int, rep
         return position
     memory = MemoryBuckets()
     # The snapshot of a restore has no v2 keys, even if the database has.
-    snapshots = [one for one in log.snapshots if one.metadata.term > BOOTSTRAP_TERM]
-    earlier = next((one for one in snapshots if one.metadata.index <= position), None)
+    snapshots = [snapshot for snapshot in log.snapshots if snapshot.metadata.term > BOOTSTRAP_TERM]
+    earlier = next((snapshot for snapshot in snapshots if snapshot.metadata.index <= position), None)
     start = 0 if earlier is None else earlier.metadata.index
     has_base = earlier is not None or log.starts_empty
     is_exact = has_base and log.covers(start, position)
     if not has_base and snapshots and Bucket.V2 in damaged:
-        earlier, start, is_exact = snapshots[0], snapshots[0].metadata.index, True
+        earlier = snapshots[0]
+        start = snapshots[0].metadata.index
+        is_exact = True
     replay_into(memory, earlier, log.entries(start, position))
     for bucket in damaged:
         if is_exact or bucket is not Bucket.V2:

@@ -36,7 +36,8 @@ class Audit:
 
     def reset(self) -> None:
         """Discard the recorded damage and the progress of the checks, and make the next check due."""
-        limits, member = self._environment.limits, self._member
+        limits = self._environment.limits
+        member = self._member
         self._checks = Checks(
             self._environment.archive,
             limits.read_requests_max,
@@ -44,7 +45,8 @@ class Audit:
             lambda: member.is_stopped,
         )
         self.damage: Damage | None = None
-        self.damaged_at, self._due_at = math.inf, -math.inf
+        self.damaged_at = math.inf
+        self._due_at = -math.inf
         self._is_lasting = False
 
     @property
@@ -63,7 +65,8 @@ class Audit:
         """Record a damaged file."""
         self._report.damage_found(damage)
         if self.damage is None or self.damage.index < damage.index:
-            self.damage, self.damaged_at = damage, min(self.damaged_at, self._member.clock())
+            self.damage = damage
+            self.damaged_at = min(self.damaged_at, self._member.clock())
 
     def base_found(self, survey: Survey) -> None:
         if self.damage is None or survey.base is None:
