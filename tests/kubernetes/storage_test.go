@@ -3,18 +3,21 @@ package kubernetes
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"reflect"
 	"runtime"
 	"strings"
 	"testing"
 
+	apiruntime "k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apiserver/pkg/features"
 	"k8s.io/apiserver/pkg/storage"
 	"k8s.io/apiserver/pkg/storage/etcd3"
 	storagefeature "k8s.io/apiserver/pkg/storage/feature"
 	storagetesting "k8s.io/apiserver/pkg/storage/testing"
+	"k8s.io/apiserver/pkg/storage/testing/correctness"
 	"k8s.io/apiserver/pkg/storage/value"
 	utilfeature "k8s.io/apiserver/pkg/util/feature"
 	featuregatetesting "k8s.io/component-base/featuregate/testing"
@@ -29,7 +32,6 @@ func TestObjects(t *testing.T) {
 		storagetesting.RunTestDeleteWithSuggestion,
 		storagetesting.RunTestDeleteWithSuggestionAndConflict,
 		storagetesting.RunTestDeleteWithSuggestionOfDeletedObject,
-		storagetesting.RunTestGet,
 		storagetesting.RunTestGuaranteedUpdateWithConflict,
 		storagetesting.RunTestGuaranteedUpdateWithSuggestionAndConflict,
 		storagetesting.RunTestGuaranteedUpdateWithTTL,
@@ -42,6 +44,20 @@ func TestObjects(t *testing.T) {
 	)
 	run(t, "Create", func(t *testing.T, s *store) {
 		storagetesting.RunTestCreate(t.Context(), t, s, s.checkStored)
+	})
+	// This test expects an error that names a key without a prefix.
+	t.Run("Get", func(t *testing.T) {
+		s := newStore(t, "")
+		storagetesting.RunTestGet(t.Context(), t, s, s.increaseRevision)
+	})
+	run(t, "UpdateOnce", func(t *testing.T, s *store) {
+		storagetesting.RunTestUpdateOnce(t.Context(), t, s, s.prefix, newCodec())
+	})
+	run(t, "DeleteOnce", func(t *testing.T, s *store) {
+		storagetesting.RunTestDeleteOnce(t.Context(), t, s, s.prefix, newCodec())
+	})
+	run(t, "OptimisticConcurrency", func(t *testing.T, s *store) {
+		storagetesting.RunTestOptimisticConcurrency(t.Context(), t, s, false, s.recorder)
 	})
 	run(t, "GuaranteedUpdate", func(t *testing.T, s *store) {
 		storagetesting.RunTestGuaranteedUpdate(t.Context(), t, s, s.checkStored)
@@ -65,6 +81,19 @@ func TestWatch(t *testing.T) { withAndWithoutRangeStream(t, testWatch) }
 
 // TestCompaction compacts revisions from which TestWatch would watch on the same server.
 func TestCompaction(t *testing.T) { withAndWithoutRangeStream(t, testCompaction) }
+
+// TestCorrectness compares the store with Kubernetes' model, which starts at revision 1. It needs a new server.
+func TestCorrectness(t *testing.T) {
+	s := newStore(t, "")
+	key := func(pod apiruntime.Object) (string, error) { return storage.NamespaceKeyFunc("/pods/", pod) }
+	correctness.RunTestCorrectness(t.Context(), t, s, s.prefix, key, s.compact)
+}
+
+// TestWatchResync checks watches that are open during compactions.
+func TestWatchResync(t *testing.T) {
+	s := newStore(t, "")
+	storagetesting.RunTestWatchResync(t.Context(), t, s, false, false, s.compact, nil, nil)
+}
 
 // withAndWithoutRangeStream runs tests that read lists page by page, and again with RangeStream.
 func withAndWithoutRangeStream(t *testing.T, test func(*testing.T)) {
@@ -130,7 +159,6 @@ func testWatch(t *testing.T) {
 		storagetesting.RunTestNamespaceScopedWatch,
 		storagetesting.RunTestWatch,
 		storagetesting.RunTestWatchContextCancel,
-		storagetesting.RunTestWatchDeleteEventObjectHaveLatestRV,
 		storagetesting.RunTestWatchFromNonZero,
 		storagetesting.RunTestWatchInitializationSignal,
 		storagetesting.RunTestWatcherTimeout,
@@ -138,6 +166,25 @@ func testWatch(t *testing.T) {
 		storagetesting.RunWatchSemanticInitialEventsExtended,
 		storagetesting.RunWatchSemantics,
 	)
+	run(t, "WatchDeleteEventObjectHaveLatestRV", func(t *testing.T, s *store) {
+		storagetesting.RunTestWatchDeleteEventObjectHaveLatestRV(t.Context(), t, s, true, false, nil)
+	})
+	for _, namespaced := range []bool{false, true} {
+		run(t, fmt.Sprintf("WatchWithoutPrevKV,namespaced=%t", namespaced), func(t *testing.T, s *store) {
+			s.reverseKey = storagetesting.PodReverseKeyFunc("/pods", namespaced)
+			storagetesting.RunTestWatchDeleteEventObjectHaveLatestRV(t.Context(), t, s, namespaced, true, nil)
+		})
+	}
+	run(t, "WatchWithoutPrevKVReverseError", func(t *testing.T, s *store) {
+		failure := errors.New("the key has no name")
+		s.reverseKey = func(string) (string, string, error) { return "", "", failure }
+		storagetesting.RunTestWatchWithoutPrevKVReverseError(t.Context(), t, s, failure)
+	})
+	// This test counts its pods under all prefixes, and leaves one behind. Both runs share a prefix, so the second deletes it.
+	t.Run("WatchMultiKeyTransaction", func(t *testing.T) {
+		s := newStore(t, "")
+		storagetesting.RunTestWatchMultiKeyTransaction(t.Context(), t, s, s.client)
+	})
 	run(t, "WatchError", func(t *testing.T, s *store) {
 		storagetesting.RunTestWatchError(t.Context(), t, s)
 	})

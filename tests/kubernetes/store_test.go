@@ -31,6 +31,9 @@ type store struct {
 	client      *clientv3.Client
 	prefix      string
 	transformer *replaceable
+	recorder    *storagetesting.KubernetesRecorder
+	// reverseKey returns the name and the namespace in a key. A watch without previous values needs it for deletions.
+	reverseKey storage.ReverseKeyFunc
 }
 
 // replaceable is a transformer that tests can replace, because the store does not export its own.
@@ -51,17 +54,27 @@ func newStore(t *testing.T, prefix string) *store {
 		t.Fatal(err)
 	}
 
+	recorder := storagetesting.NewKubernetesRecorder(client.Kubernetes)
+	client.Kubernetes = recorder
 	compactor := etcd3.NewCompactor(client.Client, 0, clock.RealClock{}, nil)
 	t.Cleanup(compactor.Stop)
 	leases := etcd3.NewDefaultLeaseManagerConfig()
 	leases.ReuseDurationSeconds = 1 // Otherwise a key with a TTL of one second lives for a minute.
 	transformer := &replaceable{storagetesting.NewPrefixTransformer([]byte("prefix!"), false)}
+	s := &store{
+		client:      client.Client,
+		prefix:      prefix,
+		transformer: transformer,
+		recorder:    recorder,
+		reverseKey:  storagetesting.PodReverseKeyFunc("/pods", true),
+	}
 	codec := newCodec()
 	versioner := storage.APIObjectVersioner{}
 	created, err := etcd3.New(
 		client, compactor, codec,
 		func() runtime.Object { return &example.Pod{} },
 		func() runtime.Object { return &example.PodList{} },
+		func(key string) (string, string, error) { return s.reverseKey(key) },
 		prefix, "/pods/", schema.GroupResource{Resource: "pods"},
 		transformer, leases, etcd3.NewDefaultDecoder(codec, versioner), versioner,
 	)
@@ -69,7 +82,8 @@ func newStore(t *testing.T, prefix string) *store {
 		t.Fatal(err)
 	}
 	t.Cleanup(created.Close)
-	return &store{created, client.Client, prefix, transformer}
+	s.Interface = created
+	return s
 }
 
 func newCodec() runtime.Codec {
@@ -94,6 +108,9 @@ func (s *store) UpdatePrefixTransformer(modify storagetesting.PrefixTransformerM
 		return modify(&changed)
 	})
 }
+
+// UnderlyingStorage implements storagetesting.InterfaceWithPrefixTransformer.
+func (s *store) UnderlyingStorage() storage.Interface { return s.Interface }
 
 // setUnreadable makes all stored objects unreadable, or readable again.
 func (s *store) setUnreadable(unreadable bool) {

@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 
 # The tests wait for progress notifications of watches. By default they are sent every ten minutes.
 PROGRESS = "--watch-progress-notify-interval=1s"
+# TestWatchResync also has scenarios for the API server's watch cache. On etcd it skips them with these words.
+ONLY_FOR_CACHE = "scenario not supported"
 GO_TESTS = re.findall(r"^func (Test\w+)", (KUBERNETES_MODULE / "storage_test.go").read_text(), re.MULTILINE)
 
 pytestmark = [
@@ -67,7 +69,10 @@ def test_kubernetes_storage_test_passes(
     with server(candidate, tmp_path) as endpoint:
         results, output = run_go_test(program, name, ETCD_URL=f"http://{endpoint}")
         metrics = scrape(endpoint)
-    failed = [each for each, result in results.items() if result != "pass"]
+    excused = {
+        test for test, result in results.items() if result == "skip" and ONLY_FOR_CACHE in output[test]
+    }
+    failed = [test for test, result in results.items() if result != "pass" and test not in excused]
     assert not failed, "\n".join(f"{each}: {results[each]}\n{output[each]}" for each in failed)
     assert name in results, output
 
