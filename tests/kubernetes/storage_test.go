@@ -92,7 +92,7 @@ func TestCorrectness(t *testing.T) {
 // TestWatchResync checks watches that are open during compactions.
 func TestWatchResync(t *testing.T) {
 	s := newStore(t, "")
-	storagetesting.RunTestWatchResync(t.Context(), t, s, false, false, s.compact, nil, nil)
+	storagetesting.RunTestWatchResync(t.Context(), t, &watchesFirst{Interface: s}, false, false, s.compact, nil, nil)
 }
 
 // withAndWithoutRangeStream runs tests that read lists page by page, and again with RangeStream.

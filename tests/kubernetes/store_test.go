@@ -56,6 +56,7 @@ func newStore(t *testing.T, prefix string) *store {
 
 	recorder := storagetesting.NewKubernetesRecorder(client.Kubernetes)
 	client.Kubernetes = recorder
+	client.Watcher = reportingWatcher{client.Watcher}
 	compactor := etcd3.NewCompactor(client.Client, 0, clock.RealClock{}, nil)
 	t.Cleanup(compactor.Stop)
 	leases := etcd3.NewDefaultLeaseManagerConfig()
