@@ -59,9 +59,7 @@ class Findings:
 
 def report(settings: Config | ConfigError, messages: Sequence[DeferredLog]) -> bool:
     """Print any problems with the settings, including a load error. Return whether the settings are valid."""
-    found = Findings(
-        [_line(message.message, message.fields) for message in messages if message.level == "warn"]
-    )
+    found = Findings([_line(record.message, record.fields) for record in messages if record.level == "warn"])
     if isinstance(settings, ConfigError):
         found.errors.append(_error_line(settings))
     else:

@@ -199,8 +199,8 @@ class BaseQueueItem(UniqueEntry):
             claim.check_key(entry)
             return False
         claim.check()
-        self.value = item.value
         self.id = delivery.id.decode()
+        self.value = item.value
         self.deliveries = delivery.count
         self._turn_revision = owner.create_revision
         if not claim.is_write_uncertain:

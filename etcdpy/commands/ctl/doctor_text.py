@@ -40,10 +40,10 @@ def _cells(row: MemberRow) -> list[str]:
 
 def _findings(report: Report, program: Program) -> Iterator[str]:
     groups: defaultdict[tuple[str, str, str], list[Finding]] = defaultdict(list)
-    for reported in report.findings:
+    for finding in report.findings:
         groups[
-            f"{reported.level.name} {reported.code}", reported.advice, program.command(reported, report)
-        ].append(reported)
+            f"{finding.level.name} {finding.code}", finding.advice, program.command(finding, report)
+        ].append(finding)
     for (heading, advice, command), findings in groups.items():
         yield _paragraph(f"{heading}: {' '.join(finding.text for finding in findings)}", "    ")
         reference = f"See {page_of(findings[0].code)}"

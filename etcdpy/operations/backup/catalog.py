@@ -291,7 +291,9 @@ class TimelineCatalog:
         for base in self.bases:
             if not spans or spans[-1].last.index < base.index:
                 last = self.log.reach(base.mark)
-                last = next((base.mark for base in self.bases if base.index == last.index), last)
+                last = next(
+                    (last_base.mark for last_base in self.bases if last_base.index == last.index), last
+                )
                 spans.append(Span(base.mark, last, self._end_reason(last.index)))
         return spans
 

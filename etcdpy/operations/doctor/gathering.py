@@ -256,7 +256,7 @@ class _Examination:
 
     def _inspect_all_peer_ports(self, listed: Sequence[pb.Member]) -> dict[int, dict[str, TlsPort | None]]:
         ports = threads.map_at_once(self._inspect_peer_ports, listed)
-        return {member.ID: port for member, port in zip(listed, ports, strict=True)}
+        return {member.ID: member_ports for member, member_ports in zip(listed, ports, strict=True)}
 
     def _inspect_peer_ports(self, member: pb.Member) -> dict[str, TlsPort | None]:
         """Read the certificates of a member's peer ports, without presenting the client's certificate."""

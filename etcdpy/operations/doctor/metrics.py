@@ -45,9 +45,9 @@ _ESCAPE: Final = re.compile(r"\\(.)")
 def parse_metrics(text: str) -> Metrics:
     """Parse Prometheus' text format. Raises ValueError if the metrics do not come from a member."""
     series: defaultdict[str, Series] = defaultdict(list)
-    for name, labels, number in _SERIES.findall(text):
+    for name, label_text, number in _SERIES.findall(text):
         if math.isfinite(float(number)):
-            series[name].append((_parse_labels(labels), float(number)))
+            series[name].append((_parse_labels(label_text), float(number)))
 
     def value(name: str) -> float:
         return series[name][0][1] if series[name] else 0.0

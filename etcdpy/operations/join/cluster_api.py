@@ -151,7 +151,7 @@ class ClusterApi:
         """Return the database size and quota of each member that responds to both MemberList and Status."""
         urls = {listing.member_id: listing.url for listing in listings if listing.view is not None}
         found = await asyncio.gather(*map(self._read_space_at, urls.values()))
-        return tuple(response for response in found if response is not None)
+        return tuple(disk_use for disk_use in found if disk_use is not None)
 
     async def _read_space_at(self, url: str) -> DiskUse | None:
         try:

@@ -171,7 +171,7 @@ class Comparison:
         """Stop waiting for peers that have gone. A scan has a long timeout, because it may be large."""
         gatherings, self._gatherings = self._gatherings, []
         for gathering in gatherings:
-            for peer in [member_id for member_id in gathering.left if member_id not in connected]:
+            for peer in [awaited for awaited in gathering.left if awaited not in connected]:
                 gathering.end(peer)
         self._gatherings += [gathering for gathering in gatherings if gathering.left]
 

@@ -149,13 +149,16 @@ def _agreed_index(reports: Mapping[int, Report], first: int, second: int) -> int
         return -1
     pairs = ((first, second), (second, first))
     return max(
-        reports[member_id].agreed.get(other, -1) if member_id in reports else -1 for member_id, other in pairs
+        reports[member_id].agreed.get(other_id, -1) if member_id in reports else -1
+        for member_id, other_id in pairs
     )
 
 
 def _differ(reports: Mapping[int, Report], first: int, second: int) -> bool:
     pairs = ((first, second), (second, first))
-    return any(member_id in reports and other in reports[member_id].opponents for member_id, other in pairs)
+    return any(
+        member_id in reports and other_id in reports[member_id].opponents for member_id, other_id in pairs
+    )
 
 
 def _is_majority(member_ids: Collection[int], voters: Collection[int]) -> bool:

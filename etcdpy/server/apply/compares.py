@@ -153,8 +153,8 @@ class RangeCompares:
                         yield reader.rows_max if is_full else max(reader.rows, len(rows))
                 finally:
                     reader.close()
-        for name, compare in self._compares.items():
-            if not compare.has_keys and not compare.holds_if_empty:
+        for name, finished in self._compares.items():
+            if not finished.has_keys and not finished.holds_if_empty:
                 self._failed.add(name)
 
 

@@ -184,7 +184,7 @@ class Firewall:
         The rule is added to a temporary chain to obtain its listed form, which is then compared with the
         chain's listing.
         """
-        listed = [listed.rule for listed in self.rules(chain)]
+        listed = [counted.rule for counted in self.rules(chain)]
         temporary = f"check-{os.getpid()}-{threading.get_native_id()}"
         self.clear_chain(temporary)
         try:

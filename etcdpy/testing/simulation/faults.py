@@ -84,7 +84,12 @@ class Faults:
         apart = self._maybe_with_replica(self.victim().id)
         if self._size > 3 and rng.random() < 0.5:
             apart.add(rng.choice(ids))
-        pairs = [(sender, other) for sender in ids for other in ids if (sender in apart) != (other in apart)]
+        pairs = [
+            (sender, receiver)
+            for sender in ids
+            for receiver in ids
+            if (sender in apart) != (receiver in apart)
+        ]
         draw = rng.random()
         if draw < 0.25:
             pairs = [pair for pair in pairs if pair[0] in apart]
@@ -93,7 +98,7 @@ class Faults:
         elif draw < 0.6:
             pairs = rng.sample(pairs, len(pairs) // 2)
         network.cut(pairs, rng.choice((Cut.DROP, Cut.NO_ROUTE)))
-        self._world.trace("partition", [f"{sender:x}>{other:x}" for sender, other in pairs])
+        self._world.trace("partition", [f"{sender:x}>{receiver:x}" for sender, receiver in pairs])
         self._clock.later(6 * rng.random(), self._heal)
 
     def _maybe_with_replica(self, victim_id: int) -> set[int]:

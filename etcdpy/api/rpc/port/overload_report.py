@@ -89,13 +89,13 @@ class OverloadReport:
         named = [_describe(client, waiting[client]) for client in slowed[:NAMED_CLIENTS_MAX]]
         self._shared.slowed = named
         if named and self._is_due(None):
-            for reported in named:
+            for slowed_client in named:
                 fields = {
-                    "remote-addr": reported.address,
-                    "user": reported.user,
-                    "waiting-calls": dict(reported.calls),
+                    "remote-addr": slowed_client.address,
+                    "user": slowed_client.user,
+                    "waiting-calls": dict(slowed_client.calls),
                 }
-                sizes = {"response-bytes": reported.response_bytes, "slowed-clients": self._slowed_count}
+                sizes = {"response-bytes": slowed_client.response_bytes, "slowed-clients": self._slowed_count}
                 self._log.warn("slowing down a client", **fields, **sizes)
 
     def _is_due(self, topic: Reason | Delay | None) -> bool:

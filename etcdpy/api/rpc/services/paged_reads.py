@@ -281,7 +281,7 @@ class LargeResponse(PagedRead):
         applied: str = "",
         size: int = 0,
     ) -> None:
-        readers = [paged_range.reader for paged_range in ranges]
+        readers = [open_range.reader for open_range in ranges]
         super().__init__(member, call, readers, on_read, may_wait=not applied, size=size)
         self._applied = applied
         self._is_sending = False
@@ -296,11 +296,11 @@ class LargeResponse(PagedRead):
             self._collected_bytes = READ_BYTES
             self._client.reserve(READ_BYTES)
         self._collected_keys = 0
-        self._measured = [MeasuredRange(paged_range.reader) for paged_range in ranges]
+        self._measured = [MeasuredRange(open_range.reader) for open_range in ranges]
         self._unmeasured: deque[MeasuredRange] = deque(self._measured)
-        for measured, paged_range in zip(self._measured, ranges, strict=True):
-            self._add(measured, paged_range.kvs)
-            paged_range.kvs.clear()
+        for measured, open_range in zip(self._measured, ranges, strict=True):
+            self._add(measured, open_range.kvs)
+            open_range.kvs.clear()
         self._schedule(self._measure_next)
 
     def _close(self) -> None:
@@ -466,7 +466,7 @@ def send_txn_response(
         return
 
     def make_parts(ranges: Sequence[MeasuredRange]) -> list[Part]:
-        revisions = [paged_range.revision for paged_range in response.ranges]
+        revisions = [open_range.revision for open_range in response.ranges]
         return _txn_parts(response.response, zip(revisions, ranges, strict=True))[0]
 
     ranges = response.ranges

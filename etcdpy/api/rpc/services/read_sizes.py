@@ -65,7 +65,7 @@ def estimate_response(response: TxnResponse | LargeTxnResponse) -> int:
         return response.ByteSize()
     ranges = response.ranges
     sizes = [
-        paged_range.reader.estimate_size(paged_range.kvs) for paged_range in ranges[:: _stride(len(ranges))]
+        open_range.reader.estimate_size(open_range.kvs) for open_range in ranges[:: _stride(len(ranges))]
     ]
     return response.response.ByteSize() + sum(sizes) * len(ranges) // len(sizes)
 

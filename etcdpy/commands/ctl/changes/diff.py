@@ -65,8 +65,8 @@ def _hunks(old: list[str], new: list[str]) -> Iterator[str]:
 def _count_skipped(old: Iterable[str], new: Iterable[str]) -> int:
     """Return the number of equal first lines that are not needed as context."""
     equal = 0
-    for old_line, other in zip(old, new, strict=False):
-        if old_line != other:
+    for old_line, new_line in zip(old, new, strict=False):
+        if old_line != new_line:
             break
         equal += 1
     return max(equal - CONTEXT_LINES, 0)

@@ -143,15 +143,14 @@ def group_deletions(deletions: Sequence[Deletion]) -> list[Group]:
             index[deletion.subject.uid].append(deletion)
     causes: dict[Deletion, Deletion] = {}
 
-    def first_cause(deletion: Deletion) -> Deletion:
-        while deletion in causes:
-            deletion = causes[deletion]
-        return deletion
+    def first_cause(current: Deletion) -> Deletion:
+        while current in causes:
+            current = causes[current]
+        return current
 
     for deletion in reversed(deletions):
-        if (cause := _find_cause(deletion, index)) and first_cause(
-            cause
-        ) is not deletion:  # owners can form a cycle
+        # Owners can form a cycle, so a deletion may be its own first cause.
+        if (cause := _find_cause(deletion, index)) and first_cause(cause) is not deletion:
             causes[deletion] = first_cause(cause)
     groups = {deletion: Group(deletion) for deletion in deletions if deletion not in causes}
     for deletion in causes:

@@ -222,7 +222,5 @@ class ArchiveSource(Source):
             points.append((header.last_index, header.last_term, header.anchor))
         terms = {index: Fingerprint(term) for index, term, _ in points if index and term}
         return terms | {
-            position.index: Fingerprint(position.term, anchor=position.digest)
-            for _, _, position in points
-            if position
+            anchor.index: Fingerprint(anchor.term, anchor=anchor.digest) for _, _, anchor in points if anchor
         }

@@ -67,10 +67,10 @@ def failures_survived(
 
     def survived(*, if_unknown: bool) -> int:
         neighbours: dict[int, set[int]] = {voter.id: set() for voter in voters}
-        for (member_id, other), is_up in links.items():
+        for (member_id, other_id), is_up in links.items():
             if is_up or (is_up is None and if_unknown):
-                neighbours[member_id].add(other)
-                neighbours[other].add(member_id)
+                neighbours[member_id].add(other_id)
+                neighbours[other_id].add(member_id)
         for count in range(1, FAILURES_MAX + 1):
             rests = [neighbours.keys() - set(failed) for failed in combinations(neighbours, count)]
             if not rests or not all(_can_write(rest, neighbours, leader_id, majority) for rest in rests):

@@ -129,8 +129,8 @@ def check_clocks(seen: Observations) -> Iterator[Finding | Unchecked]:
             yield Unchecked("clock", "its responses have no date", member.label)
     if not clocks:
         return
-    ahead_s, _, first = max(clocks, key=lambda clock: clock[0])
-    _, behind_s, last = min(clocks, key=lambda clock: clock[1])
+    ahead_s, _, first = max(clocks, key=lambda bounds: bounds[0])
+    _, behind_s, last = min(clocks, key=lambda bounds: bounds[1])
     remedy = "Synchronize the clocks with NTP. Certificates, tokens and the order of logs depend on them."
     if ahead_s - behind_s > DRIFT_S_MAX:
         text = f"The clock of {first.label} is {span_text(ahead_s - behind_s)} ahead of that of {last.label}."
