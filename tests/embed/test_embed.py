@@ -235,7 +235,7 @@ def test_client_library_with_the_same_messages_can_be_imported() -> None:
 
 @pytest.mark.patches
 def test_a_stopping_member_sends_the_events_of_a_pause(monkeypatch) -> None:
-    monkeypatch.setattr(watch_pauses, "PAUSE_S_PER_RESPONSE", 600)
+    monkeypatch.setattr(watch_pauses, "SEND_S_PER_RESPONSE", 600)
     sink = RecordingSink()
 
     async def scenario() -> None:
