@@ -156,6 +156,7 @@ memory._memory_at_start = lambda: int(sys.argv[1])
 from etcdpy.operations.audit.recorder import ADMIN_CHANGE_QUEUE_BYTES_MAX
 from etcdpy.operations.backup.archiver.environment import ArchiverLimits
 limits = ArchiverLimits()
+assert limits.unmarked_bytes_max == 32 << 20
 print(limits.segment_bytes, limits.memory_bytes_max, ADMIN_CHANGE_QUEUE_BYTES_MAX, limits.notes_max)
 """
 

@@ -442,8 +442,7 @@ class WatchHub:
         """Move all collected events to the outbox."""
         if self._pending:
             for group, pending in self._pending.items():
-                pending.watchers = tuple(group.watchers)
-                self._outbox.append(pending)
+                self._add_to_outbox(group, pending)
             self._pending = {}
 
     def _close_group_of(self, watcher: Watcher) -> None:
@@ -452,8 +451,11 @@ class WatchHub:
             self._close_group(group)
 
     def _close_group(self, group: WatcherGroup) -> None:
-        pending = self._pending.pop(group)
-        pending.watchers = tuple(group.watchers)
+        self._add_to_outbox(group, self._pending.pop(group))
+
+    def _add_to_outbox(self, group: WatcherGroup, pending: _PendingEvents) -> None:
+        needs_steps = len(group.watchers) > self._rows_max
+        pending.watchers = group.list_by_connection() if needs_steps else tuple(group.watchers)
         self._outbox.append(pending)
 
     def _send_some(self) -> None:

@@ -17,28 +17,41 @@ from typing import TYPE_CHECKING
 from etcdpy.state.mvcc.interval_tree import OPEN_END, IntervalTree
 
 if TYPE_CHECKING:
-    from etcdpy.state.mvcc.watcher import GroupKey, Watcher
+    from etcdpy.state.mvcc.watcher import GroupKey, WatchConnection, Watcher
 
 
 class WatcherGroup:
     """Watchers that receive the same events in the same form, in order of arrival.
 
-    `due_at` and `is_queued` belong to `watch_pauses.Pauses`.
+    `due_at` and `is_queued` belong to `watch_pauses.Pauses`. `recipients` caches `list_by_connection`.
     """
 
-    __slots__ = ("due_at", "filters", "is_crowded", "is_queued", "prev_kv", "watchers")
+    __slots__ = ("due_at", "filters", "is_crowded", "is_queued", "prev_kv", "recipients", "watchers")
 
     def __init__(self, prev_kv: bool, filters: int, is_crowded: bool) -> None:
         self.prev_kv = prev_kv
         self.filters = filters
         self.is_crowded = is_crowded
         self.watchers: dict[Watcher, None] = {}
+        self.recipients: tuple[Watcher, ...] | None = None
         self.due_at = 0.0
         self.is_queued = False
 
     def accepts(self, event_type: int) -> bool:
         """Whether events of this type pass the filters."""
         return not self.filters >> event_type & 1
+
+    def list_by_connection(self) -> tuple[Watcher, ...]:
+        """Return the watchers, with those of each connection together.
+
+        A large group is served in several steps, and each step ends with a write to each of its connections.
+        """
+        if self.recipients is None:
+            by_connection: dict[WatchConnection, list[Watcher]] = {}
+            for watcher in self.watchers:
+                by_connection.setdefault(watcher.connection, []).append(watcher)
+            self.recipients = tuple([watcher for watchers in by_connection.values() for watcher in watchers])
+        return self.recipients
 
 
 class WatcherIndex:
@@ -77,6 +90,7 @@ class WatcherIndex:
             del self._empty[watcher.group_key]
         assert watcher not in group.watchers, f"watcher {watcher.watch_id} is in the index already"
         group.watchers[watcher] = None
+        group.recipients = None
         self.size += 1
         self.with_previous += int(watcher.prev_kv)
 
@@ -84,6 +98,7 @@ class WatcherIndex:
         """Remove a watcher that is in the index."""
         group = self._by_group_key[watcher.group_key]
         del group.watchers[watcher]
+        group.recipients = None
         self.size -= 1
         self.with_previous -= int(watcher.prev_kv)
         if not group.watchers:

@@ -521,6 +521,15 @@ async def test_request_that_holds_scarce_memory_has_to_arrive_if_another_client_
         assert scene.log.find(Reason.SLOW_REQUEST.value)
 
 
+@run_async
+async def test_request_larger_than_the_room_does_not_wait_for_a_small_stalled_one(tmp_path):
+    async with small_port(tmp_path, request_bytes_total_max=4 * MIB) as scene:
+        for size in (200_000, 3 * MIB // 2):
+            peer = await open_peer(scene.url)
+            peer.write(wire.body(peer.open_stream(PUT), b"\0" + size.to_bytes(4, "big")))
+            await wait_until(lambda size=size: scene.shared.receiving_bytes >= size)
+
+
 # The gateway.
 
 GATEWAY_LIST = json.dumps({"key": b64(b"k"), "range_end": b64(b"l")})

@@ -191,6 +191,15 @@ def test_short_eleventh_watches_do_not_end_the_pauses_of_another_client(bench):
     assert bench.batches[crowd] == [1]
 
 
+def test_a_step_serves_whole_connections(bench):
+    connections = [WatchConnection() for _ in range(1000)]
+    for _ in range(4):
+        for connection in connections:
+            bench.watch(b"a", connection=connection)
+    bench.put(b"a")
+    assert len({watcher.connection for watcher in bench.batches}) == len(bench.batches) / 4 == 256
+
+
 def test_full_batches_of_a_crowd_do_not_keep_another_watcher_waiting(bench):
     bench.watch(b"a", 4000)
     waiter = bench.watch(b"lock")

@@ -180,10 +180,13 @@ class Client(Lane):
             return shared.allows_write(self.write_bytes) and self._has_memory(0)
         if need is Need.REQUEST:
             own = self.receiving_bytes
-            free = shared.request_bytes_max // RECEIVING_DIVISOR - shared.write_bytes
+            room = shared.request_bytes_max // RECEIVING_DIVISOR
+            free = room - shared.write_bytes
             if not shared.receiving_bytes:
                 return free > 0  # admit one request even if it exceeds the whole budget
-            return own < RECEIVING_BYTES_MAX and shared.receiving_bytes + own + size <= free
+            # Slow requests are ended only once they fill half of the room, so a larger request could wait
+            # for them for ever.
+            return own < RECEIVING_BYTES_MAX and shared.receiving_bytes + own + min(size, room // 2) <= free
         if self.running_reads >= RUNNING_READS_MAX or not self._has_memory(size, is_overdue):
             return False
         if self.held_bytes < shared.backlog_bytes_max:

@@ -42,9 +42,7 @@ SHARED_BYTES_MAX = 256 << 10
 # A mark is persisted every `NOTE_S`, or every `NOTE_AGE_SHARE` of the backlog's age if that is longer.
 NOTE_S = 1.0
 NOTE_AGE_SHARE = 0.01
-# A segment must end at a mark. If the log has no mark within this many times the segment size, a base is
-# uploaded instead of those entries.
-UNMARKED_SEGMENTS_MAX = 8
+
 
 # The index, the revision and the time after the member has applied a batch.
 _Step = tuple[int, int, int]
@@ -287,7 +285,7 @@ class Backlog:
         term = member.node.term_at(committed)
         if term is None or committed < ends[-1]:
             raise NotReady
-        bytes_max = UNMARKED_SEGMENTS_MAX * segment_bytes + member.config.max_request_bytes
+        bytes_max = self._environment.limits.unmarked_bytes_max + member.config.max_request_bytes
 
         def read() -> list[Entry]:
             entries: list[Entry] = []

@@ -37,6 +37,8 @@ class ArchiverLimits:
     Attributes:
         segment_bytes: a backlog of this size is uploaded immediately. An upload holds several copies of it.
         memory_bytes_max: memory limit of the backlog. Older entries are re-read from the write-ahead log.
+        unmarked_bytes_max: a segment must end at a mark. If the log has none within this size, a base is
+            uploaded instead. That leaves a gap, so this limit does not shrink with the memory.
         notes_max: number of marks that survive a restart; enough for all files that the log retains.
             Smaller segments need more marks.
         log_bytes_min: the log written since the last base must exceed this size to trigger a new base.
@@ -46,6 +48,7 @@ class ArchiverLimits:
 
     segment_bytes: int = scale_to_memory(MIB, 4 * MIB)
     memory_bytes_max: int = scale_to_memory(4 * MIB, 32 * MIB)
+    unmarked_bytes_max: int = 32 * MIB
     notes_max: int = scale_to_memory(8192, 2048)
     log_bytes_min: int = 256 * MIB
     check_s: float = 3600.0
