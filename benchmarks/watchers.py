@@ -55,6 +55,8 @@ if TYPE_CHECKING:
 GRPCIO_WATCHES = 100
 GRPCIO_PUTS = 500
 KEYS_MAX = 100
+# With more watchers of one key, puts time out unless they wait for the events of the previous one.
+FAN_OUT_MAX = 10_000
 RANDOM_EVENTS_PER_S = 4000
 FULL_LOAD_EVENTS = 300_000
 
@@ -107,8 +109,10 @@ def list_shapes() -> list[Shape]:
         for connections in (1, 50, 1000)
         for watches in (1, 10, 100)
         for keys in (1, KEYS_MAX)
+        if connections * watches // keys <= FAN_OUT_MAX
     ]
     others = [
+        Shape(1000, 100, 1, "rare"),
         Shape(10, 1, 1, "steady"),
         Shape(200, 1, 1, "random"),
         Shape(500, 1, 1, "random"),
@@ -130,6 +134,7 @@ def measure_shape(shape: Shape, server: Server) -> dict[str, float]:
                 kind = server.kind if shape.proxy == "own-proxy" else reference_kind()
                 proxy = GrpcProxy(kind, server.directory / "proxy", [server.endpoint])
                 watched = stack.enter_context(proxy)
+            rate = min(max(RANDOM_EVENTS_PER_S / fan_out, 4), 1000)
             loads = loadgen_result(
                 watched.endpoint,
                 "watch-grid",
@@ -137,8 +142,8 @@ def measure_shape(shape: Shape, server: Server) -> dict[str, float]:
                 watchers=shape.watches,
                 keys=shape.keys,
                 writes=shape.writes,
-                seconds=1.5,
-                rate=min(max(RANDOM_EVENTS_PER_S / fan_out, 2), 1000),
+                seconds=max(1, 12 / rate),
+                rate=rate,
                 callers=10,
                 count=min(max(FULL_LOAD_EVENTS // fan_out, 10), 5000),
                 **{"write-to": server.endpoint},

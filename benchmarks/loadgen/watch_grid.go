@@ -7,6 +7,8 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/rand"
+	"runtime"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -32,6 +34,8 @@ type audience struct {
 
 // watchGrid returns an outcome for each kind in s.writes. A value begins with the time of its put.
 func watchGrid(s settings) outcome {
+	// With few puts, the p99 would only show whether this program has collected garbage during one.
+	debug.SetGCPercent(400)
 	writing := s
 	writing.connections = 1
 	if s.writeTo != "" {
@@ -46,6 +50,7 @@ func watchGrid(s settings) outcome {
 		for i := range a.delays {
 			a.delays[i] = a.delays[i][:0]
 		}
+		runtime.GC()
 		time.Sleep(rareInterval)
 		start := time.Now()
 		a.write(kind, start)
