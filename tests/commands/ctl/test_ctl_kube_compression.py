@@ -120,6 +120,19 @@ def test_an_unreadable_volume_gets_a_warning_when_its_claim_is_gone(scene, chang
 
 
 @ETCDPY
+@pytest.mark.parametrize(("change", "code"), [({"encode": damaged}, 1), ({"key_name": "key"}, 0)])
+def test_rollback_refuses_unreadable_objects_beside_the_controller_manager(scene, change, code):
+    objects = [stored.but(**change) for stored in (DEPLOYMENT, REPLICA_SET, SETTINGS, CLAIM, STATEFUL_SET)]
+    scene.renew()
+    revision = scene.store(*objects)
+    scene.remove(*objects)
+    scene.clock.actions = [scene.renew]
+    scene.text(revision, "--yes", code=code)
+    assert ("the controller manager is running" in scene.errors) == bool(code)
+    assert scene.has(*objects) != bool(code)
+
+
+@ETCDPY
 def test_each_command_names_an_unreadable_object(scene):
     unreadable = REPLICA_SET.but(encode=damaged)
     scene.store(unreadable)

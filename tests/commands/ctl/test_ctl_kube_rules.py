@@ -112,6 +112,20 @@ def test_other_keys_are_not_taken_for_objects():
         assert recognize(KeyValue(key=key, value=value)) is None
 
 
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [
+        (b"/registry/pods/default/a", b'{"kind": "Po'),
+        (b"/registry/pods/default/a", CBOR[:-1]),
+        (b"/registry/example.com/widgets/shop/a", b"{"),
+        (b"/other/pods/default/a", b'{"apiVersion": "v1", "ki'),
+    ],
+)
+def test_damaged_json_and_cbor_are_unreadable_objects(key, value):
+    assert recognize(KeyValue(key=key, value=value))[1].read_error
+    assert recognize(KeyValue(key=b"/app/pods/default/a", value=b"{name}")) is None
+
+
 def test_cbor_is_read():
     found = read_object(WIDGET.read().place, KeyValue(value=CBOR))
     assert (found.kind, found.uid, found.is_terminating) == ("Widget", "u", True)

@@ -41,6 +41,7 @@ class EndangeredObjects:
                 self._counts["encrypted, which hides owners"] += 1
             elif subject.read_error:
                 self._counts["unreadable, which hides owners"] += 1
+                self._layouts.add(layout)
 
     def find_problem(self) -> Problem | None:
         if not self._counts:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from etcdpy.commands.ctl.kube import kinds
 from etcdpy.commands.ctl.kube.compression import FRAME_MAGIC, expand
 from etcdpy.commands.ctl.kube.documents import CBOR_MAGIC, PROTOBUF_MAGIC, Document, Malformed, decode_value
-from etcdpy.commands.ctl.kube.layout import Layout, Place, guess_layouts
+from etcdpy.commands.ctl.kube.layout import DEFAULT_PREFIX, Layout, Place, guess_layouts
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -179,7 +179,7 @@ def recognize(pair: KeyValue) -> tuple[Layout, KubeObject] | None:
             fits = found.api_version.partition("/")[0] == place.resource.partition("/")[0]
         else:
             fits = found.kind == kinds.BUILT_IN[place.resource].name
-        is_unreadable = found.read_error and pair.value.startswith(_OWN_MAGICS)
+        is_unreadable = found.read_error and _is_damaged_object(layout, pair.value)
         if found.encryption_key or is_unreadable or (found.uid and fits):
             return layout, found
     return None
@@ -215,6 +215,17 @@ def helm_record(place: Place) -> tuple[str, int] | None:
     """Return the name and the revision of the release that Helm stores in this object, if any."""
     found = _HELM_RECORD.fullmatch(place.name)
     return (found[1], int(found[2])) if found and place.resource in (kinds.SECRETS, "configmaps") else None
+
+
+def _is_damaged_object(layout: Layout, value: bytes) -> bool:
+    """Return whether a value without a uid is Kubernetes'. Other programs store JSON and CBOR too."""
+    if value.startswith(_OWN_MAGICS):
+        return True
+    try:
+        decode_value(value)
+    except Malformed:
+        return layout.prefix == DEFAULT_PREFIX or b"apiVersion" in value
+    return False
 
 
 def _decode(place: Place, pair: KeyValue) -> KubeObject:
