@@ -23,6 +23,10 @@ _SPACE_OR_COMMENTS: Final = re.compile(rf"(?:[ \t\n]++|{_COMMENT}|#.*+)*+")
 _START_WITH_COMMENT: Final = re.compile(
     rf"\s*+(?:(?:{_COMMENT})\s*+)++[\[{{]|[\[\s]*+\{{\s*+/[/*]|\s*+\[[\[\s]*+/(?:/|\*+)\s"
 )
+# Ends before the first line that begins with `---` outside a comment, or before a comment that is not closed.
+_FIRST_DOCUMENT: Final = re.compile(
+    rf'(?:[^"/#\n]++|"(?:[^"\\\n]++|\\.)*+"?|{_COMMENT}|#.*+|/(?!\*)|\n(?!---))*+'
+)
 _LITERAL: Final = re.compile(r"true|false|-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][-+]?[0-9]+)?")
 _DECODER: Final = json.JSONDecoder()
 
@@ -30,6 +34,12 @@ _DECODER: Final = json.JSONDecoder()
 def is_json(text: str, *, allows_comments: bool = False) -> bool:
     """Return whether a text begins like a JSON object or list."""
     return bool(_START.match(text) or (allows_comments and _START_WITH_COMMENT.match(text)))
+
+
+def has_document_marker(text: str) -> bool:
+    """Return whether a line begins with YAML's `---`, outside JSON's comments."""
+    first = _FIRST_DOCUMENT.match(text) if "\n---" in text else None
+    return first is not None and text.find("\n---", first.end()) >= 0
 
 
 def json_tokens(

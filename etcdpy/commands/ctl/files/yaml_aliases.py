@@ -25,6 +25,11 @@ if TYPE_CHECKING:
 REPEATED_TOKENS_MAX: Final = 500_000
 _QUOTE_IT: Final = "put text that begins with {} in quotes"
 _MERGE_PROBLEM: Final = "<< needs a map or a list of maps. If this is the name, put it in quotes"
+# YAML reads `{PASSWORD}`, `{port:5432}` and the `b` in `{hosts: a,b}` as names with empty values.
+_NAME_WITHOUT_VALUE: Final = (
+    "a name in braces has no value; put a space after each colon, "
+    "and quotes around a value that is empty or has braces or commas"
+)
 
 
 def expand_aliases(tokens: Iterator[Token], warnings: list[str]) -> Iterator[Token]:
@@ -90,14 +95,14 @@ class _Expander:
     def _content(self, start: Token) -> Iterator[Token]:
         yield start
         if start.kind is Kind.MAP:
-            yield from self._entries()
+            yield from self._entries(start)
         elif start.kind is Kind.LIST:
             while (child := next(self._tokens)).kind is not Kind.END:
                 yield from self.expand(child)
         if start.kind in BRANCHES:
             yield Token(Kind.END, start.line)
 
-    def _entries(self) -> Iterator[Token]:
+    def _entries(self, opening: Token) -> Iterator[Token]:
         """Yield the entries of the open map. Merged ones come last, because the map's own override them."""
         names: set[str] = set()
         merged: list[Token] = []
@@ -107,6 +112,9 @@ class _Expander:
                 names.add(name.text)
                 yield from self.expand(name)
                 yield from self.expand(value)
+                # After a merge, nothing shows whether an entry was written in braces.
+                if opening.has_braces and value.kind is Kind.NOTHING:
+                    raise FileError(name.line, _NAME_WITHOUT_VALUE)
             elif merged:
                 raise FileError(name.line, "duplicate key <<; merge several maps with <<: [*first, *second]")
             else:

@@ -6,7 +6,7 @@ import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX, KeyFile, SizeLimit
-from etcdpy.commands.ctl.files.json_input import is_json, json_tokens
+from etcdpy.commands.ctl.files.json_input import has_document_marker, is_json, json_tokens
 from etcdpy.commands.ctl.files.tokens import (
     BRANCHES,
     DEPTH_PROBLEM,
@@ -43,11 +43,8 @@ _MISREAD_NAMES: Final = (
 _ENTRY_AS_VALUE: Final = re.compile(r"[A-Za-z_][\w.-]*(:(?!//)| *= *[^=])")
 # YAML reads `- port: 5432` as text if the space is a no-break space, as in text from a web page.
 _ENTRY_AS_ITEM: Final = re.compile(r"[\w.-]+:[^\S \t\n]")
-# YAML reads `{PASSWORD}`, `{port:5432}` and the `b` in `{hosts: a,b}` as names with empty values.
-_NAME_WITHOUT_VALUE: Final = (
-    "a name in braces has no value; put a space after each colon, "
-    "and quotes around a value that is empty or has braces or commas"
-)
+# YAML reads the comment in `[8080, // http` or `port: 1 /* note */` as a part of a value.
+_COMMENT_IN_VALUE: Final = re.compile(r"(?:\s|^(?:[-0-9.]+|true|false|null))/[/*]|^/[/*].*(?:\s|\*/)")
 
 
 class Node(NamedTuple):
@@ -106,7 +103,8 @@ def read_nested(
             raise FileError(root.line, f"expected names with values; {syntax_hint(root.text)}")
         if root.kind is Kind.LIST:
             file.lists.add(b"")
-        add_keys(_within_limits(_walk(tokens, root, b"", 1, item_name), show_line), file)
+        nodes = _within_limits(_walk(tokens, root, b"", 1, item_name), show_line)
+        add_keys(_warn_about_comments(nodes, file), file)
         next(tokens, None)  # raises an error for whatever follows the root
     except FileError as error:
         raise toml_error or error from None
@@ -119,7 +117,7 @@ def is_null(token: Token) -> bool:
 
 
 def _yaml_or_json_tokens(text: str, document: int, warnings: list[str]) -> Iterator[Token]:
-    if is_json(text, allows_comments=True) and document <= 1 and "\n---" not in text:
+    if is_json(text, allows_comments=True) and document <= 1 and not has_document_marker(text):
         return json_tokens(text, allows_lists=True, allows_null=True, allows_comments=True)
     return expand_aliases(yaml_tokens(text, is_tree=True, document=document), warnings)
 
@@ -150,6 +148,18 @@ def _add_keys(nodes: Iterator[Node], file: KeyFile) -> None:
         file.warnings.append("if this file is for Traefik, pass --format=traefik, or routes can lose TLS")
 
 
+def _warn_about_comments(nodes: Iterator[Node], file: KeyFile) -> Iterator[Node]:
+    names: list[bytes] = []
+    for node in nodes:
+        if node.start.is_unquoted and "/" in node.start.text and _COMMENT_IN_VALUE.search(node.start.text):
+            names.append(node.name)
+        yield node
+    file.warn_about(
+        "the file is read as YAML, where // and /* are text; begin a comment with #, or quote the value",
+        names,
+    )
+
+
 def _within_limits(nodes: Iterator[Node], show_line: Callable[[int], None]) -> Iterator[Node]:
     limit = SizeLimit("the joined names and the values", FILE_BYTES_MAX)
     copies = SizeLimit("what aliases repeat", COPIED_BYTES_MAX)
@@ -171,7 +181,7 @@ def _walk(
     if level > LEVELS_MAX:
         raise FileError(opening.line, DEPTH_PROBLEM)
     is_list = opening.kind is Kind.LIST
-    for node in _items(tokens, folder, item_name) if is_list else _entries(tokens, opening, folder):
+    for node in _items(tokens, folder, item_name) if is_list else _entries(tokens, folder):
         yield node
         if node.start.kind in BRANCHES:
             yield from _walk(tokens, node.start, node.name + b"/", level + 1, item_name)
@@ -186,12 +196,10 @@ def _items(tokens: Iterator[Token], folder: bytes, item_name: Callable[[int], by
         yield Node(start.line, folder, folder + item_name(index), start, is_item=True)
 
 
-def _entries(tokens: Iterator[Token], opening: Token, folder: bytes) -> Iterator[Node]:
+def _entries(tokens: Iterator[Token], folder: bytes) -> Iterator[Node]:
     seen: set[str] = set()
     for token, start in map_entries(tokens):
         _check_entry(token, start)
-        if opening.has_braces and start.kind is Kind.NOTHING and not start.is_copy:
-            raise FileError(token.line, _NAME_WITHOUT_VALUE)
         name = folder + token_bytes(token)
         if token.text in seen:  # other programs would drop the first of two maps
             raise FileError(token.line, f"duplicate key {quote_name(name)}")
