@@ -286,7 +286,8 @@ TRANSFER: Final = (
     Flag("prefix", False, "Treat the source and the destination as prefixes"),
     Flag("overwrite", False, "Replace destination keys that have another value or lease"),
     Flag("skip-existing", False, "Leave such keys and their sources alone, and write the others"),
-    Flag("revert", "", "Undo the run that has printed these revisions (17 or 17-20)"),
+    Flag("unchanged-since", 0, "With --overwrite, keep destination keys written after this revision"),
+    Flag("revert", "", "Undo the run that has printed these revisions (17, 17-20 or 17-20,23)"),
     *CONFIRMATION,
 )
 USAGE: Final = (

@@ -225,14 +225,18 @@ _TRANSFER: Final = """The command lists the changes and asks for confirmation. K
 It writes nothing if the prefixes overlap, a permission is missing, or a key belongs to Kubernetes.
 If a destination key has another value or lease, it needs --overwrite or --skip-existing.
 
-A large prefix needs several transactions; if the command is interrupted, run it again. It ends with the
-command that undoes this run, which works until the cluster compacts its history, and keeps later writes.
+A large prefix needs several transactions; if the command is interrupted, run it again. With --overwrite,
+use the command that it has printed, whose --unchanged-since keeps what others have written meanwhile.
+
+It ends with the command that undoes this run, which works until the cluster compacts its history, and keeps
+later writes.
 
 With -w json, the output has source, destination, and the lists of keys and the outcome as rollback does."""
 
 COPY: Final = f"""Copies a key, or all keys with a prefix, as they are at one revision.
 
 A destination key that another client changes meanwhile is skipped, and the exit code is then 1.
+The undo keeps a copy whose source is gone.
 
 {_TRANSFER}"""
 
@@ -243,6 +247,8 @@ MOVE: Final = f"""Renames a key, or all keys with a prefix.
 
 Each key is written and deleted in one transaction. If another client changes its source or its destination
 meanwhile, both are left alone. The exit code is then 1, as it is if new keys have appeared in the source.
+A missing source is an error, unless the history shows its move to this destination.
+The undo also moves back a key that was written again, if it has the same value and lease.
 
 {_TRANSFER}"""
 

@@ -15,6 +15,8 @@ from etcdpy.client.errors import Code, DeadlineExceeded
 from etcdpy.client.keys import prefix
 from etcdpy.commands.ctl.changes import writer
 from etcdpy.commands.ctl.streams import RETRY_SECONDS
+from etcdpy.commands.ctl.transfer import comparison
+from etcdpy.commands.ctl.transfer.revisions import revisions_text
 from etcdpy.proto import rpc_pb2 as pb
 from tests.commands.ctl.odd_keys import odd_pairs
 from tests.commands.ctl.test_ctl_files import OPERATIONS, REQUEST_BYTES, FileScene, served  # noqa: F401
@@ -136,6 +138,11 @@ def test_an_overwrite_needs_a_flag(scene, command):
         ("mv Pa/ Pb/", 1, "add --prefix"),
         ("mv Pc/ Pb/ --prefix", 1, "no key begins with"),
         ("cp Pc Pa/1", 1, "does not exist"),
+        ("mv Ptypo Pa/1 --overwrite", 1, "does not exist"),
+        ("mv Ptypo/ Pa/ --prefix", 1, "no key begins with"),
+        ("mv Pa/1 Pb --unchanged-since=1", 128, "needs --overwrite"),
+        ("mv Pa/1 Pb --overwrite --unchanged-since=999999999", 1, "future revision"),
+        ("mv Pa/1 Pb --revert=3,2", 128, "ascending order"),
         ("mv Pa/1 Pb --revert=999999999", 1, "future revision"),
         ("cp Pa/ /registry/pods/default/ --prefix", 1, "belongs to Kubernetes"),
     ],
@@ -283,7 +290,7 @@ def test_an_outcome_that_stays_unknown_can_be_undone(scene):
     scene.on_write += [lambda send: send(), *[lose_request] * writer.FAILURES_MAX]
     scene.transfer("mv", code=1)
     assert "The outcome is unknown" in scene.errors
-    scene.undo(scene.errors.replace("REVISION", str(scene.revision)))
+    scene.undo(scene.errors)
     assert scene.keys == TEN
 
 
@@ -298,6 +305,77 @@ def test_an_interrupted_run_can_be_repeated_and_undone(scene, command):
     scene.undo(second)
     scene.undo(first)
     assert scene.keys == TEN
+
+
+@both_commands
+@pytest.mark.parametrize("value", ["theirs", "value 9"])
+@pytest.mark.parametrize("earlier_transactions", [0, 1])
+def test_an_undo_ignores_a_key_that_the_run_did_not_write(scene, command, value, earlier_transactions):
+    scene.put(TEN)
+    scene.on_write += [lambda send: send()] * earlier_transactions
+    scene.before_write(lambda: scene.put({"b/9": value}))
+    output = scene.transfer(command, code=int(command == "mv" or value == "theirs"))
+    scene.undo(output)
+    assert scene.keys == {**TEN, "b/9": value}
+
+
+def test_the_undo_of_a_copy_keeps_a_rewritten_key_and_an_only_copy(scene):
+    scene.put(TEN)
+    scene.before_write(lambda: scene.put({"a/3": "changed", "a/4": None}))
+    output = scene.transfer("cp")
+    scene.put({"b/1": "other"})
+    scene.put({"b/1": "value 1", "a/2": None})
+    preview = scene.undo(output, code=1)
+    assert f"modified  {scene.prefix}b/1\n" in preview
+    assert f"only copy {scene.prefix}b/2\n" in preview
+    assert {name for name in scene.keys if name in MOVED} == {"b/1", "b/2", "b/4"}
+    scene.put({"b/1": None})
+    scene.undo(output, code=1)
+    assert "keeps 2 keys whose source is gone" in scene.errors
+
+
+@both_commands
+def test_an_undo_names_a_key_that_was_changed_between_the_transactions(scene, command):
+    scene.put(TEN)
+    scene.on_write.append(lambda send: (send(), scene.put({"b/0": "later"}))[0])
+    assert "modified" in scene.undo(scene.transfer(command), code=1)
+    assert {name: value for name, value in scene.keys.items() if name in MOVED} == {"b/0": "later"}
+
+
+def test_a_span_ends_at_a_foreign_write_and_where_the_watch_ends():
+    assert revisions_text({3, 5, 8, 12}, {2, 3, 5, 6, 8}) == "3-5,8,12"
+
+
+@both_commands
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_the_advised_repetition_keeps_a_newer_destination(scene, command, is_interrupted):
+    scene.put({**TEN, "b/8": "old", "b/9": "old"})
+    if is_interrupted:
+        scene.before_write(lambda: scene.handlers[signal.SIGINT](signal.SIGINT, None))
+    else:
+        scene.before_write(lambda: scene.put({"b/9": "later"}))
+    output = scene.transfer(command, "--overwrite", code=5 if is_interrupted else 1)
+    advice = scene.errors.splitlines()[-1]
+    assert f"continue with:\n{advice}\n" in output
+    scene.put({"b/9": "later"})
+    scene.undo(advice, code=1)
+    assert "keeps 1 key written after revision" in scene.errors
+    assert scene.keys == {**(TEN if command == "cp" else {"a/9": "value 9"}), **MOVED, "b/9": "later"}
+    preview = scene.transfer(command, "--overwrite", "--dry-run")
+    assert f"overwrite {scene.prefix}a/9 -> {scene.prefix}b/9\n" in preview
+
+
+def test_a_finished_move_can_be_repeated_while_the_history_shows_it(scene, monkeypatch):
+    scene.put(TEN)
+    scene.transfer("mv")
+    scene.put({"b/9": "later"})
+    scene.transfer("mv")
+    assert "nothing is left to do" in scene.errors
+    with monkeypatch.context() as patch:
+        patch.setattr(comparison, "EXAMINED_KEYS_MAX", 1)
+        scene.refuse("nothing is left to do", *scene.arguments("mv"))
+    scene.client.compact(scene.revision)
+    scene.refuse("nothing is left to do", *scene.arguments("mv"))
 
 
 def test_an_undo_after_a_compaction_is_refused(scene):

@@ -58,7 +58,7 @@ class PlanReport(ABC):
     skips: ClassVar[Mapping[KeyState, tuple[str, str, str]]] = SKIPS
     done: str
     incomplete: str
-    restart_advice: ClassVar[str]
+    restart_advice: str
     is_revertible: ClassVar[bool] = True
 
     def __init__(self, history: History, plan: Plan, baseline: int, resume_advice: str) -> None:

@@ -47,9 +47,12 @@ class Span:
 
 def parse_span(options: Options) -> Span | None:
     """Return the revisions of `--revert`, if it is given. Raises CommandError."""
-    if "revert" not in options.given:
-        return None
-    found = re.fullmatch(r"([0-9]{1,19})(?:-([0-9]{1,19}))?", unwrap(options.text("revert")))
+    return parse_span_text(unwrap(options.text("revert"))) if "revert" in options.given else None
+
+
+def parse_span_text(word: str) -> Span:
+    """Parse `17` or `17-20`. Raises CommandError."""
+    found = re.fullmatch(r"([0-9]{1,19})(?:-([0-9]{1,19}))?", word)
     if found is None or not 1 <= int(found[1]) <= int(found[2] or found[1]):
         text = "--revert must be a revision, such as 17, or the first and the last of several, such as 17-20"
         raise CommandError(text, EXIT_BAD_ARGUMENTS)

@@ -3,6 +3,7 @@
     command         checks the command line, and runs the steps; read it first
     comparison      fills the plan of a run, or of its undo
     plan            stores writes with their leases and partners
+    revisions       spells and parses the revisions of a run, for its undo
     writer          handles the conflicts that the plan's watch cannot see
     report          the wording of the preview and the result
 

@@ -25,12 +25,13 @@ from etcdpy.commands.ctl.changes.steps import (
     write_plan,
 )
 from etcdpy.commands.ctl.files.prefixes import warn, warn_about_open_end
-from etcdpy.commands.ctl.rollback.request import check_problems, parse_span
-from etcdpy.commands.ctl.transfer.comparison import plan_transfer, plan_undo
+from etcdpy.commands.ctl.rollback.request import check_problems
+from etcdpy.commands.ctl.transfer.comparison import plan_transfer, plan_undo, was_moved
 from etcdpy.commands.ctl.transfer.plan import Transfer, TransferPlan
-from etcdpy.commands.ctl.transfer.report import TransferReport
+from etcdpy.commands.ctl.transfer.report import TransferReport, UndoReport
+from etcdpy.commands.ctl.transfer.revisions import RunRevisions
 from etcdpy.commands.ctl.transfer.writer import TransferWriter
-from etcdpy.foundation.text_input import text_bytes
+from etcdpy.foundation.text_input import text_bytes, unwrap
 from etcdpy.state.usage.labels import key_label
 
 if TYPE_CHECKING:
@@ -53,6 +54,7 @@ def _parse(arguments: Sequence[str], options: Options, *, is_move: bool) -> Tran
     check_argument_count(arguments, 2, "this command needs two arguments: a source and a destination")
     source, destination = (Selection(text_bytes(word), options.is_set("prefix")) for word in arguments)
     route = f"{key_label(source.key)} and {key_label(destination.key)}"
+    since = options.number("unchanged-since")
     problems = (
         (not all(arguments), "the source or the destination is empty"),
         (source == destination, "the source and the destination are the same"),
@@ -64,9 +66,14 @@ def _parse(arguments: Sequence[str], options: Options, *, is_move: bool) -> Tran
             options.is_set("overwrite") + options.is_set("skip-existing") + ("revert" in options.given) > 1,
             "only one of --overwrite, --skip-existing and --revert can be set",
         ),
+        (
+            "unchanged-since" in options.given and (since < 1 or not options.is_set("overwrite")),
+            "--unchanged-since needs --overwrite, and a revision of 1 or higher",
+        ),
     )
     check_problems(problems)
-    return Transfer(source, destination, is_move, parse_span(options))
+    reverted = RunRevisions(unwrap(options.text("revert"))) if "revert" in options.given else None
+    return Transfer(source, destination, is_move, reverted, since)
 
 
 def _run(transfer: Transfer, options: Options) -> None:
@@ -76,7 +83,8 @@ def _run(transfer: Transfer, options: Options) -> None:
             with closing(TransferPlan(transfer)) as plan:
                 with before_writing():
                     baseline = _compare(history, plan)
-                _write(TransferReport(history, plan, baseline), options)
+                report_type = UndoReport if transfer.reverted else TransferReport
+                _write(report_type(history, plan, baseline), options)
         except (EtcdError, sqlite3.Error) as error:
             raise CommandError(f"{error_text(error, TransferReport.restart_advice)}. {UNCHANGED}") from error
 
@@ -89,9 +97,13 @@ def _compare(history: History, plan: TransferPlan) -> int:
     except PermissionDenied:
         raise CommandError(f"permission denied: this user may not read {history.selection.label}") from None
     if span is None:
+        history.check_past("unchanged-since", plan.transfer.unchanged_since)
         with Progress("Comparing", in_bytes=False):
             plan_transfer(history.client, plan, baseline)
-        _check_plan(plan, history.client.options)
+        if plan.is_empty():
+            _check_missing_source(history, plan, baseline)
+        else:
+            _check_plan(plan, history.client.options)
         return baseline
     history.check_past("revert", span.last)
     try:
@@ -105,24 +117,34 @@ def _compare(history: History, plan: TransferPlan) -> int:
     return baseline
 
 
-def _check_plan(plan: TransferPlan, options: Options) -> None:
-    """Warn about probable slips. Raise CommandError for a missing source or an unwanted overwrite."""
-    source, destination = plan.transfer.direction
-    if plan.is_empty():
-        label = key_label(source.key)
-        problem = f"no key begins with {label}" if source.is_prefix else f"{label} does not exist"
-        # A move can be killed after its last transaction, and repeating it must succeed.
-        if not (plan.transfer.is_move and plan.bystanders):
-            raise CommandError(problem if source.is_prefix else f"{problem}; for a prefix, add --prefix")
-        warn(f"{problem}; if it was moved before, the move is complete")
+def _check_missing_source(history: History, plan: TransferPlan, baseline: int) -> None:
+    """Raise CommandError, unless the history shows that the source was moved to the destination."""
+    source = plan.transfer.source
+    label = key_label(source.key)
+    problem = f"no key begins with {label}" if source.is_prefix else f"{label} does not exist"
+    # A move can be killed after its last transaction, and is then repeated.
+    may_be_repeated = plan.transfer.is_move and plan.bystanders
+    if may_be_repeated and was_moved(history.client, plan.transfer, baseline):
+        warn(f"{problem}, after an earlier move to this destination; nothing is left to do")
         return
+    if not source.is_prefix:
+        problem += "; for a prefix, add --prefix"
+    if may_be_repeated:
+        problem += ". If an earlier run has moved it, nothing is left to do"
+    raise CommandError(problem)
+
+
+def _check_plan(plan: TransferPlan, options: Options) -> None:
+    """Warn about probable slips. Raise CommandError for an unwanted overwrite."""
+    source, destination = plan.transfer.direction
     if source.is_prefix:
         warn_about_open_end(source.key)
     if source.key.endswith(b"/") != destination.key.endswith(b"/"):
         name = b"NAME" if source.is_prefix else b""
         result = f"{key_label(source.key + name)} becomes {key_label(destination.key + name)}"
         warn(f"only one of the two arguments ends with /, so {result}")
-    if (existing := plan.count(KeyState.KEPT)) and not options.is_set("skip-existing"):
+    is_decided = options.is_set("skip-existing") or options.is_set("overwrite")
+    if (existing := plan.count(KeyState.KEPT)) and not is_decided:
         raise CommandError(
             f"this would overwrite {count_text(existing, 'key')} with another value or lease, such as "
             f"{key_label(next(plan.keys(KeyState.KEPT)))}; pass --overwrite or --skip-existing"
@@ -142,10 +164,18 @@ def _write(report: TransferReport, options: Options) -> None:
             return
         if transactions and not options.is_set("yes"):
             ask()
+        if transactions and report.resume_command and not report.is_json:
+            with before_writing():
+                report.say(f"If this is interrupted, continue with:\n  {report.resume_command}\n")
+        writer = TransferWriter(history.client, plan, watch, limits)
+        report.own_revisions = writer.revisions
         try:
-            write_plan(TransferWriter(history.client, plan, watch, limits), watch, report, transactions)
+            write_plan(writer, watch, report, transactions)
         except CommandError as error:
             if report.outcome != "unknown" or plan.transfer.reverted:
                 raise
-            advice = f"To undo this run, insert the cluster's revision:\n  {report.undo_command('REVISION')}"
+            advice = "If it commits, `history` of the destination shows the revision for --revert."
+            if writer.revisions:
+                with watch.lock:
+                    advice += f" To undo the transactions before it:\n  {report.undo_command()}"
             raise CommandError(f"{error}\n{advice}", error.code) from error

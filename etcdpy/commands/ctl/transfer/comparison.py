@@ -7,12 +7,12 @@ from contextlib import suppress
 from functools import cache, partial
 from itertools import groupby
 from operator import itemgetter
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
-from etcdpy.client.errors import PermissionDenied
+from etcdpy.client.errors import CompactedError, PermissionDenied
 from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.ctl.changes.history import History
+from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.plan import KeyState
 from etcdpy.commands.ctl.kube.kinds import BUILT_IN
 from etcdpy.commands.ctl.kube.layout import DEFAULT_PREFIX, KUBE_SYSTEM, Layout
@@ -27,10 +27,12 @@ from etcdpy.state.usage.labels import key_label
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from etcdpy.commands.ctl.changes.history import Selection
     from etcdpy.commands.ctl.client import CommandClient
-    from etcdpy.commands.ctl.rollback.request import Span
-    from etcdpy.commands.ctl.transfer.plan import TransferPlan
+    from etcdpy.commands.ctl.transfer.plan import Transfer, TransferPlan
+    from etcdpy.commands.ctl.transfer.revisions import RunRevisions
+
+# Maximum number of destination keys, the newest first, that `was_moved` examines. Each costs up to two reads.
+EXAMINED_KEYS_MAX: Final = 100
 
 
 def plan_transfer(client: CommandClient, plan: TransferPlan, baseline: int) -> None:
@@ -48,41 +50,72 @@ def plan_transfer(client: CommandClient, plan: TransferPlan, baseline: int) -> N
                 _check_not_kubernetes(pair, has_kubernetes)
         if content(existing) == content(source):
             state = KeyState.PENDING if transfer.is_move else KeyState.RESTORED
+        elif existing is None:
+            state = KeyState.PENDING
         else:
-            state = (
-                KeyState.PENDING if existing is None or client.options.is_set("overwrite") else KeyState.KEPT
-            )
+            is_newer = 0 < transfer.unchanged_since < existing.mod_revision
+            state = KeyState.PENDING if client.options.is_set("overwrite") and not is_newer else KeyState.KEPT
         deletion = plan_write(source.key, None, source) if transfer.is_move else None
         plan.add_write(plan_write(key, source, existing), deletion, state)
 
 
-def plan_undo(client: CommandClient, plan: TransferPlan, span: Span, baseline: int) -> None:
+def was_moved(client: CommandClient, transfer: Transfer, baseline: int) -> bool:
+    """Return whether one revision has written a destination key and deleted its source. Raises EtcdError."""
+    pairs = History(client, transfer.destination).pairs(baseline, keys_only=True)
+    with suppress(CompactedError):
+        for revision, key in heapq.nlargest(
+            EXAMINED_KEYS_MAX, ((pair.mod_revision, pair.key) for pair in pairs)
+        ):
+            source = transfer.source.key + key.removeprefix(transfer.destination.key)
+            if _read_pair(client, source, revision - 1) and not _read_pair(client, source, revision):
+                return True
+    return False
+
+
+def plan_undo(client: CommandClient, plan: TransferPlan, run: RunRevisions, baseline: int) -> None:
     """Plan the writes that undo a run. Keys that have changed again are conflicts. Raises EtcdError."""
     transfer = plan.transfer
     has_ended = cache(partial(has_lease_ended, client))
     has_kubernetes = cache(partial(_has_kubernetes, client))
-    states = [(transfer.source, span.before), (transfer.source, baseline)]
-    states += [(transfer.destination, revision) for revision in (span.before, span.last, baseline)]
-    for name, (source, source_now, replaced, written, now) in _by_name(client, states):
-        if source is None or written == replaced or (transfer.is_move and source_now == source):
-            continue  # the run has not touched this name
-        key = transfer.destination.key + name
-        for pair in (source, KeyValue(key=key, value=source.value)):
+    states = [(transfer.source, run.before), (transfer.source, baseline)]
+    states += [(transfer.destination, revision) for revision in (run.before, run.last, baseline)]
+    for _, (source, source_now, replaced, latest, now) in _by_name(client, states):
+        written = latest if source is None else _skip_later_versions(client, latest, run)
+        if written is None or written.mod_revision not in run:
+            continue
+        for pair in filter(None, (source, written)):
             _check_not_kubernetes(pair, has_kubernetes)
         # Without the run, a replaced key would have expired with its lease.
         target = None if replaced is None or (replaced.lease and has_ended(replaced.lease)) else replaced
-        restoration = plan_write(key, target, now)
+        restoration = plan_write(written.key, target, now)
         is_restored = content(now) == content(target)
-        is_intact = content(now) == content(written) == content(source)
         if not transfer.is_move:
-            plan.add_write(restoration, None, _undo_state(is_restored, is_intact))
+            state = _undo_state(is_restored, now is not None and now.mod_revision == written.mod_revision)
+            is_only_copy = state is KeyState.PENDING and source_now is None
+            plan.add_write(restoration, None, KeyState.KEPT if is_only_copy else state)
             continue
+        if source is None or source_now == source or content(written) != content(source):
+            continue  # this write was no move
+        # The undo of a later move gives the key a new revision. Equal content is enough here, because it
+        # moves back and is not lost.
+        is_intact = content(now) == content(written)
         if is_restored and source.lease and has_ended(source.lease):
             state = KeyState.LEASED
         else:
             is_back = content(source_now) == content(source)
             state = _undo_state(is_restored and is_back, is_intact and source_now is None)
         plan.add_write(plan_write(source.key, source, None), restoration, state)
+
+
+def _skip_later_versions(client: CommandClient, pair: KeyValue | None, run: RunRevisions) -> KeyValue | None:
+    """Return the version of a key that precedes what other clients have put between a run's transactions."""
+    while pair is not None and pair.mod_revision > run.before and pair.mod_revision not in run:
+        pair = _read_pair(client, pair.key, pair.mod_revision - 1)
+    return pair
+
+
+def _read_pair(client: CommandClient, key: bytes, revision: int) -> KeyValue | None:
+    return next(History(client, Selection(key, is_prefix=False)).pairs(revision), None)
 
 
 def _undo_state(is_undone: bool, is_intact: bool) -> KeyState:

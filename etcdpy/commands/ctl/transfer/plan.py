@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from etcdpy.commands.ctl.changes.history import Selection
-    from etcdpy.commands.ctl.rollback.request import Span
+    from etcdpy.commands.ctl.transfer.revisions import RunRevisions
     from etcdpy.proto.kv_pb2 import KeyValue
 
 _SCHEMA: Final = """
@@ -23,12 +23,18 @@ _SCHEMA: Final = """
 
 @dataclass(frozen=True, slots=True)
 class Transfer:
-    """What the command line asks for. `reverted` has the revisions of the run to undo, if any."""
+    """What the command line asks for.
+
+    Attributes:
+        reverted: the revisions of the run to undo, if any.
+        unchanged_since: no destination that was written after this revision is overwritten; 0 for no limit.
+    """
 
     source: Selection
     destination: Selection
     is_move: bool
-    reverted: Span | None
+    reverted: RunRevisions | None
+    unchanged_since: int
 
     @property
     def command(self) -> str:
@@ -57,6 +63,7 @@ class TransferPlan(Plan):
     Attributes:
         bystanders: the number of destination keys that have no source.
         sources_left: the number of keys that the source of a move has after the last transaction.
+        watched_revisions: the revisions of all recorded writes, by any client and to any watched key.
     """
 
     def __init__(self, transfer: Transfer) -> None:
@@ -66,6 +73,7 @@ class TransferPlan(Plan):
         self.writes_per_change = 2 if transfer.is_move else 1
         self.bystanders = 0
         self.sources_left = 0
+        self.watched_revisions: set[int] = set()
 
     def add_write(self, write: Change, partner: Change | None, state: KeyState) -> None:
         """Add a write, and the one that must be in the same transaction."""
@@ -99,6 +107,7 @@ class TransferPlan(Plan):
         query = """SELECT id, action, value, lease FROM changes JOIN old_values USING (id)
             JOIN leases USING (id) WHERE key = ? AND state NOT IN (?, ?)"""
         pair = event.kv
+        self.watched_revisions.add(pair.mod_revision)
         row = self._database.execute(query, (pair.key, int(KeyState.RESTORED), int(KeyState.KEPT))).fetchone()
         if row is None:
             return False

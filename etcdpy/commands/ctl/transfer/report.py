@@ -8,6 +8,7 @@ from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
 from etcdpy.commands.ctl.changes.report import SKIPS, PlanReport, count_text
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
+from etcdpy.commands.ctl.transfer.revisions import revisions_text
 from etcdpy.state.usage.labels import hex_label, key_label
 
 if TYPE_CHECKING:
@@ -18,7 +19,12 @@ if TYPE_CHECKING:
 
 
 class TransferReport(PlanReport):
-    """Prints the output of one run."""
+    """Prints the output of one run.
+
+    Attributes:
+        own_revisions: the revisions of the run's transactions.
+        resume_command: continues a run with `--overwrite`; empty if the same command line is safe to repeat.
+    """
 
     plan: TransferPlan
     skips: ClassVar[Mapping[KeyState, tuple[str, str, str]]] = {
@@ -34,24 +40,31 @@ class TransferReport(PlanReport):
 
     def __init__(self, history: History, plan: TransferPlan, baseline: int) -> None:
         super().__init__(history, plan, baseline, "Run the command again to continue")
-        if plan.transfer.reverted:
-            self.done = "Put back"
-            self.incomplete = "The undo is incomplete"
-        elif plan.transfer.is_move:
+        self.own_revisions: set[int] = set()
+        self.resume_command = ""
+        options = history.client.options
+        if options.is_set("overwrite"):
+            flag = f"--unchanged-since={plan.transfer.unchanged_since or baseline}"
+            self.resume_command = self._command("--overwrite", flag, *(["--yes"] * options.is_set("yes")))
+            self.resume_advice = f"To continue, and keep newer writes:\n  {self.resume_command}"
+            self.restart_advice = f"run the command again with {flag}"
+        if plan.transfer.is_move:
             self.done = "Moved"
             self.incomplete = "The move is incomplete"
 
     def find_conflict(self) -> CommandError | None:
         modified = self.plan.count(KeyState.MODIFIED)
-        if modified and (span := self.plan.transfer.reverted):
-            return CommandError(
-                f"{count_text(modified, 'key')} cannot be put back, because of a later change. `history KEY "
-                f"--diff` shows it, and `rollback KEY --to-rev={span.before}` overwrites it"
-            )
+        kept = self.plan.count(KeyState.KEPT)
         if modified:
             cause = f"another client has changed {count_text(modified, 'key')} meanwhile"
-        elif (added := self.plan.sources_left - self.plan.count(KeyState.KEPT)) > 0:
+        elif (added := self.plan.sources_left - kept) > 0:
             cause = f"the source still has {count_text(added, 'key')}, because of another client's writes"
+        elif kept and (since := self.plan.transfer.unchanged_since):
+            return CommandError(
+                f"the destination keeps {count_text(kept, 'key')} written after revision {since}, such as "
+                f"{key_label(next(self.plan.keys(KeyState.KEPT)))}. {self.incomplete}. "
+                "`history KEY --diff` shows such a write"
+            )
         else:
             return None
         return CommandError(f"{cause}. {self.incomplete}. {self.resume_advice}")
@@ -59,25 +72,31 @@ class TransferReport(PlanReport):
     def add_undo(self, first: int, last: int, *, is_mixed: bool) -> None:
         if self.plan.transfer.reverted:
             return
-        self.revert_command = self.undo_command(str(last))
+        self.revert_command = self.undo_command()
         # They may come from an interrupted run.
         if earlier := self._done_earlier + (self.plan.bystanders if self.plan.transfer.is_move else 0):
             keys = count_text(earlier, "key")
             self.undo_notes.append(f"Undoing covers only this run, and not the {keys} that it found there.")
 
-    def undo_command(self, last: str) -> str:
-        """Return the command that undoes this run, whose last write has the revision `last`."""
-        transfer = self.plan.transfer
-        # The undo recognizes this run's writes by the values that the source had at the baseline.
-        first = str(self.baseline + 1)
-        flag = f"--revert={first}" if first == last else f"--revert={first}-{last}"
-        options = self.history.client.options
-        destination = transfer.destination.key
-        return cluster_command(options, transfer.command, transfer.source, flag, destination=destination)
+    def undo_command(self) -> str:
+        """Return the command that undoes the transactions in `own_revisions`."""
+        return self._command(f"--revert={revisions_text(self.own_revisions, self.plan.watched_revisions)}")
 
     def result_lines(self, revisions: Collection[int]) -> Iterator[str]:
         yield from self._skips([KeyState.LEASED])
         yield from super().result_lines(revisions)
+
+    def _command(self, *flags: str) -> str:
+        transfer = self.plan.transfer
+        options = self.history.client.options
+        destination = transfer.destination.key
+        return cluster_command(options, transfer.command, transfer.source, *flags, destination=destination)
+
+    def _list_pending(self, action: WriteKind, keys_max: int | None) -> None:
+        if action is WriteKind.CHANGE and not self.plan.transfer.reverted:
+            self._list("overwrite", KeyState.PENDING, action, keys_max)
+        else:
+            super()._list_pending(action, keys_max)
 
     def _headlines(self, work: str) -> Iterator[str]:
         transfer = self.plan.transfer
@@ -106,3 +125,33 @@ class TransferReport(PlanReport):
             **counts,
             "notes": self.undo_notes,
         }
+
+
+class UndoReport(TransferReport):
+    """Prints the output of a run with `--revert`."""
+
+    skips: ClassVar[Mapping[KeyState, tuple[str, str, str]]] = {
+        **TransferReport.skips,
+        KeyState.KEPT: ("existing", "only copy", "Kept, because the source is gone"),
+    }
+
+    def __init__(self, history: History, plan: TransferPlan, baseline: int) -> None:
+        super().__init__(history, plan, baseline)
+        self.done = "Put back"
+        self.incomplete = "The undo is incomplete"
+
+    def find_conflict(self) -> CommandError | None:
+        run = self.plan.transfer.reverted
+        assert run is not None
+        if modified := self.plan.count(KeyState.MODIFIED):
+            return CommandError(
+                f"{count_text(modified, 'key')} cannot be put back, because of a later change. `history KEY "
+                f"--diff` shows it, and `rollback KEY --to-rev={run.before}` overwrites it"
+            )
+        if kept := self.plan.count(KeyState.KEPT):
+            return CommandError(
+                f"the destination keeps {count_text(kept, 'key')} whose source is gone, such as "
+                f"{key_label(next(self.plan.keys(KeyState.KEPT)))}. "
+                f"`rollback KEY --to-rev={run.before}` discards such a copy"
+            )
+        return None
