@@ -158,7 +158,7 @@ def imitate_large_pages():
     open_environment, real_bytes = lmdb.open, mmap.PAGESIZE
 
     def open_with_large_pages(path, **options):
-        file = Path(path)
+        file = Path(os.fsdecode(path))
         is_new = not file.exists() or not file.stat().st_size
         if is_new and options.get("subdir") is False and not options.get("readonly"):
             open_environment(path, **options).close()
