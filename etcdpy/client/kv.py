@@ -68,7 +68,7 @@ class KvCalls(Calls):
         deadline = self._caller.deadline(self._timeout)
         # The grant is safe to retry, because a duplicate lease has no keys and expires harmlessly.
         granted = (await self._send(rpcs.LEASE_GRANT, grant, repeatable=True)).ID
-        operation.request.lease = (await self._send(rpcs.LEASE_GRANT, grant, repeatable=True)).ID
+        operation.request.lease = granted
 
         def left() -> float | None:
             return None if deadline is None else deadline - time.monotonic()

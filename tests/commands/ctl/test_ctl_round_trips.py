@@ -11,6 +11,7 @@ from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.parser import parse
 from etcdpy.commands.ctl import mirror, watch_backlog
 from etcdpy.commands.ctl.changes import limits
+from etcdpy.commands.ctl.changes.plan import Change, WriteKind
 from etcdpy.commands.ctl.client import CommandClient, open_client
 from etcdpy.commands.ctl.main import ROOT, main
 from etcdpy.proto import kv_pb2
@@ -154,12 +155,12 @@ def test_rollback_finds_a_forbidden_key_by_bisection(monkeypatch):
 
     plan = SimpleNamespace(
         pending_bounds=lambda: (keys[0], keys[-1]),
-        pending=lambda: (SimpleNamespace(key=key) for key in keys),
+        pending=lambda: (Change(0, key, WriteKind.DELETE, 0, 0, b"") for key in keys),
         pending_sizes=lambda: [1] * len(keys),
     )
     monkeypatch.setattr(limits, "_send", send)
     history = SimpleNamespace(client=SimpleNamespace(settings=SimpleNamespace(user="alice")))
-    assert limits.find_forbidden_key(history, plan, limits.Limits(128, 1000)) == b"100"
+    assert limits.find_forbidden_write(history, plan, limits.Limits(128, 1000)).key == b"100"
     assert len(probes) == 1 + 7
 
 

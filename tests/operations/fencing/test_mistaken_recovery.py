@@ -220,6 +220,13 @@ def test_catching_up_after_the_recovery_is_no_write(site, flags):
     site.boot(ahead, behind, flags=flags)
     site.ready(ahead, behind)
     assert site.count(behind, "unread") == 30
+
+    # Until a peer has told it better, the member takes the writes that it has just received for new ones.
+    def last_write():
+        return read_activity(site.data(behind) / "member/wal", History(0)).write
+
+    recovered_at = (site.data(recovered) / "member/snap/db").stat().st_mtime
+    eventually(lambda: last_write().index > 30 and last_write().time < recovered_at)
     site.stop_member(behind)
     site.kill(ahead)
     site.serve(recovered)
