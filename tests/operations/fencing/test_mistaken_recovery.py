@@ -14,7 +14,7 @@ from etcdpy.operations.fencing.files import read_activity
 from etcdpy.operations.fencing.sides import History
 from tests.operations.fencing.hosts import GAVE_WAY, REPLACED, SPLIT_BRAIN, WAITING, Site
 from tests.support.programs import etcdpy_command
-from tests.support.scrape import fetch
+from tests.support.scrape import fetch, scrape
 from tests.support.server import READY_LINE
 from tests.support.waiting import eventually
 
@@ -222,11 +222,13 @@ def test_catching_up_after_the_recovery_is_no_write(site, flags):
     assert site.count(behind, "unread") == 30
 
     # Until a peer has told it better, the member takes the writes that it has just received for new ones.
-    def last_write():
-        return read_activity(site.data(behind) / "member/wal", History(0)).write
+    def has_learned():
+        known = read_activity(site.data(behind) / "member/wal", History(0))
+        return known.checked_index >= applied_index and known.write.time < recovered_at
 
+    applied_index = scrape(behind.endpoint).value("etcd_server_proposals_applied_total")
     recovered_at = (site.data(recovered) / "member/snap/db").stat().st_mtime
-    eventually(lambda: last_write().index > 30 and last_write().time < recovered_at)
+    eventually(has_learned)
     site.stop_member(behind)
     site.kill(ahead)
     site.serve(recovered)
