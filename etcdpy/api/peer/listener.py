@@ -261,7 +261,10 @@ class PeerListener:
         return Response(200, body, JSON, self._cluster_header() if CLUSTER_ID in request.headers else {})
 
     def _check_not_yielding(self) -> None:
-        """A member that joins the recovered cluster asks the old URLs too. It must not find two clusters."""
+        """Raise Refused while this member gives way to a recovered cluster.
+
+        A member that joins that cluster asks the old URLs too, and must not find two clusters.
+        """
         if (guard := self._transport.guard) is not None and guard.is_yielding:
             raise Refused(503, "this member is yielding to another cluster")
 

@@ -420,7 +420,7 @@ class _FlushState(Enum):
 
     NORMAL = auto()
     WATCHED = auto()  # a flush has lasted from one check to the next, or the member is not healthy
-    OVERLOADED = auto()  # flushes are so far behind that new writes must wait
+    OVERLOADED = auto()  # too many writes are queued behind the flush, so new ones must wait
 
 
 class _FlushMonitor:

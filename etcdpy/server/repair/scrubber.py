@@ -156,7 +156,7 @@ class _Pass:
     """One reading of the whole database. The scrubber decides when each of its steps runs.
 
     Attributes:
-        findings: an ordered set of what the pass has found so far.
+        findings: the damage that this pass has found, as an ordered set.
         unfetched: what the next step will read.
         is_fetching: whether the next step waits for its pages.
     """

@@ -49,7 +49,7 @@ class _Expander:
     """Reads one document. Only what has an anchor or is merged stays in memory.
 
     Attributes:
-        unused_anchor_lines: for each anchor of a scalar that no alias has used so far, its line.
+        unused_anchor_lines: the line numbers of scalar anchors that no alias refers to yet.
     """
 
     def __init__(self, tokens: Iterator[Token]) -> None:
