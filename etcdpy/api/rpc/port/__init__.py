@@ -11,7 +11,8 @@ http2_requests      other HTTP requests over HTTP/2
 floods              how slowly a connection is read that sends many resets or pings
 abandoned_calls     calls that have ended before their work
 redirection         how a refused call gets to another member
-tls, tls_transport  the TLS context and the client's common name; handshakes and records
+tls, tls_transport  the TLS context and the client's common name; connections and their records
+tls_handshakes      the thread for handshakes, and the buffers that it shares with the event loop
 scheme_detection    http:// and https:// on one address
 timer_wheel         the deadlines of RPCs
 overload_report     log lines and metrics about throttled and disconnected clients

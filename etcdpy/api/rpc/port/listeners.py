@@ -34,6 +34,7 @@ if TYPE_CHECKING:
 
     from etcdpy.api.rpc.grpc.router import Router
     from etcdpy.api.rpc.http.http_router import HttpRouter
+    from etcdpy.api.rpc.port.tls_handshakes import HandshakeThread
     from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
     from etcdpy.foundation.periodic import Periodic
@@ -118,6 +119,7 @@ class Listeners:
         self._metrics_servers: list[asyncio.Server] = []
         self._servers: list[asyncio.Server] = []
         self._paths: list[str] = []
+        self._handshake_threads: list[HandshakeThread] = []
         self.periodic = PeriodicActions(self._loop)
         self._ticks: Periodic | None = None
         self.urls: list[str] = []
@@ -202,7 +204,9 @@ class Listeners:
         from etcdpy.api.rpc.port.tls_transport import TlsListener
 
         tls = ServerTls(self._config, self._log, protocols)
-        return TlsListener(port, protocols, tls, self._log).new_transport
+        listener = TlsListener(port, protocols, tls, self._log)
+        self._handshake_threads.append(listener.handshakes)
+        return listener.new_transport
 
     async def start_metrics(self) -> None:
         """Start serving health and metrics, which must work even if the member never becomes ready."""
@@ -236,6 +240,8 @@ class Listeners:
             self.port.close(STOP_GRACE_S),
             self._metrics_port.close(STOP_GRACE_S),
         )
+        while self._handshake_threads:
+            self._handshake_threads.pop().close()
         self.periodic.stop()
         self._deadlines.close()
         for server in servers:

@@ -2,25 +2,24 @@
 
 The TLS support in asyncio and uvloop hides a connection until its handshake completes, so we could not count
 unfinished handshakes or time them out. The two event loops also behave differently. This layer registers a
-connection with the port as soon as it is accepted. OpenSSL works on two memory buffers, for incoming and
-outgoing data. A `Connection` is created after the handshake.
+connection with the port as soon as it is accepted. The handshake runs in a thread (`tls_handshakes`), and a
+`Connection` is created after it.
 
-Such a buffer never shrinks, so the connections of a listener share one pair. Both are emptied after every
-call of OpenSSL, even a failed one, before any other code runs (`_empty_buffers`).
-
-A handshake takes one or two milliseconds, and thousands may start at once. New handshakes therefore wait in a
-`CallerQueue`, so no work is spent on clients that give up while queued. Once the server has answered the
-ClientHello, the rest of the handshake bypasses the queue, so that the work already done is not wasted.
+Thousands of handshakes may start at once. New ones therefore wait in a `CallerQueue`, so no work is spent on
+clients that give up while queued. Once the server has answered the ClientHello, the rest of the handshake
+bypasses the queue, so that the work already done is not wasted.
 """
 
 from __future__ import annotations
 
 import asyncio
 import ssl
+from itertools import cycle
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from etcdpy.api.rpc.port.connection import CONNECTION_BYTES, TURN_BYTES_MAX, TURN_FRAMES_MAX, Connection
 from etcdpy.api.rpc.port.tls import ClientRejected, RejectionLog
+from etcdpy.api.rpc.port.tls_handshakes import Buffers, HandshakeStep, HandshakeThread
 from etcdpy.server.requests.caller_queue import CallerQueue
 
 if TYPE_CHECKING:
@@ -35,6 +34,10 @@ if TYPE_CHECKING:
 # iteration. If every iteration also ran a handshake, a burst of connections would pile up in the kernel's
 # FIFO queue, including connections from clients that have already given up.
 ACCEPT_S: Final = 0.003
+# A connection waits for the handshakes of those that share its buffers.
+BUFFER_PAIRS: Final = 16
+# A buffer keeps its largest size, so more data than this is encrypted in pieces.
+WRITE_BYTES_MAX: Final = 64 * 1024
 RECORD_BYTES: Final = 16 * 1024
 # Maximum bytes that encryption adds to a TLS record.
 RECORD_OVERHEAD_BYTES: Final = 2048
@@ -65,15 +68,15 @@ class TlsListener:
         """Connections whose ClientHello has not been answered."""
         self.running: set[TlsTransport] = set()
         """Connections whose handshake has started, but not ended."""
-        self.incoming = ssl.MemoryBIO()
-        self.outgoing = ssl.MemoryBIO()
+        self.handshakes = HandshakeThread(port.loop)
+        self._buffers = cycle([Buffers() for _ in range(BUFFER_PAIRS)])
         self._is_scheduled = False
         self._has_accepted = False
 
     def new_transport(self) -> TlsTransport:
         """Return the protocol object for a new connection. This is the factory for `create_server`."""
         self._has_accepted = True
-        return TlsTransport(self)
+        return TlsTransport(self, next(self._buffers))
 
     def enqueue(self, transport: TlsTransport) -> None:
         """Queue a connection for its handshake. `transport.start_handshake` is called later."""
@@ -113,6 +116,7 @@ class TlsTransport(asyncio.Protocol):
     """One TLS connection. After the handshake, a `Connection` replaces this object in the port's registry."""
 
     __slots__ = (
+        "_buffers",
         "_closed_at",
         "_empty_records",
         "_encrypted",
@@ -120,12 +124,10 @@ class TlsTransport(asyncio.Protocol):
         "_has_answered",
         "_has_ended",
         "_has_partial_message",
-        "_incoming",
         "_is_reading",
         "_is_waiting",
         "_listener",
         "_opened_at",
-        "_outgoing",
         "_port_paused_s",
         "_protocol",
         "_queued_at",
@@ -134,18 +136,17 @@ class TlsTransport(asyncio.Protocol):
         "counted_bytes",
     )
 
-    def __init__(self, listener: TlsListener) -> None:
+    def __init__(self, listener: TlsListener, buffers: Buffers) -> None:
         self._listener = listener
         self._raw: asyncio.Transport
-        self._incoming = listener.incoming
-        self._outgoing = listener.outgoing
+        self._buffers = buffers
         self._tls: ssl.SSLObject  # created by `start_handshake`
         self._protocol: Any = None  # None during the handshake
         self._is_reading = True
         self._encrypted = b""
         """Data from the socket that has not been decrypted yet."""
         self._is_waiting = False
-        """Whether `_continue` is scheduled. Reading is paused until it runs."""
+        """Whether `_continue` is scheduled, or a step of the handshake runs. Reading is paused meanwhile."""
         self._empty_records = 0
         self._has_answered = False
         self._has_ended = False
@@ -193,7 +194,7 @@ class TlsTransport(asyncio.Protocol):
         self._opened_at += self._listener.port.loop.time() - self._queued_at
         if not hasattr(self, "_tls"):
             context = self._listener.tls.context
-            self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
+            self._tls = context.wrap_bio(self._buffers.incoming, self._buffers.outgoing, server_side=True)
             self._listener.running.add(self)
         self._continue()
 
@@ -212,12 +213,9 @@ class TlsTransport(asyncio.Protocol):
                 break
             record = encrypted[position:end]
             position = end
-            if self._protocol is None:
-                self._continue_handshake(record)
-            else:
-                piece = self._read_record(record)
-                if piece:
-                    pieces.append(piece)
+            piece = self._read_record(record)
+            if piece:
+                pieces.append(piece)
         else:
             self._continue_later(self._listener.port.loop.call_soon)
         self._encrypted = encrypted[position:]
@@ -239,13 +237,17 @@ class TlsTransport(asyncio.Protocol):
         self._is_waiting = False
         if self._is_reading:
             self._raw.resume_reading()
-            self._decrypt()
+            if self._protocol is None:
+                self._start_step()
+            else:
+                self._decrypt()
             self._count_memory()
 
     def _read_record(self, record: bytes) -> bytes:
         """Return the plaintext of a record."""
+        self._wait_for_buffers()
         try:
-            self._incoming.write(record)
+            self._buffers.incoming.write(record)
             piece = self._tls.read(RECORD_BYTES)
             self._has_ended = not piece
             self._empty_records = 0
@@ -266,21 +268,36 @@ class TlsTransport(asyncio.Protocol):
         self._closed_at = self._listener.port.loop.time()
         return b""
 
-    def _continue_handshake(self, record: bytes) -> None:
-        self._handshake_bytes += len(record)
-        try:
-            self._incoming.write(record)
-            self._tls.do_handshake()
-        except ssl.SSLWantReadError:
-            self._has_partial_message = not self._outgoing.pending
-            self._has_answered |= not self._has_partial_message
+    def _start_step(self) -> None:
+        """Hand up to `TURN_FRAMES_MAX` complete records to the thread."""
+        records: list[bytes] = []
+        position = 0
+        while len(records) < TURN_FRAMES_MAX and (end := _record_end(self._encrypted, position)):
+            records.append(self._encrypted[position:end])
+            position = end
+        if records and not self.is_closing():
+            self._is_waiting = True
+            self._raw.pause_reading()
+            self._listener.handshakes.start(HandshakeStep(self._tls, self._buffers, records), self._end_step)
+
+    def _end_step(self, step: HandshakeStep) -> None:
+        self._is_waiting = False
+        if self.is_closing():
             return
-        except ssl.SSLError as error:
-            self._empty_buffers()  # send the TLS alert
-            self._reject(str(error))
-            return
-        finally:
-            self._empty_buffers()
+        self._encrypted = self._encrypted[step.used_bytes :]
+        self._handshake_bytes += step.used_bytes
+        self._has_partial_message = step.has_partial_message
+        if step.output:
+            self._has_answered = True
+            self._raw.write(step.output)
+        if step.failure:
+            self._reject(step.failure)
+        elif step.is_complete:
+            self._start_connection()
+        if not self.is_closing():
+            self._continue()
+
+    def _start_connection(self) -> None:
         try:
             name = self._listener.tls.client_name(self._tls)
         except ClientRejected as error:
@@ -299,16 +316,13 @@ class TlsTransport(asyncio.Protocol):
         self._closed_at = self._listener.port.loop.time()
         self._raw.close()
 
+    def _wait_for_buffers(self) -> None:
+        if self._buffers.is_lent:
+            self._listener.handshakes.wait()
+
     def _empty_buffers(self) -> None:
-        """Send OpenSSL's output, and discard the input that it has left after an error."""
-        try:
-            if self._incoming.pending:
-                self._incoming.read()
-            data = self._outgoing.read()
-        except MemoryError:
-            while self._incoming.read(256) or self._outgoing.read(256):
-                pass
-            raise
+        """Send OpenSSL's output."""
+        data = self._buffers.empty()
         if data and not self._raw.is_closing():
             self._raw.write(data)
 
@@ -395,7 +409,12 @@ class TlsTransport(asyncio.Protocol):
 
     def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
         """Encrypt and send data."""
-        if self._closed_at is None and data:
+        if len(data) > WRITE_BYTES_MAX:
+            view = memoryview(data)
+            for start in range(0, len(view), WRITE_BYTES_MAX):
+                self.write(view[start : start + WRITE_BYTES_MAX])
+        elif self._closed_at is None and data:
+            self._wait_for_buffers()
             try:
                 written = self._tls.write(data)
             finally:
@@ -406,6 +425,7 @@ class TlsTransport(asyncio.Protocol):
         """Send pending data and a close_notify alert, then close without waiting for the client's alert."""
         if self._closed_at is not None:
             return
+        self._wait_for_buffers()
         try:
             self._tls.unwrap()
         except ssl.SSLError:
