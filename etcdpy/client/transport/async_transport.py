@@ -105,13 +105,15 @@ class AsyncCondition:
         self._notified.clear()
 
     async def wait_for(self, is_true: Callable[[], bool], timeout: float | None) -> bool:
+        if timeout is None:  # even an unlimited `asyncio.timeout` costs as much as the wait itself
+            while not is_true():
+                await self._notified.wait()
+            return True
         try:
             async with asyncio.timeout(timeout):
-                while not is_true():
-                    await self._notified.wait()
+                return await self.wait_for(is_true, None)
         except TimeoutError:
             return is_true()
-        return True
 
 
 class AsyncTransport:

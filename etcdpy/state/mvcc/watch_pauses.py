@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 SEND_S_PER_RESPONSE: Final = 0.000_015
 # A client of grpcio needs about a third of this to read a response, and has other work too.
 READ_S_PER_RESPONSE: Final = 0.000_3
+# On busy cores, etcdpy's gRPC proxy needs over half of this to read and relay a response.
+RELAY_S_PER_RESPONSE: Final = 0.000_5
 PAUSE_S_MAX: Final = 0.1
 
 
@@ -54,10 +56,11 @@ class Pauses:
         """Start the pause after a batch. `fan_out` counts the watchers of its revision in crowded groups."""
         latest = now + PAUSE_S_MAX
         due_at = now + SEND_S_PER_RESPONSE * len(group.watchers)
-        # A proxy has many watches too, but few get the same revision. A pause would only delay them.
-        if group.is_crowded and fan_out > FEW_WATCHERS_MAX:
+        # etcd's proxy has many watches too, but few get the same revision. A pause would only delay them.
+        if group.is_slow or (group.is_crowded and fan_out > FEW_WATCHERS_MAX):
+            response_s = RELAY_S_PER_RESPONSE if group.is_slow else READ_S_PER_RESPONSE
             for watcher in group.watchers:
                 connection = watcher.connection
-                connection.read_at = min(max(connection.read_at, now) + READ_S_PER_RESPONSE, latest)
+                connection.read_at = min(max(connection.read_at, now) + response_s, latest)
                 due_at = max(due_at, connection.read_at)
         group.due_at = min(due_at, latest)

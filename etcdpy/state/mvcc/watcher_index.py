@@ -1,7 +1,7 @@
 """Find the watchers of a key, in groups, so that events are encoded once per group.
 
 A `WatcherGroup` holds the watchers that receive identical bytes: same key or range, same `prev_kv` and same
-filters. A thousand clients that watch one prefix form one group, and those with crowded connections a second.
+filters. A thousand clients that watch one prefix form one group; crowded connections have separate ones.
 Groups that watch a single key are kept in a dict. Groups that watch a range are kept in an interval tree with
 one entry per distinct range.
 
@@ -26,11 +26,21 @@ class WatcherGroup:
     `due_at` and `is_queued` belong to `watch_pauses.Pauses`. `recipients` caches `list_by_connection`.
     """
 
-    __slots__ = ("due_at", "filters", "is_crowded", "is_queued", "prev_kv", "recipients", "watchers")
+    __slots__ = (
+        "due_at",
+        "filters",
+        "is_crowded",
+        "is_queued",
+        "is_slow",
+        "prev_kv",
+        "recipients",
+        "watchers",
+    )
 
-    def __init__(self, prev_kv: bool, filters: int, is_crowded: bool) -> None:
+    def __init__(self, prev_kv: bool, filters: int, is_slow: bool, is_crowded: bool) -> None:
         self.prev_kv = prev_kv
         self.filters = filters
+        self.is_slow = is_slow
         self.is_crowded = is_crowded
         self.watchers: dict[Watcher, None] = {}
         self.recipients: tuple[Watcher, ...] | None = None
@@ -83,7 +93,8 @@ class WatcherIndex:
         group = self._by_group_key.get(watcher.group_key)
         if group is None:
             self.sweep(1)  # so that empty groups cannot pile up
-            group = WatcherGroup(watcher.prev_kv, watcher.filters, watcher.group_key[4])
+            _, _, prev_kv, filters, is_slow, is_crowded = watcher.group_key
+            group = WatcherGroup(prev_kv, filters, is_slow, is_crowded)
             self._by_group_key[watcher.group_key] = group
             self._add_group(watcher.key, watcher.range_end, group)
         elif not group.watchers:
@@ -126,7 +137,7 @@ class WatcherIndex:
                 firsts.append(first)
                 lasts.append(last)
         found: list[Watcher] = []
-        for (key, range_end, _, _, _), group in self._by_group_key.items():
+        for (key, range_end, _, _, _, _), group in self._by_group_key.items():
             place = bisect_left(lasts, key)
             if place < len(firsts) and (range_end == OPEN_END or firsts[place] < (range_end or key + b"\0")):
                 found += group.watchers

@@ -5,6 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from etcdpy.api.rpc.services.watch import Watch
 from etcdpy.client import Settings
 from etcdpy.commands.proxy.grpc import cluster_stream
 from etcdpy.commands.proxy.grpc.client_watches import ClientWatches
@@ -13,6 +14,7 @@ from etcdpy.commands.proxy.grpc.cluster_stream import EMPTY_WATCH, ClusterStream
 from etcdpy.commands.proxy.grpc.namespace import Namespace
 from etcdpy.commands.proxy.grpc.watches import JoinedWatches
 from etcdpy.proto import rpc_pb2 as pb
+from tests.api.rpc.fakes import FakeMember, RecordingCall
 
 REVISION = 100
 WAIT_S = 30
@@ -116,5 +118,17 @@ def test_new_watches_avoid_a_stream_with_many_dropped_requests(run):
             stream = await proxy.progress_requests.get()
         await proxy.watch(b"new")
         assert proxy.watches[b"new"][0] is not stream
+
+    run(scenario)
+
+
+def test_a_member_recognizes_the_proxy_as_a_slow_client(run):
+    async def scenario(proxy):
+        await proxy.watch(b"key")
+        stream, _ = proxy.watches[b"key"]
+        for metadata, is_slow in (({}, False), (dict(stream.caller.metadata()), True)):
+            call = RecordingCall("/etcdserverpb.Watch/Watch", metadata)
+            Watch(FakeMember()).watch(call, b"")
+            assert call.client.watches.is_slow == is_slow
 
     run(scenario)

@@ -49,6 +49,9 @@ COPIED_BYTES_MAX: Final = SMALL_BYTES
 # Event batches above this size are sent as parts, because joining them would take over a millisecond.
 JOINED_BYTES_MAX: Final = 2 * 1024 * 1024
 
+# The metadata key with which etcdpy's gRPC proxy asks for larger batches under load.
+PROXY_METADATA: Final = "etcdpy-proxy"
+
 INVALID_WATCH_ID: Final = -1
 DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
 EMPTY_RANGE: Final = "mvcc: watcher range is empty"
@@ -94,6 +97,8 @@ class WatchStream:
         self._shared = call.client.shared
         if call.client.watches is None:
             call.client.watches = WatchConnection()
+        if PROXY_METADATA in call.metadata:
+            call.client.watches.is_slow = True
         self._has_refused = False
         self._awaits_memory = False
         self._has_waited = False

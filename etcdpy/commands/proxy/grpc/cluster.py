@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakValueDictionary
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
+from etcdpy.api.rpc.services.watch import PROXY_METADATA
 from etcdpy.client import AsyncClient, rpcs
 from etcdpy.commands.proxy.grpc.cluster_stream import EMPTY_WATCH, ClusterStream
 from etcdpy.proto import rpc_pb2 as pb
@@ -67,13 +68,15 @@ class ClusterClient(AsyncClient):
         A watch that starts at a future revision gets a separate stream, because etcd reports no progress on
         the whole stream until that revision is reached.
         """
-        kind = (_select(call, TOKENS), start_revision if start_revision > self.header.revision + 1 else 0)
+        tokens = _select(call, TOKENS)
+        kind = (tokens, start_revision if start_revision > self.header.revision + 1 else 0)
         stream = self._watch_streams.get(kind)
         if stream is not None and not stream.takes_watches:
             self._watch_streams[object()] = stream  # for `has_lost_leader`
             stream = None
         if stream is None:
-            stream = ClusterStream(self.stream_caller_for(call), self.note)
+            caller = self._caller.with_metadata((*tokens, (PROXY_METADATA, "true")))
+            stream = ClusterStream(caller, self.note)
             self._watch_streams[kind] = stream
         return stream
 
