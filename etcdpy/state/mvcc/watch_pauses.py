@@ -6,6 +6,7 @@ pause, and the events of that time form the next batch. An event after a quiet p
 Most pauses last only about as long as it takes to send the batch. But a client with many watches can fall
 behind, and flow control does not tell us, because grpcio first buffers seconds of events. The watches of such
 a *crowded* connection form groups of their own, which also wait until the client should have read them.
+A crowded connection of etcdpy's gRPC proxy shares its groups with no other.
 """
 
 from __future__ import annotations
@@ -57,8 +58,8 @@ class Pauses:
         latest = now + PAUSE_S_MAX
         due_at = now + SEND_S_PER_RESPONSE * len(group.watchers)
         # etcd's proxy has many watches too, but few get the same revision. A pause would only delay them.
-        if group.is_slow or (group.is_crowded and fan_out > FEW_WATCHERS_MAX):
-            response_s = RELAY_S_PER_RESPONSE if group.is_slow else READ_S_PER_RESPONSE
+        if group.is_proxy or (group.is_crowded and fan_out > FEW_WATCHERS_MAX):
+            response_s = RELAY_S_PER_RESPONSE if group.is_proxy else READ_S_PER_RESPONSE
             for watcher in group.watchers:
                 connection = watcher.connection
                 connection.read_at = min(max(connection.read_at, now) + response_s, latest)

@@ -17,8 +17,9 @@ if TYPE_CHECKING:
 # A connection with more watchers than this is *crowded* (see `watch_pauses`).
 FEW_WATCHERS_MAX: Final = 10
 
-# A key, the end of its range, `prev_kv`, the filters, and the group's `is_slow` and `is_crowded`.
-GroupKey = tuple[bytes, bytes, bool, int, bool, bool]
+# A key, the end of its range, `prev_kv`, the filters, the connection if it is a crowded proxy's, and whether
+# the connection is crowded.
+GroupKey = tuple[bytes, bytes, bool, int, object, bool]
 
 
 class WatcherState(IntEnum):
@@ -146,16 +147,16 @@ class WatchConnection:
 
     Attributes:
         is_crowded: whether it has more than `FEW_WATCHERS_MAX` watchers, or had since the hub's last tick.
-        is_slow: whether the client is etcdpy's gRPC proxy, which cannot relay a response for every write.
-        read_at: when a slow client should have read the responses that it was sent.
+        is_proxy: whether the client is etcdpy's gRPC proxy, which cannot relay a response for every write.
+        read_at: when the client should have read the responses that it was sent.
     """
 
-    __slots__ = ("is_crowded", "is_slow", "read_at", "watchers")
+    __slots__ = ("is_crowded", "is_proxy", "read_at", "watchers")
 
     def __init__(self) -> None:
         self.watchers: dict[Watcher, None] = {}
         self.is_crowded = False
-        self.is_slow = False
+        self.is_proxy = False
         self.read_at = 0.0
 
 
@@ -220,8 +221,8 @@ class Watcher:
     def update_group_key(self) -> None:
         """Follow a change of `connection.is_crowded`. The watcher must not be in a `WatcherIndex`."""
         is_crowded = self.connection.is_crowded
-        is_slow = is_crowded and self.connection.is_slow
-        self.group_key = (self.key, self.range_end, self.prev_kv, self.filters, is_slow, is_crowded)
+        proxy = self.connection if is_crowded and self.connection.is_proxy else None
+        self.group_key = (self.key, self.range_end, self.prev_kv, self.filters, proxy, is_crowded)
 
     def __repr__(self) -> str:
         return f"Watcher(id={self.watch_id}, [{self.key!r}, {self.range_end!r}), {self.state.name})"

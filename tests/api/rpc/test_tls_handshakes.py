@@ -136,10 +136,11 @@ async def test_a_connection_may_be_evicted_during_its_step(tmp_path, monkeypatch
         assert len(connections) == 1
 
 
+@pytest.mark.parametrize("error", [MemoryError, BaseException])
 @on_both_loops
-async def test_an_error_in_the_thread_ends_only_its_handshake(tmp_path, monkeypatch):
+async def test_an_error_in_the_thread_ends_only_its_handshake(tmp_path, monkeypatch, error):
     def fail(connection):
-        raise MemoryError
+        raise error
 
     monkeypatch.setattr(tls_transport, "BUFFER_PAIRS", 1)
     async with serve(tmp_path, monkeypatch) as site:
@@ -166,6 +167,14 @@ async def test_a_large_write_does_not_enlarge_the_buffers(tmp_path, monkeypatch)
         site.transport.close()
         assert (await site.client.read_to_end()).endswith(data)
     assert max(sizes) < 70_000
+
+
+@on_both_loops
+async def test_all_of_a_large_unread_write_counts_as_memory(tmp_path, monkeypatch):
+    async with serve(tmp_path, monkeypatch) as site:
+        site.transport.write(bytes(16 << 20))
+        buffered_bytes = site.transport.get_write_buffer_size()
+        assert site.listeners.port.backpressure.socket_bytes >= buffered_bytes > 1 << 20
 
 
 @on_both_loops

@@ -122,13 +122,13 @@ def test_new_watches_avoid_a_stream_with_many_dropped_requests(run):
     run(scenario)
 
 
-def test_a_member_recognizes_the_proxy_as_a_slow_client(run):
+def test_a_member_recognizes_the_proxy(run):
     async def scenario(proxy):
         await proxy.watch(b"key")
         stream, _ = proxy.watches[b"key"]
-        for metadata, is_slow in (({}, False), (dict(stream.caller.metadata()), True)):
+        for metadata, is_proxy in (({}, False), (dict(stream.caller.metadata()), True)):
             call = RecordingCall("/etcdserverpb.Watch/Watch", metadata)
             Watch(FakeMember()).watch(call, b"")
-            assert call.client.watches.is_slow == is_slow
+            assert call.client.watches.is_proxy == is_proxy
 
     run(scenario)

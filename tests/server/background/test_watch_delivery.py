@@ -171,8 +171,8 @@ def test_a_proxy_with_one_watch_for_each_key_gets_no_long_pause(bench):
 
 
 @pytest.mark.parametrize(("watches", "batches"), [(10, [1, 1]), (100, [1])])
-def test_a_slow_proxy_with_many_watches_gets_time_to_relay_them(bench, watches, batches):
-    bench.connection.is_slow = True
+def test_our_proxy_with_many_watches_gets_time_to_relay_them(bench, watches, batches):
+    bench.connection.is_proxy = True
     keys = [b"%d" % number for number in range(watches)]
     relayed = [bench.watch(key) for key in keys][-1]
     direct = bench.connect(keys[-1], 1)
@@ -184,6 +184,19 @@ def test_a_slow_proxy_with_many_watches_gets_time_to_relay_them(bench, watches, 
     assert bench.batches[direct] == bench.batches[relayed_fast] == [1, 1]
     bench.wait(0.002)
     assert bench.batches[relayed] == [1, 1]
+
+
+def test_a_proxy_does_not_wait_for_the_backlog_of_another(bench):
+    idle = WatchConnection()
+    idle.is_proxy = True
+    bench.connection.is_proxy = True
+    bench.watch(b"busy", 300)
+    bench.watch(b"lock")
+    bench.watch(b"quiet", 11, connection=idle)
+    waiter = bench.watch(b"lock", connection=idle)
+    bench.put(b"busy", b"lock", b"lock")
+    bench.wait(0.001)
+    assert bench.batches[waiter] == [1, 1]
 
 
 def test_a_connection_that_is_no_longer_crowded_stops_waiting(bench):

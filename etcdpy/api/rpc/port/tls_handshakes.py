@@ -1,4 +1,4 @@
-"""Runs the TLS handshakes of a listener in a thread, so that requests do not wait behind them.
+"""Runs the TLS handshakes of a listener in a thread, while the event loop serves requests.
 
 A handshake takes one or two milliseconds, and an API server makes dozens with each member at its start.
 
@@ -6,7 +6,8 @@ OpenSSL works on two memory buffers, which a connection keeps for life. They nev
 share a few pairs. A pair is emptied after every use, even a failed one, before any other connection gets it.
 
 One step of one handshake runs at a time. If the event loop needs its pair or the thread, it waits for the end
-of that step, which takes no longer than running the step itself.
+of that step, which takes no longer than running the step itself. So in a flood, handshakes take turns with
+other work, and get their share of a busy member.
 """
 
 from __future__ import annotations
@@ -72,7 +73,7 @@ class HandshakeStep:
         self.failure = ""
 
     def run(self) -> None:
-        """Do the work. This raises no exception."""
+        """Do the work."""
         try:
             for record in self._records:
                 self._pass(record)
@@ -80,8 +81,6 @@ class HandshakeStep:
                     break
         except ssl.SSLError as error:
             self.failure = str(error)
-        except Exception as error:  # noqa: BLE001  # such as MemoryError; the thread serves other clients too
-            self.failure = type(error).__name__
 
     def _pass(self, record: bytes) -> None:
         self.used_bytes += len(record)
@@ -139,10 +138,12 @@ class HandshakeThread:
         if job is None:
             return False
         step, done = job
-        step.run()
+        try:
+            step.run()
+        except BaseException as error:  # noqa: BLE001  # if this thread ended, the loop would wait forever
+            step.failure = type(error).__name__
         step.buffers.is_lent = False
         self._busy.release()
-        # The event loop may be closed. If an error ended this thread, the loop would wait for it forever.
-        with suppress(RuntimeError, MemoryError):
+        with suppress(RuntimeError, MemoryError):  # the former means that the event loop is closed
             self._loop.call_soon_threadsafe(done, step)
         return True

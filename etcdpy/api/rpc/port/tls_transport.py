@@ -262,7 +262,7 @@ class TlsTransport(asyncio.Protocol):
         except ssl.SSLError:
             pass
         finally:
-            self._empty_buffers()
+            self._send(self._buffers.empty())
         # Nothing after a damaged record can be decrypted. The data before it is still delivered.
         self._raw.abort()
         self._closed_at = self._listener.port.loop.time()
@@ -289,12 +289,12 @@ class TlsTransport(asyncio.Protocol):
         self._has_partial_message = step.has_partial_message
         if step.output:
             self._has_answered = True
-            self._raw.write(step.output)
+            self._send(step.output)
         if step.failure:
             self._reject(step.failure)
         elif step.is_complete:
             self._start_connection()
-        if not self.is_closing():
+        if self._closed_at is None:
             self._continue()
 
     def _start_connection(self) -> None:
@@ -320,9 +320,7 @@ class TlsTransport(asyncio.Protocol):
         if self._buffers.is_lent:
             self._listener.handshakes.wait()
 
-    def _empty_buffers(self) -> None:
-        """Send OpenSSL's output."""
-        data = self._buffers.empty()
+    def _send(self, data: bytes) -> None:
         if data and not self._raw.is_closing():
             self._raw.write(data)
 
@@ -409,17 +407,24 @@ class TlsTransport(asyncio.Protocol):
 
     def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
         """Encrypt and send data."""
-        if len(data) > WRITE_BYTES_MAX:
-            view = memoryview(data)
-            for start in range(0, len(view), WRITE_BYTES_MAX):
-                self.write(view[start : start + WRITE_BYTES_MAX])
-        elif self._closed_at is None and data:
-            self._wait_for_buffers()
-            try:
-                written = self._tls.write(data)
-            finally:
-                self._empty_buffers()
-            assert written == len(data), (written, len(data))
+        if self._closed_at is not None or not data:
+            return
+        self._wait_for_buffers()
+        if len(data) <= WRITE_BYTES_MAX:
+            self._send(self._encrypt(data))
+            return
+        # The protocol counts the socket's buffer when a write has filled it, so there must be only one write.
+        view = memoryview(data)
+        starts = range(0, len(view), WRITE_BYTES_MAX)
+        self._send(b"".join([self._encrypt(view[start : start + WRITE_BYTES_MAX]) for start in starts]))
+
+    def _encrypt(self, data: bytes | bytearray | memoryview[Any]) -> bytes:
+        try:
+            written = self._tls.write(data)
+        finally:
+            encrypted = self._buffers.empty()
+        assert written == len(data), (written, len(data))
+        return encrypted
 
     def close(self) -> None:
         """Send pending data and a close_notify alert, then close without waiting for the client's alert."""
@@ -431,7 +436,7 @@ class TlsTransport(asyncio.Protocol):
         except ssl.SSLError:
             pass  # OpenSSL has written our close_notify and is waiting for the client's
         finally:
-            self._empty_buffers()
+            self._send(self._buffers.empty())
         self._closed_at = self._listener.port.loop.time()
         self._raw.close()
 

@@ -98,7 +98,7 @@ class WatchStream:
         if call.client.watches is None:
             call.client.watches = WatchConnection()
         if PROXY_METADATA in call.metadata:
-            call.client.watches.is_slow = True
+            call.client.watches.is_proxy = True
         self._has_refused = False
         self._awaits_memory = False
         self._has_waited = False
