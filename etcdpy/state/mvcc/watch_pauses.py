@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 SEND_S_PER_RESPONSE: Final = 0.000_015
 # A client of grpcio needs about a third of this to read a response, and has other work too.
 READ_S_PER_RESPONSE: Final = 0.000_3
+# Go's client needs about this long for each event of a response.
+READ_S_PER_EVENT: Final = 0.000_001_5
 # On busy cores, etcdpy's gRPC proxy needs over half of this to read and relay a response.
 RELAY_S_PER_RESPONSE: Final = 0.000_5
 PAUSE_S_MAX: Final = 0.1
@@ -53,12 +55,14 @@ class Pauses:
         group.is_queued = False
         return group
 
-    def start(self, group: WatcherGroup, fan_out: int, now: float) -> None:
+    def start(self, group: WatcherGroup, events: int, fan_out: int, now: float) -> None:
         """Start the pause after a batch. `fan_out` counts the watchers of its revision in crowded groups."""
         latest = now + PAUSE_S_MAX
         due_at = now + SEND_S_PER_RESPONSE * len(group.watchers)
         # etcd's proxy has many watches too, but few get the same revision. A pause would only delay them.
         if group.is_proxy or (group.is_crowded and fan_out > FEW_WATCHERS_MAX):
+            # The connections may belong to one client, which then keeps up only if the batches grow.
+            due_at += READ_S_PER_EVENT * (events - 1) * len(group.watchers)
             response_s = RELAY_S_PER_RESPONSE if group.is_proxy else READ_S_PER_RESPONSE
             for watcher in group.watchers:
                 connection = watcher.connection
