@@ -62,6 +62,10 @@ PENDING_BYTES_MAX: Final = 64 * 1024
 # A batch with this many events is sent without waiting for its pause. A larger one saves a client little
 # more time, and lets fast writers get further ahead of the watchers.
 PENDING_EVENTS_MAX: Final = 48
+# Writing to a connection takes about as long as making this many responses.
+RESPONSES_PER_WRITE: Final = 8
+# Responses count as memory only after their write, so a step adds no more than this to fill its writes.
+FILLING_BYTES_MAX: Final = 2 * 1024 * 1024
 
 NO_PUT: Final = 0
 NO_DELETE: Final = 1
@@ -122,6 +126,8 @@ class WatchHub:
         self.pending_revisions = 0
         self._outbox: deque[_PendingEvents | _ProgressCheck] = deque()
         self._is_sending = False  # true from the start of a flush until the outbox is empty
+        self._step = 0
+        self._step_connections = 0  # those that have a response from the current step
         self._unsent_matches = 0
         self._passes: deque[HistoryPass] = deque()
         self._turn = 0
@@ -463,6 +469,8 @@ class WatchHub:
         outbox = self._outbox
         rows = self._rows_max
         self._is_sending = True  # guards against a sink that calls `flush` reentrantly
+        self._step += 1
+        self._step_connections = 0
         while outbox and rows > 0:
             item = outbox[0]
             if isinstance(item, _PendingEvents):
@@ -473,12 +481,37 @@ class WatchHub:
                 rows -= self._check_progress(item)
             outbox.popleft()
         if outbox:
+            self._fill_writes()
+        if outbox:
             self.on_unsynced()
             return
         self._is_sending = False
         if not self._pending:
             self.pending_revisions = 0
         self._unsent_matches = 0
+
+    def _fill_writes(self) -> None:
+        """Send further batches, as long as they go to connections that this step has to write to anyway.
+
+        Otherwise each response to many connections needs a write of its own, and the backlog keeps growing.
+        """
+        outbox = self._outbox
+        responses_left = RESPONSES_PER_WRITE * self._step_connections - STEP_ROWS_MAX
+        bytes_left = FILLING_BYTES_MAX
+        while outbox:
+            pending = outbox[0]
+            if not isinstance(pending, _PendingEvents):
+                return
+            unsent = len(pending.watchers) - pending.sent
+            responses_left -= unsent
+            bytes_left -= unsent * pending.size
+            if responses_left < 0 or bytes_left < 0:
+                return
+            if any(watcher.connection.step != self._step for watcher in pending.watchers[pending.sent :]):
+                return
+            while pending.sent < len(pending.watchers):
+                self._deliver(pending, self._rows_max)
+            outbox.popleft()
 
     def _deliver(self, pending: _PendingEvents, rows: int) -> int:
         """Send `pending` to its next watchers, within a budget of about `rows`. Return the cost in rows."""
@@ -499,6 +532,9 @@ class WatchHub:
             if watcher.sink.deliver(watcher, revision, events):
                 watcher.is_quiet = False
                 accepted += 1
+                if watcher.connection.step != self._step:
+                    watcher.connection.step = self._step
+                    self._step_connections += 1
             elif watcher.state is not WatcherState.CLOSED:
                 self._watchers.release_hold(watcher)  # its hold does not cover these revisions
                 self._move(watcher, Cause.REFUSED, pending.first_revision)

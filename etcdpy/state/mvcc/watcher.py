@@ -149,15 +149,17 @@ class WatchConnection:
         is_crowded: whether it has more than `FEW_WATCHERS_MAX` watchers, or had since the hub's last tick.
         is_proxy: whether the client is etcdpy's gRPC proxy, which cannot relay a response for every write.
         read_at: when the client should have read the responses that it was sent.
+        step: the hub's last step that has sent it a response.
     """
 
-    __slots__ = ("is_crowded", "is_proxy", "read_at", "watchers")
+    __slots__ = ("is_crowded", "is_proxy", "read_at", "step", "watchers")
 
     def __init__(self) -> None:
         self.watchers: dict[Watcher, None] = {}
         self.is_crowded = False
         self.is_proxy = False
         self.read_at = 0.0
+        self.step = 0
 
 
 class Watcher:

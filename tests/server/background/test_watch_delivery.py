@@ -241,6 +241,26 @@ def test_a_step_serves_whole_connections(bench):
     assert len({watcher.connection for watcher in bench.batches}) == len(bench.batches) / 4 == 256
 
 
+@pytest.mark.parametrize(
+    ("clients", "keys_of_each", "value_bytes", "responses"),
+    [(512, 20, 10, 4096), (512, 20, 2000, 2048), (5120, 2, 10, 1024), (64, 20, 10, 1024)],
+    ids=["small values", "large values", "other connections", "few connections"],
+)
+def test_a_step_fills_its_writes_from_the_backlog(bench, clients, keys_of_each, value_bytes, responses):
+    keys = [b"%d" % number for number in range(20)]
+    connections = [WatchConnection() for _ in range(clients)]
+    audience = clients * keys_of_each // len(keys)
+    for number, key in enumerate(keys):
+        for connection in connections[number * audience % clients :][:audience]:
+            bench.watch(key, connection=connection)
+    for key in keys:
+        bench.hub.collect(bench.store.revision + 1, bench.store.write((key, bytes(value_bytes))))
+    bench.hub.flush()
+    assert len(bench.batches) == responses
+    bench.hub.drain()
+    assert list(bench.batches.values()) == [[1]] * clients * keys_of_each
+
+
 def test_full_batches_of_a_crowd_do_not_keep_another_watcher_waiting(bench):
     bench.watch(b"a", 4000)
     waiter = bench.watch(b"lock")

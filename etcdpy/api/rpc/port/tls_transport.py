@@ -413,7 +413,7 @@ class TlsTransport(asyncio.Protocol):
         if len(data) <= WRITE_BYTES_MAX:
             self._send(self._encrypt(data))
             return
-        # The protocol counts the socket's buffer when a write has filled it, so there must be only one write.
+        # The protocol counts the socket's buffer in `pause_writing`, which is called once. So write once.
         view = memoryview(data)
         starts = range(0, len(view), WRITE_BYTES_MAX)
         self._send(b"".join([self._encrypt(view[start : start + WRITE_BYTES_MAX]) for start in starts]))
