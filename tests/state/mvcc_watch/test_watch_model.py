@@ -15,7 +15,7 @@ import pytest
 
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import WatchResponse
-from etcdpy.state.mvcc import Event, EventType
+from etcdpy.state.mvcc import Event, EventType, watch
 from etcdpy.state.mvcc.watch import Watcher, WatchHub
 from etcdpy.state.mvcc.watcher import WatchConnection, WatcherState
 from tests.state.mvcc_watch.conftest import FakeStore
@@ -35,6 +35,19 @@ VALUES = [None, None, b"1", b"2", b"3", bytes(9000)]
 def test_watchers_against_the_model(seed: int, request: pytest.FixtureRequest) -> None:
     if seed % 5 == 4:
         request.getfixturevalue("slow_disk")
+    play(seed)
+
+
+@pytest.mark.patches
+@pytest.mark.sized
+@pytest.mark.parametrize("seed", range(sized(12, 300)))
+def test_filled_writes_against_the_model(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    # Filling begins above 128 connections, and the model has two.
+    monkeypatch.setattr(watch, "RESPONSES_PER_WRITE", watch.STEP_ROWS_MAX + 8)
+    play(seed)
+
+
+def play(seed: int) -> None:
     rng = random.Random(seed)
     machine = WatchMachine(rng, [1, 2, 5, 1024][seed % 4])
     weights = {
