@@ -425,7 +425,7 @@ class WatchHub:
             group = pauses.take_first()
             pending = self._pending.get(group)
             if pending is not None:
-                pauses.start(group, len(pending.fields), pending.fan_out, now)
+                pauses.start(group, pending.fan_out, now)
                 self._close_group(group)
         self._send_some()
         return pauses.next_due_at

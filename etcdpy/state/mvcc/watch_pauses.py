@@ -23,8 +23,11 @@ if TYPE_CHECKING:
 SEND_S_PER_RESPONSE: Final = 0.000_015
 # A client of grpcio needs about a third of this to read a response, and has other work too.
 READ_S_PER_RESPONSE: Final = 0.000_3
-# Go's client needs about this long for each event of a response.
-READ_S_PER_EVENT: Final = 0.000_001_5
+# One client may own several connections of a group. On busy cores, Go's client falls behind with less than
+# this for each response, and slow writers do not relieve it, because their batches only get smaller.
+CROWD_S_PER_RESPONSE: Final = 0.000_075
+# They may also belong to separate clients, so a pause lasts at most this many times a connection's own.
+CROWD_FACTOR_MAX: Final = 2.5
 # On busy cores, etcdpy's gRPC proxy needs over half of this to read and relay a response.
 RELAY_S_PER_RESPONSE: Final = 0.000_5
 PAUSE_S_MAX: Final = 0.1
@@ -55,17 +58,24 @@ class Pauses:
         group.is_queued = False
         return group
 
-    def start(self, group: WatcherGroup, events: int, fan_out: int, now: float) -> None:
+    def start(self, group: WatcherGroup, fan_out: int, now: float) -> None:
         """Start the pause after a batch. `fan_out` counts the watchers of its revision in crowded groups."""
-        latest = now + PAUSE_S_MAX
-        due_at = now + SEND_S_PER_RESPONSE * len(group.watchers)
+        pause_s = SEND_S_PER_RESPONSE * len(group.watchers)
         # etcd's proxy has many watches too, but few get the same revision. A pause would only delay them.
         if group.is_proxy or (group.is_crowded and fan_out > FEW_WATCHERS_MAX):
-            # The connections may belong to one client, which then keeps up only if the batches grow.
-            due_at += READ_S_PER_EVENT * (events - 1) * len(group.watchers)
-            response_s = RELAY_S_PER_RESPONSE if group.is_proxy else READ_S_PER_RESPONSE
-            for watcher in group.watchers:
-                connection = watcher.connection
-                connection.read_at = min(max(connection.read_at, now) + response_s, latest)
-                due_at = max(due_at, connection.read_at)
-        group.due_at = min(due_at, latest)
+            own_s = _charge_connections(group, now) - now
+            crowd_s = min(CROWD_S_PER_RESPONSE * len(group.watchers), CROWD_FACTOR_MAX * own_s)
+            pause_s = max(pause_s, own_s, crowd_s)
+        group.due_at = now + min(pause_s, PAUSE_S_MAX)
+
+
+def _charge_connections(group: WatcherGroup, now: float) -> float:
+    """Add a batch to the backlogs of the group's connections. Return when the last should have read it."""
+    response_s = RELAY_S_PER_RESPONSE if group.is_proxy else READ_S_PER_RESPONSE
+    latest = now + PAUSE_S_MAX
+    read_at = now
+    for watcher in group.watchers:
+        connection = watcher.connection
+        connection.read_at = min(max(connection.read_at, now) + response_s, latest)
+        read_at = max(read_at, connection.read_at)
+    return read_at

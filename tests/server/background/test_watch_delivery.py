@@ -79,7 +79,10 @@ def bench():
         (20, 10, 0.003),
         (1, 11, 0.0033),
         (1, 100, 0.03),
-        (10, 100, 0.03),
+        (2, 100, 0.03),
+        (10, 100, 0.075),
+        (10, 20, 0.015),
+        (80, 11, 0.0132),
         (1, 1000, 0.1),
     ],
 )
@@ -128,18 +131,6 @@ def test_the_responses_of_all_crowds_count_together(bench, keys, ranges, watcher
     bench.wait(0.1)
     assert bench.hub.delivered_events == 10_000
     assert bench.hub.delivered_responses < 4000
-
-
-@pytest.mark.parametrize(("clients", "watchers", "batches"), [(10, 100, [1, 31]), (100, 10, [1, 31, 1])])
-def test_a_large_batch_lengthens_the_pause_of_crowded_connections(bench, clients, watchers, batches):
-    watcher = bench.connect(b"a", clients, watchers)
-    bench.put(*[b"a"] * 32)
-    bench.wait(0.031)
-    bench.put(b"a")
-    bench.wait(0.058)
-    assert bench.batches[watcher] == batches
-    bench.wait(0.002)
-    assert bench.batches[watcher] == [1, 31, 1]
 
 
 def test_a_full_batch_does_not_wait_for_its_pause(bench):
