@@ -26,7 +26,7 @@ READ_S_PER_RESPONSE: Final = 0.000_3
 # One client may own several connections of a group. On busy cores, Go's client falls behind with less than
 # this for each response, and slow writers do not relieve it, because their batches only get smaller.
 CROWD_S_PER_RESPONSE: Final = 0.000_075
-# They may also belong to separate clients, so a pause lasts at most this many times a connection's own.
+# They may also belong to separate clients, so that time is limited to this many times the longest backlog.
 CROWD_FACTOR_MAX: Final = 2.5
 # On busy cores, etcdpy's gRPC proxy needs over half of this to read and relay a response.
 RELAY_S_PER_RESPONSE: Final = 0.000_5
