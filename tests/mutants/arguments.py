@@ -34,7 +34,8 @@ def wrong_arguments(path: Path, call: ast.Call) -> Iterator[tuple[str, ast.expr,
         return
     positional = [] if ast.unparse(call.func) == "replace" else call.args
     given = dict(zip(signature, positional, strict=False))
-    given |= {keyword.arg: keyword.value for keyword in call.keywords}
+    # Arguments that are unpacked with `**` have no name here.
+    given |= {keyword.arg: keyword.value for keyword in call.keywords if keyword.arg}
     for name, value in given.items():
         alike = [other for other in given if other != name and signature[other] == signature[name]]
         texts = [ast.unparse(given[other]) for other in get_close_matches(name, alike, n=1, cutoff=0)]

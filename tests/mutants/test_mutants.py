@@ -24,7 +24,7 @@ from etcdpy.server.repair import file_decisions
 from etcdpy.server.repair.file_decisions import ReceivedFile
 
 def caller(head, node, file):
-    ReceivedFile(term=head.term, term_in_log=node.term_at(head.index))
+    ReceivedFile(term=head.term, term_in_log=node.term_at(head.index), **head.others)
     file_decisions.decide_old_file(node.free, is_full=True)
     return replace(file, waited_s=node.now)
 """
