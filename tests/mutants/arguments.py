@@ -8,6 +8,7 @@ import ast
 import functools
 from collections.abc import Iterator
 from difflib import get_close_matches
+from itertools import takewhile
 from pathlib import Path
 
 from tests.mutants.areas import DECISIONS, ROOT
@@ -33,8 +34,9 @@ def wrong_arguments(path: Path, call: ast.Call) -> Iterator[tuple[str, ast.expr,
     if not signature:
         return
     positional = [] if ast.unparse(call.func) == "replace" else call.args
+    # The source does not show which parameters get unpacked arguments, or the positional ones after them.
+    positional = takewhile(lambda value: not isinstance(value, ast.Starred), positional)
     given = dict(zip(signature, positional, strict=False))
-    # Arguments that are unpacked with `**` have no name here.
     given |= {keyword.arg: keyword.value for keyword in call.keywords if keyword.arg}
     for name, value in given.items():
         alike = [other for other in given if other != name and signature[other] == signature[name]]

@@ -152,7 +152,7 @@ def fixed_values(node: ast.AST, parents: Parents) -> list[bool]:
 
 def is_condition(node: ast.AST, parents: Parents) -> bool:
     """Return whether only the truth of an expression matters, unlike that of `b` in `x = a or b`."""
-    parent = parents[node]
+    parent = parents.get(node)  # an f-string has none
     if isinstance(node, ast.Compare) or isinstance(getattr(node, "op", None), ast.Not):
         return True
     if isinstance(parent, ast.BoolOp | ast.UnaryOp):

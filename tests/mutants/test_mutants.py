@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.mutants.__main__ import all_mutants
 from tests.mutants.areas import AREAS, DECISIONS, ROOT
 from tests.mutants.functions import functions_of
 from tests.mutants.operators import argument_mutants_of, mutants_of
@@ -58,6 +59,11 @@ def test_the_files_of_each_area_exist() -> None:
     for area in AREAS.values():
         assert all(any((ROOT / "etcdpy").glob(pattern)) for pattern in area.modules), area
         assert all((ROOT / "tests" / path).exists() for path in area.tests), area
+
+
+@pytest.mark.parametrize("name", AREAS)
+def test_the_operators_accept_the_source_of_each_area(name) -> None:
+    assert all_mutants(AREAS[name])
 
 
 def test_single_statements_and_parts_of_conditions_are_removed(tmp_path: Path) -> None:
