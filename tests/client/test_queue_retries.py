@@ -62,6 +62,14 @@ def test_failing_item_waits_ever_longer_while_others_go_on(client, wall, is_leas
     assert (drain(queue), queue.size(), client.get(prefix("q.queue/slots/")).count) == ([], 0, 0)
 
 
+def test_finished_item_leaves_no_lease_of_a_delay(client):
+    queue = client.queue("q", lease=client.lease(TTL_S), retry_delay=100)
+    queue.put("good")
+    before = set(client.leases())
+    queue.get(0).done()
+    assert set(client.leases()) <= before
+
+
 def test_delays_have_a_limit():
     assert [RetryPolicy(0.5).delay_s(count) for count in (1, 3, 14, 10**6)] == [0.5, 2, 3600, 3600]
     assert RetryPolicy(86_400).delay_s(5) == 86_400

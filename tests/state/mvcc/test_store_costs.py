@@ -104,6 +104,13 @@ def test_a_sorted_list_knows_how_many_keys_are_left(disk: Disk, limit: int) -> N
             assert reader.keys_left == (limit or 40) - len(kvs)
 
 
+def test_no_key_is_left_after_a_single_key_with_a_limit(disk: Disk) -> None:
+    disk.put_all(KEYS[:1])
+    reader = open_list(disk.store, key=KEYS[0], range_end=b"", limit=1)
+    assert len(reader.read_all()) == 1
+    assert reader.keys_left == 0
+
+
 @pytest.mark.parametrize(("limit", "left_min", "left_max"), [(0, 800, 997), (25, 22, 22)])
 def test_the_keys_left_of_a_scan_come_from_the_counts(disk: Disk, limit, left_min, left_max) -> None:
     disk.store = store = Store(disk.backend, rows_max=10, segment_keys_max=64)

@@ -4,7 +4,7 @@ import pytest
 
 from etcdpy.state.mvcc import WatchHub
 from etcdpy.state.mvcc.watch import LARGE_PASSES_MAX, UNSENT_STEPS_MAX
-from etcdpy.state.mvcc.watcher import WatcherState
+from etcdpy.state.mvcc.watcher import WatchConnection, WatcherState
 from etcdpy.state.mvcc.watcher_index import WatcherIndex
 from tests.state.mvcc_watch.test_watch_endings import finish, held_revisions, put
 
@@ -188,6 +188,15 @@ def test_the_groups_of_cancelled_watchers_do_not_pile_up(hub, sink, range_end):
         index.remove(watcher)
         assert index.find(key) == index.groups() == [index.group_of(watcher)]
         assert len(index._by_key) + len(index._by_range) == 1
+
+
+def test_a_connection_that_is_back_at_ten_watchers_is_not_crowded_after_the_next_tick(hub, sink):
+    connection = WatchConnection()
+    watchers = watch(hub, sink, 11, connection=connection)
+    hub.cancel(watchers[0])
+    assert connection.is_crowded
+    hub.tick(0)
+    assert not connection.is_crowded
 
 
 def test_watchers_of_nearby_revisions_share_all_passes(store, hub, sink):
