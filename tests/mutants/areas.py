@@ -27,6 +27,9 @@ def each(template: str, names: str) -> list[str]:
 REPAIR, AGREEMENT = "file_decisions source_decisions hand_over", "copy_decision votes"
 RECIPES = "election lock* queue_* semaphore transaction unique_entry waiting_line work_queue"
 RECIPE_TESTS = "client_recipes client_ownership queue_retries semaphore waiting_line work_queue"
+RECOVER_TESTS = (
+    "recover recover_decision recover_sources recover_archive in_place descriptions described_facts"
+)
 REPAIR_TASKS = "damage_guard failed_transfers obstacles repair repair_log scrubber stalls stand_in"
 # The modules that define the pure decisions, and the records of facts that those read.
 DECISIONS = [
@@ -61,9 +64,7 @@ AREAS = {
     ),
     "recover": Area(
         ["commands/utl/recover/*.py"],
-        each(
-            "commands/utl/test_utl_{}.py", "recover recover_decision recover_sources recover_archive in_place"
-        ),
+        each("commands/utl/test_utl_{}.py", RECOVER_TESTS),
         has_servers=True,
     ),
     "arguments": Area(
@@ -76,7 +77,7 @@ AREAS = {
         [
             *each("server/repair/test_{}.py", f"{REPAIR} repair_arguments"),
             *each("server/agreement/test_{}.py", "copy_decision agreement_arguments"),
-            *each("commands/utl/test_utl_{}.py", "recover_sources in_place"),
+            *each("commands/utl/test_utl_{}.py", "recover_decision recover_sources in_place described_facts"),
             *each("operations/backup/test_{}.py", "catalog decision_arguments overlaps"),
         ],
         mutates_arguments=True,

@@ -210,6 +210,23 @@ def test_going_back_by_id_skips_an_attempt_and_can_be_repeated(utl, data):
     assert not (data / "member/wal/fenced").exists()
 
 
+def test_one_command_takes_several_members_back(utl, data):
+    original = cluster_of(data)
+    other = copy(data, utl.directory / "other")
+    in_place(utl, "file", "--other-member=other")
+    assert is_set_aside(resolve_layout(str(other), ""))
+    in_place(utl, f"--go-back={original}", "--other-member=other")
+    assert [cluster_of(data), cluster_of(other)] == [original, original]
+
+
+def test_a_dry_run_needs_a_source_and_leaves_out_a_member_that_was_set_aside_without_data(utl, data):
+    assert "requires sources" in utl.run("recover", "--dry-run").errors
+    (utl.directory / "empty").mkdir()
+    utl.run_ok("recover", "--data-dir=empty", "--set-aside")
+    sources = in_place(utl, "data", "empty", "--dry-run")["sources"]
+    assert len(sources) == 1
+
+
 def test_going_back_lists_several_copies_of_a_cluster_and_changes_nothing_for_a_wrong_id(utl, data):
     original = cluster_of(data)
     longer = copy(data / "member", data / "member.before-1")

@@ -5,9 +5,10 @@ from itertools import permutations
 
 import pytest
 
-from etcdpy.commands.utl.recover.decision import covers, decide
+from etcdpy.commands.utl.recover.decision import covers, decide, is_superseded
 from etcdpy.commands.utl.recover.facts import Facts, Fingerprint, Kind
 from etcdpy.commands.utl.recover.losses import describe_losses
+from etcdpy.operations.fencing.sides import Record
 
 
 def log(text, **facts):
@@ -148,10 +149,26 @@ def test_a_recommendation_needs_evidence_that_the_sources_belong_together(source
     ("chosen", "other", "losses"),
     [
         (log("2a 2b"), log("2a"), []),
+        (log("2a"), log("1-", revision=1, history_id=0), []),
         (log("2a | 3- 3x"), log("2a | 2b 2c"), ["up to 2 writes of other, after index 1"]),
+        (log("2a | 3- 3x 3y 3z"), log("2a | 2b"), ["up to 1 write of other, after index 1"]),
         (log("2a"), snapshot(12, ". . 2"), ["revisions 11 to 12 of other"]),
         (log("2a"), log("2x", history_id=8), ["all writes of other, which may be from another cluster"]),
     ],
 )
 def test_each_choice_says_what_it_gives_up(chosen, other, losses):
     assert describe_losses(chosen, [chosen, replace(other, name="other")]) == losses
+
+
+def test_a_recovery_supersedes_only_a_source_that_it_has_read_whole():
+    old = log("2a 2b")
+    recovered = log("2c", cluster_id=2)
+    record = Record(time=0, revision=10, member_ids=old.members, log_ends={old.history: 2})
+    later_write = Fingerprint(2, "x", "x", is_request=True, write_id=5)
+    assert is_superseded(old, recovered, record)
+    assert not is_superseded(replace(old, is_end_unknown=True), recovered, record)
+    assert not is_superseded(replace(old, entries={**old.entries, 3: later_write}), recovered, record)
+    assert not is_superseded(replace(old, cluster_id=3), recovered, record)
+    assert not is_superseded(replace(old, revision=11), recovered, record)
+    assert not is_superseded(replace(old, revision=None), recovered, record)
+    assert not is_superseded(old, replace(recovered, damage="x"), record)

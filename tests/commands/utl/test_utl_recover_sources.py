@@ -258,6 +258,13 @@ def test_facts_of_an_archive(utl, archive):
     )
 
 
+def test_a_dry_run_checks_that_the_archive_has_the_moment(utl, archive):
+    assert utl.run("recover", archive.url, "--revision=7", "--dry-run").code == 0
+    done = utl.run("recover", archive.url, "--revision=8", "--dry-run")
+    assert done.code
+    assert "revision 8 is not in the archive yet" in done.errors
+
+
 def test_the_header_of_a_damaged_segment_names_its_last_entry(utl, archive):
     (file,) = archive.path.glob("*/log/[0-9]*")
     file.write_bytes(file.read_bytes()[:-6] + b"damage")

@@ -5,6 +5,7 @@ from unittest.mock import Mock, patch
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server.repair.scrubber import OPERATIONS_MAX
 from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage.backend import Bucket
 from etcdpy.storage.backend.lookups import fetch_small_buckets
@@ -57,6 +58,44 @@ def test_no_checksum_is_added_beside_a_staged_entry() -> None:
         cluster.run_for(0.3)
     assert state.applier.is_busy
     check.assert_not_called()
+
+
+def test_an_open_view_does_not_wait_for_a_staged_entry() -> None:
+    cluster = ThreeMembers(scrub_period_s=5.0)
+    process = cluster.elect()
+    cluster.run_for(2.0)
+    state = process.member.state
+    checked = []
+
+    def check_buckets(*_):
+        state.applier.is_busy = True
+        yield []
+        checked.append(True)
+
+    with (
+        patch.object(type(state.backend), "has_all_sums", False),
+        patch("etcdpy.server.repair.scrubber.check_small_buckets", check_buckets),
+    ):
+        process.runtime.background.scrubber.restart(0)
+        cluster.run_for(0.3)
+    assert checked
+
+
+@pytest.mark.parametrize(("operations", "is_waiting"), [(OPERATIONS_MAX, False), (OPERATIONS_MAX + 1, True)])
+def test_no_checksum_is_added_to_a_large_batch(operations, is_waiting) -> None:
+    cluster = ThreeMembers(scrub_period_s=5.0)
+    process = cluster.elect()
+    cluster.run_for(2.0)
+    backend = type(process.member.state.backend)
+    with (
+        patch.object(backend, "has_all_sums", False),
+        patch.object(backend, "pending_operations", operations, create=True),
+        patch("etcdpy.server.repair.scrubber.check_small_buckets", return_value=[]) as check,
+        patch("etcdpy.server.repair.scrubber.CrossCheck"),
+    ):
+        process.runtime.background.scrubber.restart(0)
+        cluster.run_for(0.3)
+    assert check.called != is_waiting
 
 
 def test_an_urgent_pass_ignores_the_period_and_waits_for_its_own_fetches() -> None:
