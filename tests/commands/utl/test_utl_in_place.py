@@ -19,8 +19,12 @@ from etcdpy.commands.utl.backup_file import open_backup
 from etcdpy.commands.utl.data_directory import resolve_layout
 from etcdpy.commands.utl.new_member import write_new_member
 from etcdpy.commands.utl.recover import recovery
+from etcdpy.commands.utl.recover.scope import REQUEST_IDS_MAX
 from etcdpy.commands.utl.stopped_member import read_member
-from etcdpy.operations.fencing.files import is_set_aside, read_set_aside
+from etcdpy.operations.fencing.files import is_set_aside, read_notes, read_set_aside, write_set_aside
+from etcdpy.operations.fencing.sides import History, LogTail
+from etcdpy.proto.rpc_pb2 import PutRequest
+from etcdpy.server.apply.requests import encode_request
 from etcdpy.server.core.stored_id import encode_id
 from etcdpy.server.startup.bootstrap import DataDirectoryError, check_is_usable, lock_data_directory
 from etcdpy.server.startup.crash_note import CrashNote
@@ -255,6 +259,22 @@ def test_a_crash_while_setting_aside_leaves_the_data_or_the_mark(tmp_path, origi
         assert volumes.files() == {}
         assert files_of(*tmp_path.rglob("member.before-*/*")) == volumes.old_files
         assert read_set_aside(volumes.layout).writes
+
+
+def test_setting_aside_replaces_the_mark_of_earlier_data(utl, data):
+    layout = resolve_layout(str(data), "")
+    write_set_aside(layout, LogTail(History(0), 0), "member.before-0")
+    utl.run_ok("recover", "--data-dir=data", "--set-aside")
+    assert read_set_aside(layout).writes
+
+
+def test_the_record_of_a_recovery_has_every_uncommitted_write(utl, data):
+    count = REQUEST_IDS_MAX + 1
+    request = PutRequest(key=b"key").SerializeToString()
+    requests = [encode_request("put", request, number) for number in range(1, count + 1)]
+    append(data, requests)
+    cluster_id = int(in_place(utl, "data")["cluster_id"], 16)
+    assert read_notes(data / "member/wal", cluster_id).record.request_ids >= set(range(1, count + 1))
 
 
 def test_damaged_data_can_be_set_aside_but_not_that_of_a_running_member(utl, data):

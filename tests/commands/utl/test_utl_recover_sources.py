@@ -406,6 +406,19 @@ def test_the_log_of_a_restore_continues_no_snapshot_because_both_lack_the_v2_key
     assert preview(utl, snapshot_and_lose_database(restored), restored)["code"] == "damaged"
 
 
+def test_the_text_of_a_doubt_says_what_each_choice_gives_up(utl, data):
+    extend_log(copy(data, utl.directory / "other"), [put(b"c", b"")])
+    extend_log(data, [put(b"d", b"")])
+    assert "gives up up to 1 write of other" in utl.run("recover", "data", "other", "--dry-run").output
+
+
+def test_an_unknown_revision_of_another_member_needs_a_bump(utl, data, restored):
+    (restored / DATABASE).unlink()
+    (restored / "member/wal/history").write_bytes(encode_id(HISTORY_ID + 1))
+    flags = ("--data-dir=data", "--in-place", "--skip-peer-check", "--other-member=restored")
+    assert "Pass a --bump-revision" in utl.run("recover", "data", *flags).errors
+
+
 def test_a_choice_warns_only_about_a_log_with_other_writes(utl, data):
     extend_log(copy(data, utl.directory / "longer"), [put(b"c", b"")])
     assert preview(utl, "data", "longer", "--choose=longer")["warnings"] == []
