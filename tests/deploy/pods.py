@@ -57,7 +57,8 @@ class Pod:
         self.name = name
         self.address = address
         self.data = directory / name
-        self._log = directory / f"{name}.log"
+        # The directory stands for /claims, where a Job takes each name that begins like a pod's for a claim.
+        self._log = directory / f"log-of-{name}"
         self._prefix = (*WITH_HOSTS, str(directory / "hosts"))
         self._replacements = {
             "0.0.0.0": address,

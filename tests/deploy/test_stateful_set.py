@@ -137,7 +137,7 @@ def test_cluster_is_recovered_from_one_pod(pods: list[Pod], client: Client, appl
         pod.wait_ready()
     assert not list(mark.parent.glob("force-new-cluster*"))
     assert 'force_new_cluster="false"' in fetch(f"{survivor.address}:2381", "/metrics").text
-    assert "is still set" not in (survivor.data.parent / f"{survivor.name}.log").read_text()
+    assert "is still set" not in survivor.log()
     assert len(client.member_list()) == 3
     assert client.get("greeting").value == b"hello"
     application.check()
@@ -279,7 +279,7 @@ def test_job_recovers_the_newest_claim(
     assert "fails on purpose" in run_recovery_job(pods, "--dry-run=true").stdout
     assert len(list(tmp_path.glob("etcd-*/*"))) == 2
     (pods[2].data / "data").rename(pods[2].data / "data.moving-1")  # as the Job of 0.7.0 may leave it
-    assert "stopped halfway" in run_recovery_job(pods).stdout
+    assert "stopped halfway" in run_recovery_job(pods).stderr
     (pods[2].data / "data.moving-1").rename(pods[2].data / "data")
     done = run_recovery_job(pods)
     assert done.returncode == 0, done.stderr
