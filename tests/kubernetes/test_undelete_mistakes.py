@@ -207,7 +207,7 @@ def test_kubectl_delete_of_an_encrypted_claim(candidate, disks, tmp_path):
         space.create("nodes", "worker")
         for name in ("saved", "ignored"):
             create_used_claim(space, name, disks / name)
-        admin.run(printed(admin.list_after("kubectl -n db delete pvc saved --wait=false"), "patch"))
+        admin.run(printed(admin.list_after("kubectl -n db delete pvc saved --wait=false"), "xargs"))
         volumes = space.listed("persistentvolumes")
         policies = {name: found["spec"]["persistentVolumeReclaimPolicy"] for name, found in volumes.items()}
         assert policies == {"saved": "Retain", "ignored": "Delete"}
