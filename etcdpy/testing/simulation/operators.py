@@ -12,7 +12,7 @@ from etcdpy.proto.auth_pb2 import Permission
 from etcdpy.server.base.errors import TooManyRequests
 from etcdpy.state.auth import AuthError, InvalidAuthToken, RoleAlreadyExist, RoleNotGranted, UserAlreadyExist
 from etcdpy.state.mvcc import MvccError
-from etcdpy.storage.backend import DamagedRecord
+from etcdpy.storage.backend import BackendCorrupt
 from etcdpy.testing.simulation.checkers import Violation
 from etcdpy.testing.simulation.clients import WITHOUT_EFFECT
 
@@ -153,7 +153,7 @@ class HistoryOperator(Operator):
                 store.compactor.is_pending
                 and not store.range(b"\0", b"\0", revision=revision, count_only=True).count
             )
-        except DamagedRecord as error:
+        except BackendCorrupt as error:
             process.api.guard.explain(error)
             return
         if is_empty:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from etcdpy.state.mvcc import Compacted
-from etcdpy.storage.backend import DamagedRecord
+from etcdpy.storage.backend import BackendCorrupt
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -20,7 +20,7 @@ def try_read(process: Process, read: Callable[[], object]) -> bool:
         return False
     try:
         read()
-    except DamagedRecord as error:
+    except BackendCorrupt as error:
         process.api.guard.explain(error)
         return False
     return True
