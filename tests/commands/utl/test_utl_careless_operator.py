@@ -20,6 +20,7 @@ from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 
+BESIDE_RESTORED = "refusing to bootstrap beside a restored member"
 # Runs `etcdpyutl`, and kills it before the rename with the given number.
 KILLED = """
 import itertools, os, signal, sys
@@ -117,9 +118,13 @@ class Site(Members):
         return json.loads(done.output)
 
     def check_fenced(self, *members):
+        empty = [member for member in members if not self.has_data(member)]
         self.boot(*members)
         for member in members:
-            assert self.ends_with(member, FENCED) == 1
+            assert member.process.wait(90) == 1
+            # An empty member has two reasons to stop, and the first response of the recovered one decides.
+            reasons = [FENCED, BESIDE_RESTORED] if member in empty else [FENCED]
+            assert any(reason in self.log(member) for reason in reasons), member.log_tail(8)
             assert READY_LINE not in self.log(member)
 
 
