@@ -168,6 +168,13 @@ def test_a_corrupt_member_is_replaced(own_stage):
     application.check()
 
 
+def run_on(directory, command):
+    """Run a remedy's command of etcdpyutl for a data directory, which is also its only source."""
+    values = {"SOURCE...": directory, "--data-dir=DIR": f"--data-dir={directory}"}
+    words = [values.get(word, word) for word in command.split()]
+    subprocess.run([Path(sys.executable).with_name("etcdpyutl"), *words], check=True, timeout=60)
+
+
 @pytest.mark.slow
 def test_a_lost_majority_is_recovered(own_stage):
     patient = Patient(own_stage)
@@ -180,19 +187,16 @@ def test_a_lost_majority_is_recovered(own_stage):
         application.write()
         cluster.kill_all()
         patient.examine("closed-port", *IMPATIENT)
-        (command,) = re.findall(r"`etcdpyutl (.+?)`", RECOVER)
-        values = {
-            "SOURCE...": directory,
-            "--data-dir=DIR": f"--data-dir={directory}",
-        }
-        words = [values.get(word, word) for word in command.split()]
-        subprocess.run([Path(sys.executable).with_name("etcdpyutl"), *words], check=True, timeout=60)
+        recover, set_aside = re.findall(r"`etcdpyutl (.+?)`", RECOVER)
+        run_on(directory, recover)
         cluster.start_member(patient.first)
         for member in cluster.members[1:]:
-            patient.replace(member, patient.first)
+            run_on(cluster.directory / member.name, set_aside)
+            cluster.own_flags[member.name] = [f"--join={patient.first.url}"]
+            cluster.launch(member)
         for member in cluster.members:
             cluster.wait_ready(member)
-        patient.check_cured()
+        patient.check_cured("left-out-writes")
         application.check()
 
 
