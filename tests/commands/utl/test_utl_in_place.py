@@ -21,7 +21,13 @@ from etcdpy.commands.utl.new_member import write_new_member
 from etcdpy.commands.utl.recover import recovery
 from etcdpy.commands.utl.recover.scope import REQUEST_IDS_MAX
 from etcdpy.commands.utl.stopped_member import read_member
-from etcdpy.operations.fencing.files import is_set_aside, read_notes, read_set_aside, write_set_aside
+from etcdpy.operations.fencing.files import (
+    WENT_BACK_NAME,
+    is_set_aside,
+    read_notes,
+    read_set_aside,
+    write_set_aside,
+)
 from etcdpy.operations.fencing.sides import History, LogTail
 from etcdpy.proto.rpc_pb2 import PutRequest
 from etcdpy.server.apply.requests import encode_request
@@ -363,6 +369,9 @@ class Volumes:
 
     def files(self):
         found = files_of(self.layout.snap_dir, self.layout.wal_dir)
+        # This mark of the data directory lies beside the log if that is also `--wal-dir`.
+        if self.layout.wal_dir == self.layout.data_dir:
+            found.pop(WENT_BACK_NAME, None)
         return {
             name: content for name, content in found.items() if not name.startswith(("tmp.", "crash-note"))
         }
