@@ -21,6 +21,7 @@ from tests.support.waiting import eventually
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 
 BESIDE_RESTORED = "refusing to bootstrap beside a restored member"
+ALREADY_BOOTSTRAPPED = "has already been bootstrapped"
 # Runs `etcdpyutl`, and kills it before the rename with the given number.
 KILLED = """
 import itertools, os, signal, sys
@@ -122,8 +123,8 @@ class Site(Members):
         self.boot(*members)
         for member in members:
             assert member.process.wait(90) == 1
-            # An empty member has two reasons to stop, and the first response of the recovered one decides.
-            reasons = [FENCED, BESIDE_RESTORED] if member in empty else [FENCED]
+            # An empty member stops at the first response, be it of the recovered member or of an old one.
+            reasons = [FENCED, BESIDE_RESTORED, ALREADY_BOOTSTRAPPED] if member in empty else [FENCED]
             assert any(reason in self.log(member) for reason in reasons), member.log_tail(8)
             assert READY_LINE not in self.log(member)
 
