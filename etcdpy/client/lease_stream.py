@@ -71,7 +71,9 @@ class LeaseState:
         """Record that the server granted or renewed the lease in response to a request sent at `sent_at`."""
         # If the TTL has shrunk, discard the times computed from the old TTL. Assign each attribute only once,
         # because other threads read them without the lock.
-        deadline, next_renewal = (0.0, 0.0) if ttl_s < self.ttl_s else (self.deadline, self.next_renewal)
+        has_shrunk = ttl_s < self.ttl_s
+        deadline = 0.0 if has_shrunk else self.deadline
+        next_renewal = 0.0 if has_shrunk else self.next_renewal
         self.deadline = max(deadline, sent_at + ttl_s)
         self.next_renewal = max(next_renewal, sent_at + ttl_s / RENEWALS_PER_TTL)
         self.ttl_s = ttl_s

@@ -114,7 +114,8 @@ class Network:
     _on_open: Callable[[Network], None] | None = None
 
     def __init__(self, *, ipv6: bool = False) -> None:
-        self._prefix, self._prefix_length = ("fd83::", 64) if ipv6 else ("10.83.7.", 24)
+        self._prefix = "fd83::" if ipv6 else "10.83.7."
+        self._prefix_length = 64 if ipv6 else 24
         self._opened = contextlib.ExitStack()
         self.namespaces: list[Namespace] = []
 

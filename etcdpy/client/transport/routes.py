@@ -176,7 +176,8 @@ class Routes:
         ca, cert, key = (None if file == b"" else file for file in self._files)
         if ca is None and not any(map(os.environ.get, ("SSL_CERT_FILE", "SSL_CERT_DIR"))):
             ca = os.environ.get("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH") or None  # trust the same roots as grpcio
-        is_strict, observer = (tls.is_strict, tls.observer) if isinstance(tls, TunneledTls) else (True, None)
+        is_strict = tls.is_strict if isinstance(tls, TunneledTls) else True
+        observer = tls.observer if isinstance(tls, TunneledTls) else None
         setup = Setup(
             is_server=False,
             cert=cert,

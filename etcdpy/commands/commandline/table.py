@@ -32,7 +32,8 @@ def columns_text(headings: Sequence[str], rows: Sequence[Sequence[str]], *, is_n
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)][:-1]
     if is_numeric:
         widths = [max(width, 10) for width in widths]
-    align, gap = (str.rjust, " ") if is_numeric else (str.ljust, "  ")
+    align = str.rjust if is_numeric else str.ljust
+    gap = " " if is_numeric else "  "
     return "".join(f"{gap.join(map(align, row, widths))}  {row[-1]}\n" for row in rows)
 
 

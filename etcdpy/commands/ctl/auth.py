@@ -90,7 +90,8 @@ def user_add(arguments: Sequence[str], options: Options) -> None:
             user, colon, rest = name.partition(":")
             if colon and not user:
                 raise CommandError("empty user name is not allowed", EXIT_BAD_ARGUMENTS)
-            name, password = (user, rest) if colon else (name, _read_new_password(name, options))
+            name = user
+            password = rest if colon else _read_new_password(name, options)
     client = open_client(options)
     request = pb.AuthUserAddRequest(
         name=name, password=password, options=auth.UserAddOptions(no_password=has_no_password)

@@ -83,7 +83,8 @@ class Printer:
 
     def format_pair(self, pair: kv.KeyValue) -> bytes:
         """Return a key and its value in the simple format: one line each."""
-        key, value = (_hex(pair.key), _hex(pair.value)) if self.hex else (pair.key, pair.value)
+        key = _hex(pair.key) if self.hex else pair.key
+        value = _hex(pair.value) if self.hex else pair.value
         return value + b"\n" if self.values_only else b"%b\n%b\n" % (key, value)
 
     def format_pairs(self, pairs: Iterable[kv.KeyValue]) -> bytes:

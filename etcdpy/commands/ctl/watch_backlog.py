@@ -35,7 +35,8 @@ class WatchBacklog:
             self._changed.wait_for(lambda: self._responses or self._has_ended)
             if not self._responses and self._error is not None:
                 raise self._error
-            responses, self._responses, self._size = self._responses, [], 0
+            responses, self._responses = self._responses, []
+            self._size = 0
             self._changed.notify_all()
             return responses
 

@@ -296,7 +296,9 @@ class ServerConnection(FlowControl):
 
     def _on_handler_done(self, task: asyncio.Task[None]) -> None:
         """Continue with the next request, or close the connection."""
-        request, self.current, self._task = self.current, None, None
+        request = self.current
+        self.current = None
+        self._task = None
         if self._closed_at is not None or request is None or self.transport.is_closing():
             return
         self._idle_since = self._server.loop.time()

@@ -27,7 +27,9 @@ class StallCheck:
             direct: the total bytes sent without queueing. Any increase counts as progress.
             unread_seconds: the timeout. It is infinite unless memory is low.
         """
-        limits, direct_before, self._direct_bytes = self._limits, self._direct_bytes, direct
+        limits = self._limits
+        direct_before = self._direct_bytes
+        self._direct_bytes = direct
         if (
             not queued
             or unread_seconds == inf

@@ -106,7 +106,9 @@ def decode_certificate(data: bytes) -> Certificate:
     """Return the fields of a DER certificate."""
     (_, signed), _, _ = decode_sequence(data)
     first, *others = decode_elements(signed)
-    version, fields = (_version(first[1]), others) if first[0] == VERSION else (1, [first, *others])
+    has_version = first[0] == VERSION
+    version = _version(first[1]) if has_version else 1
+    fields = others if has_version else [first, *others]
     (_, serial), _, (_, issuer), (_, validity), (_, subject), public_key, *optional = fields
     not_before, not_after = map(_time, decode_elements(validity))
     listed = dict(optional).get(EXTENSIONS) if version >= 3 else None  # as in Go

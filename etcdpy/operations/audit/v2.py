@@ -38,7 +38,12 @@ class V2Audit:
     def key_request(self, http: HttpRequest, request: Request, *, is_watch: bool) -> Done:
         caller = self._caller(http)
         write = _WRITES.get(request.Method)
-        level, op = (ALL, "watch" if is_watch else "get") if write is None else (WRITES, write)
+        if write is None:
+            level = ALL
+            op = "watch" if is_watch else "get"
+        else:
+            level = WRITES
+            op = write
 
         def record(result: Result) -> None:
             path = request.Path

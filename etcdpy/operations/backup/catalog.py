@@ -474,7 +474,8 @@ class TimelineCatalog:
             return self.archive.read_timeline(self.id)
         except (DamagedError, NewerFormatError) as error:
             self._problems[names.timeline_name(self.id)] = error.copy()
-        cluster_id, time_ns = (self.bases[0].cluster_id, self.bases[0].time_ns) if self.bases else (0, 0)
+        cluster_id = self.bases[0].cluster_id if self.bases else 0
+        time_ns = self.bases[0].time_ns if self.bases else 0
         return Timeline(id=self.id, cluster_id=cluster_id, created_ns=time_ns, reason="unknown")
 
 

@@ -185,7 +185,8 @@ def _flags(arguments: Iterable[str]) -> dict[str, str]:
     for argument in arguments:
         if argument.startswith("-"):
             name, equals, text = argument.lstrip("-").partition("=")
-            flags[name], waiting = (text, "") if equals else ("true", name)
+            flags[name] = text if equals else "true"
+            waiting = "" if equals else name
         elif waiting:
             flags[waiting] = argument
             waiting = ""

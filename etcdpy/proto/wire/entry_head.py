@@ -19,7 +19,11 @@ def read_entry_head(body: bytes) -> tuple[int, int, int, int] | None:
     index and data in that order, omitting empty data and (since 3.7) the type of a normal entry.
     """
     try:
-        kind, offset = (body[1], 2) if body[0] == TAG_TYPE else (0, 0)
+        kind = 0
+        offset = 0
+        if body[0] == TAG_TYPE:
+            kind = body[1]
+            offset = 2
         if kind > _TYPE_MAX or body[offset] != _TAG_TERM:
             return None
         term, offset = decode_varint(body, offset + 1)

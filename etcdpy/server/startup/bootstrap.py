@@ -410,7 +410,8 @@ def _open_history_id(
     backend: Backend,
 ) -> HistoryId:
     """Load the history ID and the origin. The ID is derived later if provably no request has been applied."""
-    index, term = (0, 0) if snapshot is None else (snapshot.metadata.index, snapshot.metadata.term)
+    index = 0 if snapshot is None else snapshot.metadata.index
+    term = 0 if snapshot is None else snapshot.metadata.term
     history_id = HistoryId(files, where.wal_dir, log, index)
     # The bootstrap term has no leader, so a snapshot in that term can only come from a restore.
     if term > BOOTSTRAP_TERM:

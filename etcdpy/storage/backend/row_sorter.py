@@ -72,7 +72,8 @@ class RowSorter:
         return _merge([run for file in self._files for run in file.runs])
 
     def _take_sorted(self) -> list[bytes]:
-        rows, self._rows, self._size_bytes = self._rows, [], 0
+        rows, self._rows = self._rows, []
+        self._size_bytes = 0
         rows.sort()
         return rows
 

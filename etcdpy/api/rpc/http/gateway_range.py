@@ -25,7 +25,9 @@ class RangeJson:
         """Return the JSON fragment for the next protobuf chunk, which must not be empty."""
         fields = encode(RangeResponse.FromString(chunk))[1:-1]
         before = "," if self._has_started else "{"
-        was_in_kvs, self._is_in_kvs, self._has_started = self._is_in_kvs, chunk[0] == _KVS_TAG, True
+        was_in_kvs = self._is_in_kvs
+        self._is_in_kvs = chunk[0] == _KVS_TAG
+        self._has_started = True
         if self._is_in_kvs:
             fields = fields[len(_KVS_START) if was_in_kvs else 0 : -1]
         elif was_in_kvs:

@@ -261,7 +261,11 @@ class Keys:
 
     def _keep(self, key: bytes, record: bytes, data: bytes, offset: int | None = None) -> None:
         """Make a record the newest of its key. Its data is stored only if it is not in the file."""
-        size, lease = (0, 0) if is_tombstone(record) else (len(data), KeyValue.FromString(data).lease)
+        size = 0
+        lease = 0
+        if not is_tombstone(record):
+            size = len(data)
+            lease = KeyValue.FromString(data).lease
         row = (key, record[:REVISION_BYTES], offset, size, crc_of(data), None if offset else data, lease)
         self._scratch.execute("INSERT OR REPLACE INTO kept VALUES (?, ?, ?, ?, ?, ?, ?)", row)
         self.revision = max(self.revision, main_of(record))

@@ -113,7 +113,8 @@ class Timelines:
 
     async def release_claims(self) -> None:
         """Delete obsolete claims. Errors are ignored: a leftover claim only delays the next timeline."""
-        claims, self._claims, self.release_at = self._claims, [], math.inf
+        claims, self._claims = self._claims, []
+        self.release_at = math.inf
         await self._environment.in_thread(_delete, self._environment.archive, claims)
 
     async def is_own(self, found: Survey, before: Survey | None) -> bool | None:
