@@ -144,14 +144,24 @@ def is_packed(assignment: ast.Assign) -> bool:
         return True
     targets = assignment.targets[0]
     values = assignment.value
-    if not isinstance(targets, ast.Tuple) or not isinstance(values, ast.Tuple):
+    if not lists_elements(targets) or not lists_elements(values):
         return False
+    if isinstance(values, ast.IfExp) or len(targets.elts) > 2:
+        return True
     return set(map(ast.unparse, targets.elts)).isdisjoint(map(ast.unparse, values.elts))
 
 
-def binds_one(node: ast.AST) -> TypeGuard[ast.Name | ast.arg]:
+def lists_elements(node: ast.expr) -> bool:
+    if isinstance(node, ast.IfExp):
+        return lists_elements(node.body) and lists_elements(node.orelse)
+    return isinstance(node, ast.Tuple | ast.List)
+
+
+def binds_one(node: ast.AST) -> bool:
     if isinstance(node, ast.Name):
         return node.id == "one" and isinstance(node.ctx, ast.Store)
+    if isinstance(node, ast.ExceptHandler | ast.MatchAs | ast.MatchStar):
+        return node.name == "one"
     return isinstance(node, ast.arg) and node.arg == "one"
 
 
@@ -179,9 +189,11 @@ def test_each_rule_can_fail() -> None:
     )
     assert len(list(complaints(Path("etcdpy/untidy.py"), untidy))) == 10
     assert list(complaints(Path("tests/test_untidy.py"), "while not ready():\n    time.sleep(0.1)\n"))
-    packed = ("a, b = 1, 2", "a, b = b + 1, 0", "a = b = 0")
+    packed = ("a, b = 1, 2", "a, b = b + 1, 0", "a = b = 0", "[a, b] = 1, 2")
+    disguised = ("a, b, c = b, 1, 2", "a, b = (1, 2) if c else (3, 4)")
     named_one = ("one = 1", "for one in a: pass", "[0 for one in a]", "lambda one: 0", "def heal(one): pass")
-    for line in (*packed, *named_one):
+    captured = ("try: pass\nexcept OSError as one: pass", "match a:\n    case one: pass")
+    for line in (*packed, *disguised, *named_one, *captured):
         assert len(list(habits(Path("deploy/untidy.py"), line))) == 1, line
     for line in ("a, b = b, a", "taken, self.queue = self.queue, []", "a, b = pair", "cut(one=a)"):
         assert not list(habits(Path("deploy/tidy.py"), line)), line
