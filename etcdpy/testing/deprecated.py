@@ -73,7 +73,7 @@ def parse_rule(line: str) -> CountedRule:
 
 
 def list_rules(self: Firewall, chain: str) -> list[CountedRule]:
-    return [parse_rule(listed.text) for listed in self.rules(chain)]
+    return [parse_rule(counted.text) for counted in self.rules(chain)]
 
 
 def init_counted_rule(self: CountedRule, packets: int, bytes: int, text: str) -> None:

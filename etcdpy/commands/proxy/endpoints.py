@@ -96,7 +96,7 @@ async def _select_verified(found: list[Endpoint], domain: str, ca_file: str, log
         verified = []
         problems = [str(error)]
     else:
-        results = await asyncio.gather(*(_find_problem(server.url, domain, context) for server in found))
+        results = await asyncio.gather(*(_find_problem(endpoint.url, domain, context) for endpoint in found))
         verified = [endpoint for endpoint, problem in zip(found, results, strict=True) if not problem]
         problems = [problem for problem in results if problem]
     fields = {"srv-server": domain, "endpoints": _urls(verified)}

@@ -73,7 +73,7 @@ async def bind(
         hosts = await existing_addresses(host)
         for neighbor in neighbors if len(hosts) > 1 else ():
             taken = await existing_addresses(neighbor)
-            hosts[1:] = [alias for alias in hosts[1:] if alias not in taken]
+            hosts[1:] = [address for address in hosts[1:] if address not in taken]
     create = partial(asyncio.get_running_loop().create_server, factory, start_serving=False, **options)
     with naming_address(f"tcp {join_host_port(host if is_wildcard(host) else hosts[0], port)}"):
         try:

@@ -65,8 +65,8 @@ class Catalog:
     def __init__(self, archive: Archive, progress: ShowProgress = no_progress) -> None:
         self.archive = archive
         found = [TimelineCatalog(archive, timeline_id, progress) for timeline_id in archive.timeline_ids()]
-        found = [listed for listed in found if not listed.is_claim]
-        self.timelines = sorted(found, key=lambda listed: listed.timeline.created_ns)
+        found = [catalog for catalog in found if not catalog.is_claim]
+        self.timelines = sorted(found, key=lambda catalog: catalog.timeline.created_ns)
 
     def choose_timeline(self, timeline_id: str | None = None) -> TimelineCatalog:
         """Return the timeline with this id, or `LATEST`; by default, the only non-empty one.
@@ -81,20 +81,22 @@ class Catalog:
             found = [] if doubt else self.timelines[-1:]
             problem = f"the latest timeline of {url} {doubt}; choose one with --timeline=ID"
         elif timeline_id is not None:
-            found = [listed for listed in self.timelines if listed.id == timeline_id.strip().lower()]
+            found = [catalog for catalog in self.timelines if catalog.id == timeline_id.strip().lower()]
             problem = f"{url} has no timeline {timeline_id!r}"
         else:
-            found = [listed for listed in self.timelines if not listed.is_empty]
+            found = [catalog for catalog in self.timelines if not catalog.is_empty]
             problem = (
                 f"{url} has several timelines; choose one with --timeline" if found else f"{url} has no base"
             )
         if len(found) != 1:
-            raise NotRestorableError("\n".join([problem, *(listed.describe() for listed in self.timelines)]))
+            raise NotRestorableError(
+                "\n".join([problem, *(catalog.describe() for catalog in self.timelines)])
+            )
         return found[0]
 
     def highest_revision(self) -> int:
         """Return the highest revision in the readable files of all timelines."""
-        return max((listed.highest_revision() for listed in self.timelines), default=0)
+        return max((catalog.highest_revision() for catalog in self.timelines), default=0)
 
     def _advice_on_url(self) -> str:
         if {"base", "log"} <= set(self.archive.store.folders()):
@@ -324,7 +326,7 @@ class TimelineCatalog:
         if base is None:
             return None
         if not self.log.is_scanned:
-            found = self.log.search(lambda header: header.revision_before <= revision, base.index)
+            found = self.log.search(lambda segment: segment.revision_before <= revision, base.index)
             choice = decision.choose_revision(base, [found] if found else [], revision)
             if choice is not None and self._is_reached(choice) and not self.log.is_scanned:
                 return choice
@@ -335,7 +337,7 @@ class TimelineCatalog:
         log = self.log
         if not log.is_scanned:
             after_index = max((base.index for base in self.bases if base.time_ns <= time_ns), default=0)
-            found = log.search(lambda header: header.first_time_ns <= time_ns, after_index)
+            found = log.search(lambda segment: segment.first_time_ns <= time_ns, after_index)
             choice = self._choose_mark([found] if found else [], time_ns)
             is_settled = choice is None or self._passes(choice, cluster_revision)
             # Overlapping segments have the times of different members, and either can have the better mark.
@@ -484,7 +486,7 @@ def doubt_about_latest(timelines: Sequence[TimelineCatalog]) -> str:
     *earlier, latest = timelines
     if latest.is_empty:
         return "has no base"
-    earlier = [listed for listed in earlier if not listed.is_empty]
+    earlier = [catalog for catalog in earlier if not catalog.is_empty]
     if earlier and not latest.timeline.parent:
         return "continues no other one, so its cluster may have been bootstrapped on empty volumes"
     for other in earlier:

@@ -208,7 +208,7 @@ class ArchivedLog:
     def headers(self, after_index: int, last_index: int) -> Iterator[SegmentHeader]:
         """Yield the headers of the segments in a range, checking their sizes. Raises DamagedError."""
         found = self._follow(
-            lambda header: (self._check_header(header), b""), lambda _: 0, after_index, last_index
+            lambda first_index: (self._check_header(first_index), b""), lambda _: 0, after_index, last_index
         )
         return (header for header, _ in found)
 

@@ -135,10 +135,10 @@ class ObjectStore:
             for page in self._store.list(
                 folder, offset=f"{folder}/{after}" if after else None, chunk_size=1000
             ):
-                for listed in page:
-                    parent, _, last = listed["path"].rpartition("/")
+                for file_info in page:
+                    parent, _, last = file_info["path"].rpartition("/")
                     if parent == folder and last > after:
-                        yield last, listed["size"]
+                        yield last, file_info["size"]
 
     def folders(self) -> list[str]:
         with _explained(f"cannot list {self.url}"):

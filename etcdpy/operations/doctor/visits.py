@@ -176,7 +176,7 @@ def hash_if_cheap(visits: list[Visit], *, is_allowed: bool) -> tuple[dict[Visit,
     if len({status.version for status in statuses}) > 1:  # releases of etcd hash tombstones differently
         return {}, f"between different versions only {USE_HASH}"
     hashes = hash_all(voters)
-    problems = [f"a hash was refused: {refusal}" for refusal in hashes.values() if isinstance(refusal, str)]
+    problems = [f"a hash was refused: {result}" for result in hashes.values() if isinstance(result, str)]
     if problems or len(_revisions(list(hashes.values()))) > 1:
         return {}, next(iter(problems), "the members were at different revisions")
     return hashes, ""

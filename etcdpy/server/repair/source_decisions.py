@@ -103,4 +103,4 @@ def explain_undamaged(*, is_outvoted: bool, has_seen_difference: bool, is_scrubb
 def choose_source(sources: Sequence[int], failed: Sequence[int], leader_id: int) -> int:
     """Take turns with the sources that have failed. Otherwise prefer a follower, to spare the leader."""
     turns = {member_id: turn for turn, member_id in enumerate(failed)}
-    return min(sources, key=lambda source: (turns.get(source, -1), source == leader_id))
+    return min(sources, key=lambda source_id: (turns.get(source_id, -1), source_id == leader_id))

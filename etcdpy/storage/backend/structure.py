@@ -237,10 +237,10 @@ class TableCheck:
     def _mark(self, number: int, count: int) -> None:
         if number + count > self._pages:
             raise BadPages(f"it refers to page {number + count - 1} of {self._pages}")
-        for page in range(number, number + count):
-            if self._is_visited[page]:
-                raise BadPages(f"page {page} is used twice")
-            self._is_visited[page] = 1
+        for page_number in range(number, number + count):
+            if self._is_visited[page_number]:
+                raise BadPages(f"page {page_number} is used twice")
+            self._is_visited[page_number] = 1
         self._unreported_pages += count
 
 

@@ -85,10 +85,10 @@ class Faults:
         if self._size > 3 and rng.random() < 0.5:
             apart.add(rng.choice(ids))
         pairs = [
-            (sender, receiver)
-            for sender in ids
-            for receiver in ids
-            if (sender in apart) != (receiver in apart)
+            (sender_id, receiver_id)
+            for sender_id in ids
+            for receiver_id in ids
+            if (sender_id in apart) != (receiver_id in apart)
         ]
         draw = rng.random()
         if draw < 0.25:
@@ -98,7 +98,7 @@ class Faults:
         elif draw < 0.6:
             pairs = rng.sample(pairs, len(pairs) // 2)
         network.cut(pairs, rng.choice((Cut.DROP, Cut.NO_ROUTE)))
-        self._world.trace("partition", [f"{sender:x}>{receiver:x}" for sender, receiver in pairs])
+        self._world.trace("partition", [f"{sender_id:x}>{receiver_id:x}" for sender_id, receiver_id in pairs])
         self._clock.later(6 * rng.random(), self._heal)
 
     def _maybe_with_replica(self, victim_id: int) -> set[int]:

@@ -108,8 +108,8 @@ def _compare_accounts(replay: Replay) -> tuple[list[str] | None, list[str]]:
 def _warnings(catalog: Catalog, replay: Replay) -> Iterator[str]:
     timeline = replay.timeline
     end = timeline.newest()
-    for listed in catalog.timelines:
-        for error in listed.problems.values():
+    for timeline_catalog in catalog.timelines:
+        for error in timeline_catalog.problems.values():
             # After a store error, another read of the same file may have succeeded.
             yield str(error) if isinstance(error, StoreError) else f"{error}; it was not used"
     yield from replay.time_warnings

@@ -68,9 +68,15 @@ def restore(arguments: Sequence[str], options: Options) -> None:
             revision = _new_revision(catalog, options, replay.revision, [timeline])
             cluster = _new_cluster(options, replay, revision, is_alone=is_alone)
             # Other members of the restored cluster may already be running and writing a new timeline.
-            own = [listed for listed in catalog.timelines if listed.timeline.cluster_id == cluster.id]
+            own = [
+                timeline_catalog
+                for timeline_catalog in catalog.timelines
+                if timeline_catalog.timeline.cluster_id == cluster.id
+            ]
             _check_above(catalog, replay.revision, revision, set(catalog.timelines).difference(own))
-            outcome = describe_replay(catalog, replay, [_repetition_warning(listed) for listed in own])
+            outcome = describe_replay(
+                catalog, replay, [_repetition_warning(timeline_catalog) for timeline_catalog in own]
+            )
             with data_of(replay.state.backend, backup_notes(replay)) as data:
                 write_new_member(data, staging, cluster, revision)
             bump = revision - replay.revision

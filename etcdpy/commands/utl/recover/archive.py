@@ -68,8 +68,9 @@ class ArchiveSource(Source):
             timeline = self.choice.choose(read_timeline_id(options), replaced)
         self._timeline = timeline
         if options.number("bump-revision") < REVISION_MARGIN // 2:
-            for listed in self._catalog.timelines:
-                listed.log.scan()  # an overlapping segment may end later; the default margin covers that
+            # An overlapping segment may end later. The default margin covers that.
+            for timeline_catalog in self._catalog.timelines:
+                timeline_catalog.log.scan()
         damage = ""
         try:
             base = timeline.choose().base
