@@ -78,9 +78,12 @@ class Generations(KubeScene):
 
     def lower_parent_index(self):
         """Make it look as if the member had noted none of its uploads."""
+        # A running member that finds this file changed begins another timeline.
+        self.stop()
         *_, parent, child = self.timelines()
         lowered = replace(child.timeline, parent_index=parent.timeline.start_index)
         (self.folder / child.id / "timeline.json").write_bytes(encode_document(lowered))
+        self.start(is_new=False)
 
     def past(self, *flags):
         """Return the revisions of the history, and where each of its gaps begins."""
