@@ -23,7 +23,7 @@ BLOCK_BYTES: Final = 1 << 20
 
 
 def pack(content: bytes, recipients: Recipients) -> bytes:
-    compressed = zstd.compress(content, LEVEL)
+    compressed: bytes = zstd.compress(content, LEVEL)
     if not recipients:
         return compressed
     pieces: list[bytes] = []
