@@ -186,7 +186,7 @@ print(memory.own_bytes() - before, RECEIVING_DIVISOR)
 
 
 @pytest.mark.patches
-@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs glibc")
+@pytest.mark.skipif(sys.platform != "linux" or platform.libc_ver()[0] != "glibc", reason="needs glibc")
 @pytest.mark.parametrize(("memory_mib", "is_small"), [(128, True), (1024, False)])
 def test_only_a_small_container_is_sparing_with_large_requests(memory_mib, is_small):
     output = subprocess.check_output([sys.executable, "-c", LARGE_BUFFERS, str(memory_mib * MIB)])
