@@ -317,7 +317,9 @@ class Store:
             raise FutureRevision(f"revision {revision} is ahead of {self.revision}")
         self.compactor.schedule(revision)
         self.compact_revision = revision
-        self._values.evict()  # otherwise replaced values would fill the cache of a small store
+        # The cache has values whose records will be removed. They would fill the cache of a small store, and
+        # a stale index entry would return one of them instead of showing that the file is damaged.
+        self._values.clear()
 
     def hash_kv(self, revision: int = 0) -> HashKV:
         """Compute HashKV synchronously. If a recent compaction was at `revision`, return its hash."""

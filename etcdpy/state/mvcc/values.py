@@ -96,6 +96,11 @@ class Values:
         """Return the records that `read_many` would look up in the database."""
         return [entry[:REVISION_BYTES] for entry in entries if entry not in self._cache]
 
+    def clear(self) -> None:
+        """Empty the cache."""
+        self._cache.clear()
+        self._bytes = 0
+
     def _load(self, entry: bytes, kept: bool) -> bytes:
         revision = entry[:REVISION_BYTES]
         data = self._backend.get(_KEY, revision)

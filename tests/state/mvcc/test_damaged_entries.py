@@ -52,6 +52,21 @@ def test_no_previous_value_is_that_of_another_key(disk: "Disk") -> None:
             read(event)
 
 
+@pytest.mark.parametrize("range_end", [b"", b"z"])
+def test_a_stale_entry_does_not_bring_back_a_compacted_value(disk: "Disk", range_end: bytes) -> None:
+    for key in (b"a", b"b", b"c", b"d"):
+        disk.put(key)
+        disk.store.get(key)
+    stale_entry = disk.backend.get(Bucket.INDEX, b"d")
+    disk.put(b"d")
+    disk.store.compact(disk.store.revision)
+    while disk.store.compactor.step():
+        pass
+    disk.backend.put(Bucket.INDEX, b"d", stale_entry)
+    with pytest.raises(BackendCorrupt):
+        disk.store.range(b"d", range_end)
+
+
 def test_a_compaction_during_a_check_of_values_is_not_damage(disk: "Disk") -> None:
     disk.put(b"a")
     disk.put(b"b")

@@ -158,5 +158,7 @@ def test_compactions_drop_replaced_values_from_the_cache(disk: "Disk") -> None:
         disk.put(b"key", b"%d" % number)
         disk.store.range(b"key", b"l")
         if number % 10 == 9:
+            assert len(disk.store._values._cache) == 10
             disk.store.compact(disk.store.revision)
-    assert 0 < len(disk.store._values._cache) < 20
+    assert not disk.store._values._cache
+    assert not disk.store._values._bytes
