@@ -38,7 +38,7 @@ _SERIES: Final = re.compile(
     r"(?:\{(.*)\})? (\S+)$",
     re.MULTILINE,
 )
-_LABEL: Final = re.compile(r'\b(\w+)="((?:[^"\\]|\\.)*+)"')
+_LABEL: Final = re.compile(r'\b(\w+)="((?>[^"\\]|\\.)*+)"')
 _ESCAPE: Final = re.compile(r"\\(.)")
 
 

@@ -18,14 +18,14 @@ if TYPE_CHECKING:
 _START: Final = re.compile(r'[ \t\n]*+(\{|\[[\[{ \t\n]*+)[ \t\n]*+"')
 _SPACE: Final = re.compile(r"[ \t\n]*")
 _COMMENT: Final = r"//.*+|/\*(?s:.*?)\*/"
-_SPACE_OR_COMMENTS: Final = re.compile(rf"(?:[ \t\n]++|{_COMMENT}|#.*+)*+")
+_SPACE_OR_COMMENTS: Final = re.compile(rf"(?>[ \t\n]++|{_COMMENT}|#.*+)*+")
 # YAML has comments with # too, and reads `[//host/share]` as a list with one item.
 _START_WITH_COMMENT: Final = re.compile(
-    rf"\s*+(?:(?:{_COMMENT})\s*+)++[\[{{]|[\[\s]*+\{{\s*+/[/*]|\s*+\[[\[\s]*+/(?:/|\*+)\s"
+    rf"\s*+(?>(?:{_COMMENT})\s*+)++[\[{{]|[\[\s]*+\{{\s*+/[/*]|\s*+\[[\[\s]*+/(?:/|\*+)\s"
 )
 # Ends before the first line that begins with `---` outside a comment, or before a comment that is not closed.
 _FIRST_DOCUMENT: Final = re.compile(
-    rf'(?:[^"/#\n]++|"(?:[^"\\\n]++|\\.)*+"?|{_COMMENT}|#.*+|/(?!\*)|\n(?!---))*+'
+    rf'(?>[^"/#\n]++|"(?>[^"\\\n]++|\\.)*+"?|{_COMMENT}|#.*+|/(?!\*)|\n(?!---))*+'
 )
 _LITERAL: Final = re.compile(r"true|false|-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][-+]?[0-9]+)?")
 _DECODER: Final = json.JSONDecoder()

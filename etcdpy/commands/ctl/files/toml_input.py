@@ -11,16 +11,16 @@ from etcdpy.commands.ctl.files.tokens import DEPTH_PROBLEM, LEVELS_MAX, FileErro
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-_COMMENTS: Final = r"(?:\s++|#.*+)*+"
-_NAME: Final = r"""(?:[\w. \t-]|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')++"""
+_COMMENTS: Final = r"(?>\s++|#.*+)*+"
+_NAME: Final = r"""(?>[\w. \t-]|"(?>[^"\\\n]|\\.)*+"|'[^'\n]*+')++"""
 # A header with nothing after it is also a list in YAML, and `- a = 1` is an item.
 _START: Final = re.compile(
     rf"""{_COMMENTS}(?:(?!-\s){_NAME}=|\[\[?{_NAME}\]\]?{_COMMENTS}(?!---)[\w"'\[-])"""
 )
 # Without the optional ends, each quote in a string that is not closed would start another search.
 _STRING_OR_COMMENT: Final = re.compile(
-    r'''"""(?:[^"\\]++|\\[\s\S]|"(?!""))*+"{0,5}|"(?:[^"\\\n]++|\\.)*+"?|'''
-    r"""'''(?:[^']++|'(?!''))*+'{0,5}|'[^'\n]*+'?|#.*"""
+    r'''"""(?>[^"\\]++|\\[\s\S]|"(?!""))*+"{0,5}|"(?>[^"\\\n]++|\\.)*+"?|'''
+    r"""'''(?>[^']++|'(?!''))*+'{0,5}|'[^'\n]*+'?|#.*"""
 )
 _TIME: Final = r"\d\d:\d\d(?::\d\d(?:\.\d+)?)?"
 _DATE: Final = re.compile(

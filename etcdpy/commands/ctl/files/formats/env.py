@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 QUOTED_LETTERS_MAX: Final = 2 << 20
 _QUOTED_VALUE: Final = re.compile(
     r"""\s*+(?:export[^\S\n]++)?(?:'[^']*+')?[^=#\n]*+=[^\S\n]*+"""
-    r"""("(?:[^"\\]++|\\.)*+|'(?:[^'\\]++|\\.)*+)""",
+    r"""("(?>[^"\\]++|\\.)*+|'(?>[^'\\]++|\\.)*+)""",
     re.DOTALL,
 )
 # NUL and U+FEFF are left over where files were concatenated. The others can hide the end of a line.
