@@ -56,6 +56,7 @@ from etcdpy.state.mvcc.records import (
     is_tombstone,
     main_of,
 )
+from etcdpy.state.mvcc.values import Values
 from etcdpy.storage.backend import Backend, Bucket, DamagedRecord, Reader
 from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.fetching import Lookups
@@ -101,6 +102,7 @@ class Compaction:
         metrics: StoreMetrics,
         hashes: CompactionHashes,
         findings: list[Finding],
+        values: Values,
         *,
         is_resumed: bool,
     ) -> None:
@@ -111,6 +113,7 @@ class Compaction:
         self._metrics = metrics
         self._hashes = hashes
         self._findings = findings
+        self._values = values
         self._is_resumed = is_resumed
         self._has_hash = not is_resumed
         self._unlinked: dict[bytes, bytes] = {}  # for each key, the revision of its newest damaged link
@@ -205,6 +208,7 @@ class Compaction:
                 entry = split_link(link)[0]
                 if self._is_replaced(entry, revision):
                     replaced.append(replaced_record(entry))
+                    self._values.discard(entry)
             runs.append(_pack_sorted(replaced))
             yield True
         yield from self._remove_unlinked_records()
@@ -419,8 +423,9 @@ class Compactor:
         pauses: the number of snapshots that are reading the records. `step` does nothing until it is zero.
     """
 
-    def __init__(self, backend: Backend, metrics: StoreMetrics) -> None:
+    def __init__(self, backend: Backend, metrics: StoreMetrics, values: Values) -> None:
         self._backend = backend
+        self._values = values
         self._metrics = metrics
         self.finished_revision = stored_revision(backend, FINISHED)
         self.revision = compacted_revision(backend)
@@ -504,6 +509,7 @@ class Compactor:
                 self._metrics,
                 self.hashes,
                 self.findings,
+                self._values,
                 is_resumed=is_resumed,
             )
         )

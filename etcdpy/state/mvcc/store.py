@@ -80,13 +80,13 @@ class Store:
         self.backend = backend
         self.rows_max = rows_max
         self.metrics = StoreMetrics() if metrics is None else metrics
-        self.compactor = Compactor(backend, self.metrics)
+        self._values = Values(backend)
+        self.compactor = Compactor(backend, self.metrics, self._values)
         self.compact_revision = self.compactor.revision
         last = backend.last(_KEY)
         self.revision = max(1, self.compact_revision, 0 if last is None else main_of(last[0]))
         self.digest = 0
         self.checks_compares = False
-        self._values = Values(backend)
         self.counts = KeyCounts(backend, segment_keys_max)
         self.page_counts = PageCounts()
         self.range_cache = RangeCache()
@@ -317,9 +317,7 @@ class Store:
             raise FutureRevision(f"revision {revision} is ahead of {self.revision}")
         self.compactor.schedule(revision)
         self.compact_revision = revision
-        # The cache has values whose records will be removed. They would fill the cache of a small store, and
-        # a stale index entry would return one of them instead of showing that the file is damaged.
-        self._values.clear()
+        self._values.evict()  # otherwise values that were read once would stay until the cache is full
 
     def hash_kv(self, revision: int = 0) -> HashKV:
         """Compute HashKV synchronously. If a recent compaction was at `revision`, return its hash."""

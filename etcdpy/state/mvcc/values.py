@@ -56,7 +56,7 @@ def check_ascending(kvs: list[bytes], start: bytes, end: bytes | None) -> None:
 
 
 class Values:
-    """Reads stored key-values through a cache. Records never change, so the cache is always valid."""
+    """Reads stored key-values through a cache. A record never changes until it is compacted."""
 
     def __init__(self, backend: Backend, cache_bytes: int = CACHE_BYTES) -> None:
         self._backend = backend
@@ -96,11 +96,6 @@ class Values:
         """Return the records that `read_many` would look up in the database."""
         return [entry[:REVISION_BYTES] for entry in entries if entry not in self._cache]
 
-    def clear(self) -> None:
-        """Empty the cache."""
-        self._cache.clear()
-        self._bytes = 0
-
     def _load(self, entry: bytes, kept: bool) -> bytes:
         revision = entry[:REVISION_BYTES]
         data = self._backend.get(_KEY, revision)
@@ -116,6 +111,15 @@ class Values:
             if self._bytes > self._bytes_max:
                 self.evict()
         return data
+
+    def discard(self, entry: bytes) -> None:
+        """Drop the value of an entry whose record is being removed.
+
+        A stale index page may still have the entry. Reading it must show the damage, not the old value.
+        """
+        data = self._cache.pop(entry, None)
+        if data is not None:
+            self._bytes -= len(data) + CACHE_ENTRY_BYTES
 
     def evict(self) -> None:
         """Evict the older half of the cache."""

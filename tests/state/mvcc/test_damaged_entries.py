@@ -52,19 +52,23 @@ def test_no_previous_value_is_that_of_another_key(disk: "Disk") -> None:
             read(event)
 
 
-@pytest.mark.parametrize("range_end", [b"", b"z"])
-def test_a_stale_entry_does_not_bring_back_a_compacted_value(disk: "Disk", range_end: bytes) -> None:
-    for key in (b"a", b"b", b"c", b"d"):
+@pytest.mark.parametrize("version", [1, 2, 5, 6])
+@pytest.mark.parametrize("is_being_read", [False, True])
+def test_a_stale_entry_does_not_bring_back_a_compacted_value(disk, version, is_being_read):
+    for key in [b"a", b"b", b"c"] + [b"d"] * version:
         disk.put(key)
         disk.store.get(key)
     stale_entry = disk.backend.get(Bucket.INDEX, b"d")
+    reader = disk.store.open_range(RangeRequest(key=b"d", range_end=b"z")) if is_being_read else None
     disk.put(b"d")
     disk.store.compact(disk.store.revision)
+    if reader is not None:
+        reader.read_all()
     while disk.store.compactor.step():
         pass
     disk.backend.put(Bucket.INDEX, b"d", stale_entry)
     with pytest.raises(BackendCorrupt):
-        disk.store.range(b"d", range_end)
+        disk.store.get(b"d")
 
 
 def test_a_compaction_during_a_check_of_values_is_not_damage(disk: "Disk") -> None:

@@ -7,7 +7,7 @@ import pytest
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc import FutureRevision, KeyMeta
-from etcdpy.state.mvcc.values import Values
+from etcdpy.state.mvcc.values import CACHE_ENTRY_BYTES, Values
 from tests.api.rpc.fakes import read_range
 
 if TYPE_CHECKING:
@@ -158,7 +158,9 @@ def test_compactions_drop_replaced_values_from_the_cache(disk: "Disk") -> None:
         disk.put(b"key", b"%d" % number)
         disk.store.range(b"key", b"l")
         if number % 10 == 9:
-            assert len(disk.store._values._cache) == 10
             disk.store.compact(disk.store.revision)
-    assert not disk.store._values._cache
-    assert not disk.store._values._bytes
+    assert 0 < len(disk.store._values._cache) < 20
+    while disk.store.compactor.step():
+        pass
+    (current,) = disk.store._values._cache.values()
+    assert disk.store._values._bytes == len(current) + CACHE_ENTRY_BYTES
