@@ -250,7 +250,7 @@ class PeerApi:
             shown = {name: value for name, value in fields.items() if value}
             done(200, json.dumps(shown, separators=(",", ":")).encode())
 
-        self._runtime.background.hashing.hash_kv(revision, hashed)
+        self._runtime.background.hashing.hash_kv(revision, hashed, is_urgent=True)
 
     def downgrade_enabled(self, done: Respond) -> None:
         """Handle GET /downgrade/enabled. Call `done(status, body)`."""

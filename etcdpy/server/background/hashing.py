@@ -32,6 +32,7 @@ class _Request:
         self.start = start
         self.running: HashJob[object] | None = None
         self.callers: list[Done] = []
+        self.is_urgent = False
 
 
 class Hashing:
@@ -42,10 +43,19 @@ class Hashing:
         self._waiting: deque[_Request] = deque()
         self._job = member.scheduler.job("hashes", self._step, self._waiting.__len__)
 
-    def hash_kv(self, revision: int, done: Callable[[HashKV | None, Exception | None], None]) -> None:
+    def hash_kv(
+        self,
+        revision: int,
+        done: Callable[[HashKV | None, Exception | None], None],
+        *,
+        is_urgent: bool = False,
+    ) -> None:
         """Compute HashKV at a revision, or at the current revision if `revision` is 0.
 
         For the revision of a recent compaction, the result is that compaction's hash, as in etcd.
+
+        Args:
+            is_urgent: a snapshot or a repair may be waiting for the hash, so it goes before those of clients.
         """
         store = self._member.state.store
         compactor = store.compactor
@@ -61,7 +71,10 @@ class Hashing:
             job = compactor.hash_job(revision, store.rows_max) if is_compaction else None
             return job or store.hash_kv_job(computed_at)
 
-        self._add(_Request(("compaction" if is_compaction else "HashKV", computed_at), store, start), done)
+        name = ("compaction" if is_compaction else "HashKV", computed_at)
+        self._add(_Request(name, store, start), done)
+        if is_urgent:
+            self._hurry(name)
 
     def hash(self, done: Callable[[int | None, Exception | None], None]) -> None:
         """Flush the backend, then hash all the data that a snapshot would contain."""
@@ -90,8 +103,16 @@ class Hashing:
         if len(self._waiting) == 1 and self._step():
             self._job.wake()
 
+    def _hurry(self, name: tuple[str, int]) -> None:
+        """Move a request ahead of all that are neither running nor urgent."""
+        for request in self._waiting:
+            request.is_urgent |= request.name == name
+        ordered = sorted(self._waiting, key=lambda queued: queued.running is None and not queued.is_urgent)
+        self._waiting.clear()
+        self._waiting.extend(ordered)
+
     def _step(self) -> bool:
-        """Run one step of the oldest queued hash. Return whether work remains."""
+        """Run one step of the first queued hash. Return whether work remains."""
         if not self._waiting:
             return False
         request = self._waiting[0]

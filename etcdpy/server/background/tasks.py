@@ -9,6 +9,7 @@ a second on a quiet member. It runs at every tick during heavy writes, and while
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from etcdpy.raft.messages import Role
@@ -122,7 +123,12 @@ class BackgroundTasks:
         self.catch_up = CatchUp(member.node, storage, scheduler, member.wakeup.wake, member.log)
         where = layout(member.config)
         self.comparison = Comparison(
-            member, peers, platform, where.snap_dir, self.hashing.hash_kv, self.scrubber.hurry
+            member,
+            peers,
+            platform,
+            where.snap_dir,
+            partial(self.hashing.hash_kv, is_urgent=True),
+            self.scrubber.hurry,
         )
         self.copies = Copies(member, self.comparison, timer)
         self.repair = Repair(
