@@ -104,14 +104,14 @@ class JwtTokens(Tokens):
             claims[_PASSWORD_ID] = password_id
         payload = json.dumps(claims, separators=(",", ":")).encode()
         try:
-            return self._jws.encode(payload, self._keys.signing, algorithm=self._method)
+            return self._jws.encode(payload, self._load(self._keys.signing), algorithm=self._method)
         except (jwt.PyJWTError, ValueError) as error:
             raise TokenNotSigned from error
 
     def identify(self, token: str, revision: int) -> AuthInfo | None:
         """Return a token's user and the revision at which it was signed, or None if the token is invalid."""
         try:
-            payload = self._jws.decode(token, self._keys.verifying, algorithms=[self._method])
+            payload = self._jws.decode(token, self._load(self._keys.verifying), algorithms=[self._method])
             claims = json.loads(payload)
         except (jwt.PyJWTError, ValueError):  # ValueError: bad JSON or Unicode, or a key on the wrong curve
             return None
@@ -122,6 +122,13 @@ class JwtTokens(Tokens):
         if not isinstance(username, str) or signed_at is None:
             return None
         return AuthInfo(username, max(int(signed_at), 0), str(claims.get(_PASSWORD_ID, "")))
+
+    def _load(self, key: Any) -> Any:
+        """Return a key in the form that the installed PyJWT expects. Version 2.16 deprecates raw keys.
+
+        Loading refuses a key on the wrong curve, but etcd starts with one. So each use loads the key.
+        """
+        return jwt.Key.load(key, self._method, jws=self._jws) if hasattr(jwt, "Key") else key
 
     def _is_valid_now(self, claims: Mapping[str, Any]) -> bool:
         now = self._clock()

@@ -192,6 +192,11 @@ def key_of(method: str) -> Any:
     return ed25519.Ed25519PrivateKey.generate() if method == "EdDSA" else RSA_KEY
 
 
+def signed_token(claims: dict[str, Any], key: Any, method: str) -> str:
+    """Sign a token without etcdpy. PyJWT has `Key` from 2.16 on, and deprecates raw keys."""
+    return jwt.encode(claims, jwt.Key.load(key, method) if hasattr(jwt, "Key") else key, method)
+
+
 def jwt_flag(directory: Path, method: str, key: Any, *, private: bool = True, public: bool = True) -> str:
     text = f"jwt,sign-method={method},ttl=1h"
     if key is None:
@@ -234,26 +239,25 @@ def test_key_of_another_curve_is_refused(tmp_path: Path) -> None:
     tokens = create_tokens(jwt_flag(tmp_path, "ES384", key_of("ES256")))
     with pytest.raises(TokenNotSigned, match="key is invalid"):
         tokens.assign("ann", 1, "", 1)
-    assert (
-        tokens.identify(jwt.encode({"username": "ann", "revision": 1}, key_of("ES384"), "ES384"), 1) is None
-    )
+    token = signed_token({"username": "ann", "revision": 1}, key_of("ES384"), "ES384")
+    assert tokens.identify(token, 1) is None
 
 
 def test_forged_tokens_are_refused(tmp_path: Path) -> None:
     tokens = create_tokens(jwt_flag(tmp_path, "RS256", RSA_KEY))
     good = {"username": "ann", "revision": 7}
-    assert tokens.identify(jwt.encode(good, RSA_KEY, "RS256"), 1) == AuthInfo("ann", 7)
+    assert tokens.identify(signed_token(good, RSA_KEY, "RS256"), 1) == AuthInfo("ann", 7)
     forged = [
-        jwt.encode(good, rsa.generate_private_key(65537, 2048), "RS256"),
-        jwt.encode(good, RSA_KEY, "RS512"),
-        jwt.encode(good, RSA_KEY, "PS256"),
+        signed_token(good, rsa.generate_private_key(65537, 2048), "RS256"),
+        signed_token(good, RSA_KEY, "RS512"),
+        signed_token(good, RSA_KEY, "PS256"),
         jwt.encode(good, None, "none"),
         # An HMAC with the public key as its secret.
         hmac_token(good, public_pem(RSA_KEY)),
         "",
         "a.b.c",
         "\ud800.\ud800.\ud800",
-        jwt.encode(good, RSA_KEY, "RS256")[:-4] + "AAAA",
+        signed_token(good, RSA_KEY, "RS256")[:-4] + "AAAA",
     ]
     for token in forged:
         assert tokens.identify(token, 1) is None, token
@@ -284,7 +288,7 @@ def hmac_token(claims: dict[str, Any], secret: bytes) -> str:
 )
 def test_token_with_invalid_claims_is_refused(tmp_path: Path, claims: dict[str, Any]) -> None:
     tokens = create_tokens(jwt_flag(tmp_path, "RS256", RSA_KEY))
-    assert tokens.identify(jwt.encode(claims, RSA_KEY, "RS256"), 1) is None
+    assert tokens.identify(signed_token(claims, RSA_KEY, "RS256"), 1) is None
 
 
 def test_additional_claims_are_ignored(tmp_path: Path) -> None:
@@ -297,7 +301,7 @@ def test_additional_claims_are_ignored(tmp_path: Path) -> None:
         "aud": "x",
         "more": [1],
     }
-    assert tokens.identify(jwt.encode(claims, RSA_KEY, "RS256"), 1) == AuthInfo("ann", 3)
+    assert tokens.identify(signed_token(claims, RSA_KEY, "RS256"), 1) == AuthInfo("ann", 3)
 
 
 # Options.
