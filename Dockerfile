@@ -9,6 +9,8 @@ print(*project["dependencies"], *extras["backup"], *extras["tracing"], sep="\n")
 
 FROM python:3.11 AS dependencies
 COPY --from=requirements /requirements.txt /
+COPY pins.txt /
+ENV PIP_CONSTRAINT=/pins.txt PIP_BUILD_CONSTRAINT=/pins.txt
 RUN python -m venv --without-pip /opt/etcdpy \
     && pip --python /opt/etcdpy/bin/python install --no-cache-dir --requirement /requirements.txt
 

@@ -1,6 +1,7 @@
 """etcdpy works with old and differently configured dependencies. `.ci/lowest` installs the oldest ones."""
 
 import os
+import re
 import runpy
 import subprocess
 import sys
@@ -11,13 +12,15 @@ from types import SimpleNamespace
 import bcrypt
 import pytest
 from packaging.requirements import Requirement
+from packaging.utils import canonicalize_name
 
 from etcdpy.client import Client, EtcdError
 from etcdpy.state.auth import passwords
 from tests.support.server import Server
 
 ROOT = Path(__file__).resolve().parent.parent
-PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+SETTINGS = tomllib.loads((ROOT / "pyproject.toml").read_text())
+PROJECT = SETTINGS["project"]
 CREATE_AND_DEFRAGMENT = """
 import pathlib, sys
 from etcdpy.storage.backend import Backend, Bucket
@@ -42,6 +45,37 @@ from etcdpy.proto import kv_pb2, rpc_pb2
 
 assert type(rpc_pb2.RangeResponse().kvs.add()) is kv_pb2.KeyValue
 """
+
+
+def read_requirements(name: str) -> list[str]:
+    return [line for line in (ROOT / name).read_text().splitlines() if not line.startswith("#")]
+
+
+def test_the_pins_are_only_names_versions_and_markers() -> None:
+    form = re.compile(r"[a-z0-9-]+==[\w.]+( ; [\w.'<=>!*() ]+)?")
+    assert [line for line in read_requirements("pins.txt") if not form.fullmatch(line)] == []
+
+
+@pytest.mark.parametrize("python", ["3.11", "3.12", "3.13", "3.14", "3.15"])
+def test_the_pins_satisfy_all_requirements(python: str) -> None:
+    environment = {"python_version": python, "python_full_version": f"{python}.0"}
+
+    def applying(lines: list[str]) -> list[Requirement]:
+        parsed = [Requirement(line) for line in lines if not line.startswith(PROJECT["name"])]
+        return [found for found in parsed if found.marker is None or found.marker.evaluate(environment)]
+
+    lines = SETTINGS["build-system"]["requires"] + PROJECT["dependencies"]
+    for extra in PROJECT["optional-dependencies"].values():
+        lines += extra
+    for suite in ("client", "interop", "operations/console"):
+        lines += read_requirements(f"tests/{suite}/requirements.txt")
+    pins = {
+        pin.name: str(pin.specifier).removeprefix("==") for pin in applying(read_requirements("pins.txt"))
+    }
+    for wanted in applying(lines):
+        version = pins.get(canonicalize_name(wanted.name))
+        assert version is not None, f"{wanted} is not pinned: run `bash .ci/pins`"
+        assert wanted.specifier.contains(version, prereleases=True), f"{wanted}: run `bash .ci/pins`"
 
 
 @pytest.mark.parametrize(("name", "version"), [("grpcio", "1.78.2"), ("lmdb", "1.8.1"), ("lmdb", "2.3.0")])

@@ -23,6 +23,7 @@ FILES = (
     "docker-compose.yml",
     "Dockerfile",
     ".dockerignore",
+    "pins.txt",
     "pyproject.toml",
     "setup.py",
     "README.md",

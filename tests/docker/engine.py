@@ -101,9 +101,9 @@ def _running(command: list[str], log_path: Path) -> Iterator[int]:
 
 def make_base_images() -> None:
     """Make the images that our Dockerfile begins with."""
-    variables = [
-        f"--change=ENV {name}={value}" for name, value in os.environ.items() if name.startswith("PIP_")
-    ]
+    # CI's constraints name a file that the images lack, so they are left out.
+    names = [name for name in os.environ if name.startswith("PIP_") and not name.endswith("_CONSTRAINT")]
+    variables = [f"--change=ENV {name}={os.environ[name]}" for name in names]
     docker("import", *variables, base_archive(), SLIM)
     if is_pure():
         docker("tag", SLIM, FULL)

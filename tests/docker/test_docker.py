@@ -10,6 +10,7 @@ import tomllib
 from typing import TYPE_CHECKING
 
 import pytest
+from packaging.utils import canonicalize_name
 
 from etcdpy import __version__
 from etcdpy.operations.backup.encryption import generate_identity
@@ -210,6 +211,14 @@ def test_image_has_only_what_a_member_needs() -> None:
     listing = docker("run", "--rm", "etcdpy", "sh", "-c", "ls /opt/etcdpy/lib/python3*/site-packages")
     assert {"etcdpy", "obstore", "pyrage"} <= set(listing.split())
     assert {"mypy", "pip", "pytest", "setuptools"}.isdisjoint(listing.split())
+
+
+@pytest.mark.usefixtures("image")
+def test_image_has_the_pinned_versions() -> None:
+    listing = docker("run", "--rm", "etcdpy", "sh", "-c", "ls /opt/etcdpy/lib/python3*/site-packages")
+    found = re.findall(r"(?m)^(.+)-(.+)\.dist-info$", listing)
+    installed = {f"{canonicalize_name(name)}=={version}" for name, version in found}
+    assert installed - set((ROOT / "pins.txt").read_text().split()) == {f"etcdpy-server=={__version__}"}
 
 
 @pytest.mark.usefixtures("image")

@@ -38,7 +38,7 @@ fetch() {
         tar -C base -cf base.tar .' & local base=$!
     python3 -c 'import sys, tomllib; p = tomllib.load(sys.stdin.buffer)["project"]; e = p["optional-dependencies"]
 print("setuptools", *p["dependencies"], *e["backup"], *e["tracing"], sep="\n")' <"$SRC/pyproject.toml" >requirements.txt
-    pip -q --disable-pip-version-check download -d wheels -r requirements.txt
+    PIP_CONSTRAINT=$SRC/pins.txt PIP_BUILD_CONSTRAINT=$SRC/pins.txt pip -q --disable-pip-version-check download -d wheels -r requirements.txt
     echo 'int pause(void); int main(void) { pause(); }' | cc -static -xc -o pause -
     wait $conda && wait $base
 }
