@@ -6,6 +6,18 @@ on:
 permissions:
   contents: read
 jobs:
+  # The job `slow` has this part too, but reaches it only after hours.
+  newest:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: bash .ci/newest
   slow:
     runs-on: ubuntu-24.04
     timeout-minutes: 360

@@ -24,6 +24,8 @@ from etcdpy.foundation.moved_modules import WARNS_ON_USE, new_path
 for old in sys.argv[1:]:
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
+        for category in (DeprecationWarning, PendingDeprecationWarning, FutureWarning):
+            warnings.filterwarnings("ignore", "(?!etcdpy[.])", category)  # of a dependency
         try:
             module = importlib.import_module(old)
         except ModuleNotFoundError:
@@ -94,7 +96,8 @@ def test_other_names_are_not_found(name):
     ],
 )
 def test_command_runs_without_a_warning(command):
-    done = python("-W", "error", "-m", *command.split())
+    of_dependencies = [f"-Wignore::{kind}Warning" for kind in ("Deprecation", "PendingDeprecation", "Future")]
+    done = python("-Werror", *of_dependencies, "-Werror:etcdpy.", "-m", *command.split())
     assert (bool(done.stdout), done.stderr) == (True, "")
 
 

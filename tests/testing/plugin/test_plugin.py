@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 pytest_plugins = ["pytester"]
 
 ROOT = Path(__file__).resolve().parents[3]
+SETTINGS = tomllib.loads((ROOT / "pyproject.toml").read_text())
 MODULE = "etcdpy.testing.pytest_plugin"
 TIMEOUT_S = 60.0
 BLOCK = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
@@ -49,8 +50,8 @@ def pytest_arguments(*more: str) -> list[str]:
         "-p",
         "no:cacheprovider",
         "--strict-markers",
-        "-W",
-        "error",
+        "--override-ini=filterwarnings="
+        + "\n".join(SETTINGS["tool"]["pytest"]["ini_options"]["filterwarnings"]),
         *more,
     ]
 
@@ -73,7 +74,7 @@ def refuses_connections(endpoint: str) -> bool:
 
 
 def test_package_declares_the_plugin() -> None:
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    project = SETTINGS["project"]
     assert project["entry-points"]["pytest11"] == {"etcdpy": MODULE}
 
 
