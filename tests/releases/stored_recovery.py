@@ -4,7 +4,6 @@ The peer URLs are relative Unix sockets, so the recorded members find each other
 """
 
 import json
-import shutil
 import tempfile
 from pathlib import Path
 
@@ -73,5 +72,5 @@ def _write(site):
     site.ends_with(fenced, "is fenced")
     site.stop_member(recovered)
     data = site.directory / set_aside.name
-    shutil.move(data / "member", data / "member.before-20270102-000000")
+    assert etcdpyutl(["recover", f"--data-dir={data}", "--set-aside"]) == 0
     return {"old cluster": old_id, "new cluster": new_id}

@@ -28,7 +28,7 @@ def leads_somewhere(link: str) -> bool:
 
 
 def test_links_are_recorded() -> None:
-    released = {"c9dae859", "8dcd93b7", "787c3b4e", "a6e5b428", "27ca04bf"}
+    released = {"c9dae859", "8dcd93b7", "787c3b4e", "a6e5b428", "27ca04bf", "712c46bc"}
     assert released <= {record.parent.name for record in RECORDS}
 
 

@@ -12,8 +12,8 @@ from tests.releases.stored_recovery import NEW_KEY, OLD_KEY, Site
 RECORDED = sorted(Path(__file__).parent.glob("*/recovery"))
 
 
-def test_the_directories_of_0_7_0_are_recorded():
-    assert "27ca04bf" in [recorded.parent.name for recorded in RECORDED]
+def test_the_directories_of_each_release_are_recorded():
+    assert {"27ca04bf", "712c46bc"} <= {recorded.parent.name for recorded in RECORDED}
 
 
 @pytest.mark.cluster
@@ -22,6 +22,8 @@ def test_they_start_stay_out_and_go_back(recorded, tmp_path):
     stored_data.unpack(recorded / "files.tar.xz", tmp_path)
     contents = json.loads((recorded / "contents.json").read_text())
     flag = f"--go-back={contents['old cluster']}"
+    # With 0.7.0, data was moved by hand. That left no mark, so the member bootstraps with its old id.
+    refusal = "is fenced" if recorded.parent.name == "27ca04bf" else "must not bootstrap"
 
     def go_back(member):
         assert etcdpyutl(["recover", f"--data-dir={tmp_path / member.name}", "--in-place", flag]) == 0
@@ -31,7 +33,7 @@ def test_they_start_stay_out_and_go_back(recorded, tmp_path):
         site.boot(fenced)
         assert site.ends_with(fenced, flag) == 1
         site.boot(recovered, set_aside)
-        assert site.ends_with(set_aside, "is fenced") == 1, "it has bootstrapped with its old id"
+        assert site.ends_with(set_aside, refusal) == 1
         site.ready(recovered)
         with site.connect(recovered) as client:
             assert client.get(NEW_KEY).kvs

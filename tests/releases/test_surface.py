@@ -25,7 +25,7 @@ def offered() -> set[surface.Fact]:
 
 
 def test_releases_are_recorded() -> None:
-    released = {"71f7abd", "eadd071", "c9dae859", "8dcd93b7", "787c3b4e", "a6e5b428", "27ca04bf"}
+    released = {"71f7abd", "eadd071", "c9dae859", "8dcd93b7", "787c3b4e", "a6e5b428", "27ca04bf", "712c46bc"}
     assert released <= {release.name for release in surface.RELEASES}
     facts = set().union(*(surface.read(release / "surface.txt") for release in surface.RELEASES))
     kinds = {subject.split()[0] for subject, _ in facts}
