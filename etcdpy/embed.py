@@ -49,7 +49,6 @@ from etcdpy.foundation.metrics.process import process_families
 from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
 from etcdpy.net.http1.listening import check_listen_urls
 from etcdpy.operations.console.console import Console, routes_when_off
-from etcdpy.operations.fencing.files import read_append_time
 from etcdpy.operations.fencing.first_start import check_set_aside
 from etcdpy.operations.fencing.guard import Guard
 from etcdpy.raft.errors import MalformedMessage
@@ -170,7 +169,6 @@ class Server:
             scheduler=Scheduler(self._loop.call_soon),
             extension=V2Extension,
         )
-        appended_at = read_append_time(bootstrap.layout(config).wal_dir)
         with explained(databases.path):
             runtime = Runtime(config, log, cluster, platform, self._fail)
         self._runtime = runtime
@@ -185,7 +183,7 @@ class Server:
         host = LocalMemberAdapter(runtime, databases.received)
         self.peers = PeerPort(host, self.member, log, tls)
         transport = self.peers.transport
-        self._guard = Guard(runtime, platform, transport, appended_at)
+        self._guard = Guard(runtime, platform.files, transport.client)
         transport.guard = self._guard
         # These statistics are only used by `/v2/stats`.
         statistics = Statistics(self.member, transport, time.time_ns) if config.enable_v2 else None
@@ -270,10 +268,10 @@ class Server:
         await self.peers.bind(self.config.listen_peer_urls)
         if any(url.port == 0 for url in self.config.advertise_client_urls):
             self.config.advertise_client_urls = parse_urls(self._listeners.urls)
-        read_ends = None if self.backup is None else self.backup.read_ends
-        await self._startup.prepare_raft(partial(self._guard.start, read_ends=read_ends))
+        await self._startup.prepare_raft()
         if self.failed.done():
             return
+        await self._guard.check_start(None if self.backup is None else self.backup.read_revisions)
         self._startup.start_raft()
         await self._listeners.start_metrics()
         for url in self._listeners.metrics_urls:
@@ -288,6 +286,8 @@ class Server:
             listen_metrics_urls=self.config.listen_metrics_urls,
         )
         await self._startup.wait_until_published()
+        if not self.failed.done():
+            self._guard.confirm_joined()
         if self.config.join and self.member.is_learner and not self.failed.done():
             await self._become_voter()
         if self.root_password and not self.failed.done():
@@ -403,7 +403,7 @@ class Server:
         if self.backup is not None:
             await self.backup.stop()
         self.member.stop()
-        await self._guard.stop(saves=not self._is_broken)
+        await self._guard.stop()
         await self.peers.stop()
         if self._audit is not None:
             await self._audit.close()

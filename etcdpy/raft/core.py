@@ -96,7 +96,6 @@ class Core:
         self.election_elapsed = 0
         self.heartbeat_elapsed = 0
         self.election_timeout = 0  # randomized on each reset
-        self.is_paused = False  # see `RawNode.pause`
 
         # Candidate state.
         self.votes: dict[int, bool] = {}

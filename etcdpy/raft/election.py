@@ -36,7 +36,7 @@ _RESPONSE_TO: Final = {
 def tick(core: Core) -> None:
     """Advance the election timer of a non-leader, and start a campaign when it expires."""
     core.election_elapsed += 1
-    if core.election_elapsed >= core.election_timeout and core.is_promotable and not core.is_paused:
+    if core.election_elapsed >= core.election_timeout and core.is_promotable:
         core.election_elapsed = 0
         campaign(core)
     elif early_election.take_turn(core) and _may_campaign(core):
@@ -68,7 +68,7 @@ def start(core: Core, kind: Campaign) -> None:
 
 
 def _may_campaign(core: Core) -> bool:
-    if core.role is Role.LEADER or not core.is_promotable or core.is_paused:
+    if core.role is Role.LEADER or not core.is_promotable:
         return False
     if core.log.has_conf_change(core.log.applied + 1, core.log.committed):
         # The votes would be counted against an outdated configuration.

@@ -114,10 +114,6 @@ class RawNode:
         """Campaign now instead of after the election timeout."""
         election.campaign(self._core)
 
-    def pause(self, is_paused: bool) -> None:
-        """Stop or resume campaigning and proposing. A paused member still votes, follows and leads."""
-        self._core.is_paused = is_paused
-
     def step(self, message: Message) -> None:
         """Process a message from another member. It must have passed `codec.check_message`."""
         core = self._core
@@ -139,7 +135,7 @@ class RawNode:
             ProposalDropped: no leader can accept them now.
         """
         assert datas, "nothing proposed"
-        if self._core.role is Role.LEADER and not self._core.is_paused:
+        if self._core.role is Role.LEADER:
             leader.propose(self._core, datas)
         else:
             self._propose([Entry(0, 0, EntryType.NORMAL, data) for data in datas])
@@ -150,8 +146,6 @@ class RawNode:
 
     def _propose(self, entries: list[Entry]) -> None:
         core = self._core
-        if core.is_paused:
-            raise ProposalDropped("this member is paused")
         if core.leader == 0 or core.role in (Role.CANDIDATE, Role.PRE_CANDIDATE):
             raise ProposalDropped(f"no leader in term {core.term}")
         core.step(Message(MessageType.PROP, from_=core.id, entries=entries))
@@ -404,13 +398,9 @@ class RawNode:
 
     @property
     def takes_proposals(self) -> bool:
-        """Whether a proposal would be accepted: there is a leader, and no transfer or pause."""
+        """Whether a proposal would be accepted: there is a leader, and no transfer."""
         core = self._core
-        return core.leader != 0 and core.transferee == 0 and not core.is_paused
-
-    @property
-    def is_paused(self) -> bool:
-        return self._core.is_paused
+        return core.leader != 0 and core.transferee == 0
 
     @property
     def commit(self) -> int:

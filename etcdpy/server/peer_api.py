@@ -24,7 +24,6 @@ from etcdpy.server.report.status import versions_json
 from etcdpy.server.requests.membership_changes import NOT_READY
 from etcdpy.server.startup.advice import missed_restore
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
-from etcdpy.server.startup.fence import Cause
 from etcdpy.state.auth import NO_USER, AuthError
 from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.state.cluster.founding import FoundingReport, Stage
@@ -182,21 +181,6 @@ class PeerApi:
         """
         if not self.is_removed(self.member_id):
             self.member.on_failure(PermanentlyRemoved())
-
-    def should_fence(self, member_id: int) -> bool:
-        """Return whether a caller from another cluster must stop, if it cannot decide that itself.
-
-        IDs derive from flags, so a healthy cluster may reuse them. A leftover member of an abandoned cluster
-        must not stop that one, so a leader is required.
-        """
-        return self.is_removed(member_id) and self.member.node.has_recent_leader
-
-    def stop_fenced(self, peer_url: str, cluster_id: int) -> None:
-        """Stop this member for good, because a member of another cluster lists it as removed."""
-        if self.member.is_stopped:
-            return
-        error = self._runtime.fence.mark(self.member.log, Cause())
-        self.member.fail(f"fenced by cluster {cluster_id:x} at {peer_url}", error)
 
     def stop_beside_restore(self, peer_urls: str) -> None:
         """Stop this empty founder, because a peer has reported an origin. Raft gets no further input."""

@@ -23,7 +23,7 @@ def test_they_start_stay_out_and_go_back(recorded, tmp_path):
     contents = json.loads((recorded / "contents.json").read_text())
     flag = f"--go-back={contents['old cluster']}"
     # With 0.7.0, data was moved by hand. That left no mark, so the member bootstraps with its old id.
-    refusal = "is fenced" if recorded.parent.name == "27ca04bf" else "must not bootstrap"
+    refusal = "beside a restored member" if recorded.parent.name == "27ca04bf" else "must not bootstrap"
 
     def go_back(member):
         assert etcdpyutl(["recover", f"--data-dir={tmp_path / member.name}", "--in-place", flag]) == 0

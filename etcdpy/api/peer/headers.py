@@ -28,6 +28,8 @@ HISTORY_ID = "x-etcdpy-history-id"
 # Header with `Lineage.origin` in hexadecimal, followed by `STRICT` if the sender is strict.
 ORIGIN = "x-etcdpy-origin"
 STRICT = ";strict"
+# Marks the responses of a recovered cluster, and lists the cluster ids that it replaces, in hexadecimal.
+REPLACES = "x-etcdpy-replaces"
 # Requests the length of recent stalls after a member's `Health`. Releases before 0.6.0 could not parse it.
 WITH_STALLS = "x-etcdpy-with-stalls"
 HISTORY_ID_MISMATCH = "history ID mismatch"
@@ -102,6 +104,19 @@ def other_cluster_id(headers: Mapping[str, str], cluster_id: int) -> int | None:
 def has_origin(headers: Mapping[str, str]) -> bool:
     """Return whether the sender's data comes from a restore, whatever its cluster id is."""
     return bool(parse_id(headers.get(ORIGIN, "").removesuffix(STRICT)))
+
+
+def replaced_ids(headers: Mapping[str, str]) -> frozenset[int]:
+    """Return the cluster ids that the sender's recovery has replaced."""
+    return frozenset(filter(None, map(parse_id, headers.get(REPLACES, "").split(","))))
+
+
+def is_removal(status: int, headers: Mapping[str, str], cluster_id: int) -> bool:
+    """Return whether the response to a stream says that our own cluster has removed us.
+
+    A web server or another cluster at a peer's address can send this status too.
+    """
+    return status == 410 and SERVER_VERSION in headers and parse_id(headers.get(CLUSTER_ID, "")) == cluster_id
 
 
 def parse_id(text: str) -> int | None:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.api.peer.calls import fetch_version_fields, parse_version
 from etcdpy.api.peer.discovery import find_by_discovery
-from etcdpy.api.peer.headers import CLUSTER_ID, parse_id
+from etcdpy.api.peer.headers import CLUSTER_ID, parse_id, replaced_ids
 from etcdpy.api.peer.srv_discovery import find_by_srv
 from etcdpy.config.removed_flags import DISCOVERY_REPLACEMENT
 from etcdpy.config.unsupported import NotSupported
@@ -25,6 +25,7 @@ from etcdpy.net.http1.client import HttpClient
 from etcdpy.net.http1.listening import join_host_port
 from etcdpy.net.srv_records import DnsResolver
 from etcdpy.proto.version import ETCD_VERSION
+from etcdpy.server.startup.advice import was_replaced
 from etcdpy.state.cluster.bootstrap import (
     BootstrapError,
     Cluster,
@@ -44,6 +45,7 @@ if TYPE_CHECKING:
     from etcdpy.api.peer.tls import PeerTls
     from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
+    from etcdpy.net.http1.client import ClientResponse
     from etcdpy.net.srv_records import SrvResolver
     from etcdpy.state.cluster import MemberRecord
 
@@ -56,10 +58,11 @@ RESOLVE_RETRY_S = 1.0
 
 @dataclass(frozen=True, slots=True)
 class RunningCluster:
-    """The cluster id and the members that GET /members returned."""
+    """The response to GET /members. `replaced_ids` are the clusters that its recovery has replaced."""
 
     cluster_id: int
     members: list[MemberRecord]
+    replaced_ids: frozenset[int] = frozenset()
 
 
 async def find_cluster(
@@ -123,6 +126,9 @@ async def _query_founders(client: HttpClient, cluster: Cluster) -> list[RunningC
     requests = (fetch_members(client, member.peer_urls, NEW_CLUSTER_TIMEOUT_S) for member in cluster.others)
     responses = [running for running in await asyncio.gather(*requests) if running is not None]
     for running in responses:
+        if cluster.id in running.replaced_ids:
+            urls = [url for member in running.members for url in member.client_urls]
+            raise BootstrapError(was_replaced(cluster.id, urls))
         check_not_bootstrapped(cluster.local, running.members)
     return responses
 
@@ -178,8 +184,8 @@ async def _is_downgrading(client: HttpClient, others: Sequence[MemberRecord]) ->
     for member in others:
         for url in member.peer_urls:
             response = await _get(client, url, "/downgrade/enabled", NEW_CLUSTER_TIMEOUT_S)
-            if response is not None and response[1] in (b"true", b"false"):
-                return response[1] == b"true"
+            if response is not None and response.body in (b"true", b"false"):
+                return response.body == b"true"
     return False
 
 
@@ -187,22 +193,22 @@ async def fetch_members(client: HttpClient, urls: Iterable[str], timeout_s: floa
     """Request /members from each URL in turn. Return the first valid response, or None."""
     for url in urls:
         answer = await _get(client, url, "/members", timeout_s)
-        if answer is None or answer[0] is None:
+        if answer is None or (cluster_id := parse_id(answer.headers.get(CLUSTER_ID, ""))) is None:
             continue
         try:
-            return RunningCluster(answer[0], decode_members(answer[1]))
+            return RunningCluster(cluster_id, decode_members(answer.body), replaced_ids(answer.headers))
         except MalformedMember:
             continue
     return None
 
 
-async def _get(client: HttpClient, url: str, path: str, timeout_s: float) -> tuple[int | None, bytes] | None:
-    """Return the cluster id (None if absent) and body of a 200 response, or None on any failure."""
+async def _get(client: HttpClient, url: str, path: str, timeout_s: float) -> ClientResponse | None:
+    """Return a 200 response, or None on any failure."""
     try:
         answer = await client.request("GET", url, path, seconds=timeout_s)
     except OSError:
         return None
-    return None if answer.status != 200 else (parse_id(answer.headers.get(CLUSTER_ID, "")), answer.body)
+    return answer if answer.status == 200 else None
 
 
 def resolve_url(text: str) -> str:

@@ -1,9 +1,8 @@
 """Serve the requests of other members, with one handler for each path of the peer port.
 
 The statuses, error texts and order of checks match etcd's exactly, because etcd members compare response
-bodies. There are two additions. The check of history id and origin runs first, because a later check could
-return 410 (removed member), which makes the sender exit. And a stream can get that status although its
-cluster id differs (`peer.recovery`).
+bodies. We add the check of history id and origin. It runs first, because a later check could return 410
+(removed member), which makes the sender exit.
 """
 
 from __future__ import annotations
@@ -22,6 +21,7 @@ from etcdpy.api.peer.headers import (
     PEER_URLS,
     RAFT_TO,
     RECORDS_PAGE,
+    REPLACES,
     SERVER_FROM,
     SERVER_VERSION,
     WITH_STALLS,
@@ -32,7 +32,7 @@ from etcdpy.api.peer.headers import (
     parse_id,
 )
 from etcdpy.api.peer.metrics import UNKNOWN_PEER
-from etcdpy.api.peer.recovery import DECIDES, RECOVERY_PATH, REPLACED, Treatment
+from etcdpy.api.peer.recovery import REPORT_PATH
 from etcdpy.api.peer.remote_member import STREAM_KINDS
 from etcdpy.net.http1.http1_request import Http1Request
 from etcdpy.net.http1.limits import HttpLimits
@@ -66,8 +66,6 @@ if TYPE_CHECKING:
 PIPELINE_BYTES_MAX = 64 * 1024 * 1024
 SNAPSHOT_ENVELOPE_BYTES_MAX = 64 * 1024 * 1024
 SMALL_BODY_BYTES_MAX = 64 * 1024
-# The record of a recovery has a few kilobytes for each source.
-REPORT_BYTES_MAX = 1024 * 1024
 # A snapshot upload is aborted if no data arrives for this long.
 SNAPSHOT_READ_TIMEOUT_S = 10.0
 ADDRESS_REFUSED = "the address from which you connect does not match the names in your peer certificate\n"
@@ -97,7 +95,7 @@ class PeerListener:
             REPAIR_PATH: ("POST", self._repair),
             COMPARE_PATH: ("POST", self._compare),
             FOUNDING_PATH: ("GET", self._founding),
-            RECOVERY_PATH: ("GET", self._recovery),
+            REPORT_PATH: ("GET", self._recovery),
             "/downgrade/enabled": ("GET", self._downgrade_enabled),
             "/version": ("GET", self._version),
         }
@@ -152,6 +150,7 @@ class PeerListener:
     # Raft messages.
 
     async def _pipeline(self, request: Request) -> Response | None:
+        await self._report_foreign_caller(request)
         self._check_sender(request)
         body = await request.body.read(PIPELINE_BYTES_MAX)
         self._check_history_id(request)  # our history id may have been set while reading the body
@@ -171,9 +170,7 @@ class PeerListener:
         headers = request.headers
         kind, _, caller = request.path.removeprefix("/raft/stream/").partition("/")
         caller_id = parse_id(caller)
-        foreign_id = other_cluster_id(headers, self._local_member.cluster_id)
-        if foreign_id is not None and caller_id is not None:
-            self._refuse_if_replaced(foreign_id, caller_id, decides=DECIDES in headers)
+        await self._report_foreign_caller(request)
         check_request(headers, self._local_member.cluster_id)
         if kind not in STREAM_KINDS:
             raise Refused(404, "invalid path")
@@ -198,14 +195,22 @@ class PeerListener:
             remote.detach(kind, writer)
         return None
 
-    def _refuse_if_replaced(self, cluster_id: int, caller_id: int, *, decides: bool) -> None:
-        treatment = Treatment.FENCE_IF_REMOVED
-        if (guard := self._transport.guard) is not None:
-            treatment = guard.treatment(cluster_id, caller_id, decides=decides)
-        if treatment is Treatment.INVITE:
-            raise Refused(412, REPLACED)
-        if treatment is Treatment.FENCE_IF_REMOVED and self._local_member.should_fence(caller_id):
-            raise Refused(410, "removed member")
+    async def _report_foreign_caller(self, request: Request) -> None:
+        """Let a recovered cluster notice old members of etcd and earlier releases, which send no reports."""
+        headers = request.headers
+        guard = self._transport.guard
+        if guard is None or guard.replaced_ids is None:
+            return
+        cluster_id = other_cluster_id(headers, self._local_member.cluster_id)
+        if cluster_id is None:
+            return
+        is_leader = False
+        if request.method == "POST" and (request.body.length or SMALL_BODY_BYTES_MAX) < SMALL_BODY_BYTES_MAX:
+            with suppress(MalformedMessage):
+                message = raft_codec.decode_message(await request.body.read(SMALL_BODY_BYTES_MAX))
+                is_leader = message.type is MessageType.HEARTBEAT
+        caller_id = parse_id(headers.get(SERVER_FROM, "")) or 0
+        guard.called_by(cluster_id, caller_id, headers.get(PEER_URLS, ""), is_leader=is_leader)
 
     async def _snapshot(self, request: Request) -> Response | None:
         self._check_sender(request)
@@ -260,16 +265,7 @@ class PeerListener:
         body = json.dumps({"OK": True, "Now": now}, separators=(",", ":")) + "\n"
         return Response(200, body, JSON, self._cluster_header() if CLUSTER_ID in request.headers else {})
 
-    def _check_not_yielding(self) -> None:
-        """Raise Refused while this member gives way to a recovered cluster.
-
-        A member that joins that cluster asks the old URLs too, and must not find two clusters.
-        """
-        if (guard := self._transport.guard) is not None and guard.is_yielding:
-            raise Refused(503, "this member is yielding to another cluster")
-
     async def _members(self, request: Request) -> Response | None:
-        self._check_not_yielding()
         return Response(200, self._local_member.members_json(), JSON, self._cluster_header())
 
     async def _version(self, request: Request) -> Response | None:
@@ -279,7 +275,7 @@ class PeerListener:
         return Response(200, self._local_member.founding_json(), JSON)
 
     async def _recovery(self, request: Request) -> Response | None:
-        body = await request.body.read(REPORT_BYTES_MAX)
+        body = await request.body.read(SMALL_BODY_BYTES_MAX)
         if (guard := self._transport.guard) is None:
             return not_found()
         try:
@@ -359,13 +355,15 @@ class PeerListener:
         return await _response_of(lambda done: self._local_member.promote(int(text), token, done), JSON)
 
     async def _downgrade_enabled(self, request: Request) -> Response | None:
-        self._check_not_yielding()
         response = await _response_of(self._local_member.downgrade_enabled, "text/plain")
         response.headers.update(self._cluster_header())
         return response
 
     def _cluster_header(self) -> dict[str, str]:
-        return identity_headers(self._local_member.cluster_id, self._local_member.history_id.lineage)
+        headers = identity_headers(self._local_member.cluster_id, self._local_member.history_id.lineage)
+        if (guard := self._transport.guard) is not None and (replaced := guard.replaced_ids) is not None:
+            headers[REPLACES] = ",".join(f"{cluster_id:x}" for cluster_id in sorted(replaced) or [0])
+        return headers
 
 
 async def _response_of(

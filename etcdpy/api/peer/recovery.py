@@ -1,42 +1,25 @@
-"""What the peer port needs from `operations.fencing`, and the words with which members negotiate it.
-
-etcd and releases before 0.8.0 exit when a stream gets status 410. A later release sends `DECIDES` with its
-request for a stream. It gets `REPLACED` instead, and then exchanges reports at `RECOVERY_PATH`.
-"""
+"""What the peer port needs from `operations.fencing`."""
 
 from __future__ import annotations
 
-from enum import Enum, auto
 from typing import Final, Protocol
 
-RECOVERY_PATH: Final = "/etcdpy/recovery"
-DECIDES: Final = "x-etcdpy-decides"
-REPLACED: Final = "cluster ID mismatch: a recovery has replaced your cluster"
-
-
-class Treatment(Enum):
-    """The response to a stream from a member of another cluster."""
-
-    IGNORE = auto()
-    INVITE = auto()
-    FENCE_IF_REMOVED = auto()
+# 0.8.0 has exchanged other reports at /etcdpy/recovery, and would stop because of them.
+REPORT_PATH: Final = "/etcdpy/report"
 
 
 class RecoveryGuard(Protocol):
-    """Decides whether this member stops when it meets another cluster."""
+    """Decides about a member's start after a recovery, and reports the other cluster."""
 
     @property
-    def is_yielding(self) -> bool:
-        """Whether this member takes no part in its cluster, because it may soon be fenced."""
+    def replaced_ids(self) -> set[int] | None:
+        """The clusters that a recovery has replaced with this one. None if it did not begin with one."""
 
     def answer(self, body: bytes) -> bytes:
         """Take another member's report, and return this one's. Raises ValueError."""
 
-    def treatment(self, cluster_id: int, member_id: int, *, decides: bool) -> Treatment:
-        """Return how to respond to a caller. `decides` tells whether it has sent `DECIDES`."""
+    def called_by(self, cluster_id: int, member_id: int, peer_urls: str, *, is_leader: bool) -> None:
+        """Called for a Raft request from another cluster. `is_leader` is set for a leader's heartbeat."""
 
-    def invited(self, url: str) -> None:
-        """Called when a URL has responded with `REPLACED`."""
-
-    def is_split_from(self, cluster_id: int) -> bool:
-        """Return whether both this cluster and another one have written since a recovery."""
+    def met_recovered(self, url: str, *, is_own_cluster: bool) -> None:
+        """Called when the URL of a peer has responded as a member of a recovered cluster."""

@@ -19,15 +19,16 @@ from etcdpy.api.peer.headers import (
     OLDEST_STREAM_VERSION,
     RAFT_TO,
     RECORDS_PAGE,
+    REPLACES,
     SERVER_VERSION,
     has_origin,
+    is_removal,
     lineage_of,
     major_minor,
     other_cluster_id,
 )
 from etcdpy.api.peer.metrics import UNKNOWN_PEER
 from etcdpy.api.peer.probing import Prober
-from etcdpy.api.peer.recovery import DECIDES, REPLACED
 from etcdpy.api.peer.streams import (
     APP_STREAM,
     MESSAGE_STREAM,
@@ -282,8 +283,6 @@ class RemoteMember:
     async def _read_stream(self, kind: str) -> None:
         url = self._url()
         headers = {**self._headers, RAFT_TO: f"{self.member_id:x}"}
-        if self._guard is not None:
-            headers[DECIDES] = "1"
         path = f"/raft/stream/{kind}/{self._local_member.member_id:x}"
         is_refused = False
         try:
@@ -297,8 +296,8 @@ class RemoteMember:
             if answer.status == 200:
                 self._deactivate(f"stream {kind} ended")
                 return
-            is_accepted = not self._is_replaced(url, answer) and self._check_response(answer.headers)
-            if is_accepted and answer.status == 410:
+            is_accepted = self._check_response(answer.headers)
+            if is_accepted and is_removal(answer.status, answer.headers, self._local_member.cluster_id):
                 self._local_member.permanently_removed()
             elif is_accepted and answer.status != 404:
                 peer = f"{self.member_id:x}"
@@ -316,20 +315,6 @@ class RemoteMember:
             else:
                 self._refusing_urls.discard(url)
         self._next_url(url)
-
-    def _is_replaced(self, url: str, answer: ClientResponse) -> bool:
-        """Return whether a refusal comes from a cluster that replaces this one, and act on it."""
-        cluster_id = other_cluster_id(answer.headers, self._local_member.cluster_id)
-        guard = self._guard
-        if cluster_id is None:
-            return False
-        if guard is not None and answer.text == REPLACED:
-            guard.invited(url)
-            return True
-        # That member has no record of its recovery, or runs an earlier release. Its peers may know better.
-        if answer.status == 410 and not (guard is not None and guard.is_split_from(cluster_id)):
-            self._local_member.stop_fenced(url, cluster_id)
-        return answer.status == 410
 
     def _accept_stream(self, kind: str, headers: Mapping[str, str]) -> Callable[[bytes], None] | None:
         """Return the data callback for a new stream, or None if the peer is too old or is refused."""
@@ -353,7 +338,11 @@ class RemoteMember:
         if self._local_member.history_id.is_empty_founder and has_origin(headers):
             self._local_member.stop_beside_restore(",".join(self.urls))
             return False
-        return self.check_history_id(lineage_of(headers, self._local_member.cluster_id))
+        cluster_id = self._local_member.cluster_id
+        if self._guard is not None and REPLACES in headers:
+            is_own_cluster = other_cluster_id(headers, cluster_id) is None
+            self._guard.met_recovered(self._url(), is_own_cluster=is_own_cluster)
+        return self.check_history_id(lineage_of(headers, cluster_id))
 
     def check_history_id(self, lineage: Lineage) -> bool:
         """Record the peer's lineage. If it conflicts with ours, close all streams and return False."""

@@ -12,11 +12,8 @@ from etcdpy.server.background.corruption_check import check_before_start
 from etcdpy.server.space.defragmentation import defragment, is_worthwhile
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Sequence
-
     from etcdpy.api.peer.port import PeerPort
     from etcdpy.server.runtime import Runtime
-    from etcdpy.state.cluster import MemberRecord
     from etcdpy.state.cluster.bootstrap import Cluster
 
 
@@ -42,12 +39,10 @@ class Startup:
         self._published: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._advancer: asyncio.Task[None] | None = None
 
-    async def prepare_raft(self, start_guard: Callable[[Sequence[MemberRecord]], Awaitable[None]]) -> None:
-        """Check the data and open the peer port.
-
-        Args:
-            start_guard: finds out whether a recovered member may serve. It receives a new member's peers.
-        """
+    async def prepare_raft(
+        self,
+    ) -> None:
+        """Check the data and open the peer port."""
         await self._maybe_defragment()
         if self._had_data and self._config.features["InitialCorruptCheck"]:
             await self._check_data()
@@ -56,7 +51,6 @@ class Startup:
             if self._failed.done():
                 return
         await self._peers.start(self._others)
-        await start_guard(self._others)
 
     def start_raft(self) -> None:
         """Start the member's timers. Call this after `prepare_raft`."""

@@ -158,12 +158,17 @@ RECOVER_FLAGS = (
     Flag(
         "in-place",
         False,
-        "Replace the data in --data-dir, keep it as member.before-TIME, and fence idle old members",
+        "Replace the data in --data-dir, keep it as member.before-TIME, and fence old members that return",
     ),
-    Flag("skip-peer-check", False, "With --in-place, go on although an old peer URL accepts connections"),
+    Flag(
+        "skip-peer-check",
+        False,
+        "With --in-place, ignore what listens at the old peer URLs, also at the first start",
+    ),
     Flag(
         "set-aside", False, "Keep the data in --data-dir as member.before-TIME, so that the member can join"
     ),
+    Flag("new-disk", False, "Accept a member's directory that does not exist, or has only other files"),
     Flag(
         "go-back",
         "",
@@ -176,6 +181,9 @@ RECOVER_FLAGS = (
     ),
     Flag("require-auth", False, "Build nothing if the data has no authentication"),
     Flag("resume-command", "", "For scripts: the command that members name after an interruption"),
+    Flag(
+        "script", "", "For scripts: the command to print with --choose, --timeline, --go-back and --recover"
+    ),
     Flag(
         "dry-run",
         False,

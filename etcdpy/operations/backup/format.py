@@ -35,6 +35,7 @@ class Timeline:
         parent, parent_index: the timeline and the index from which it branched, if known.
         start_index, start_term, start_revision: identify the entry after which its log begins.
         anchor: a request at or before that entry. It lets members recognise a timeline that is still empty.
+        history_id: that of its cluster, or 0. Releases before 0.9.0 neither write nor read it.
     """
 
     id: str
@@ -47,6 +48,7 @@ class Timeline:
     start_term: int = 0
     start_revision: int = 0
     anchor: Anchor | None = None
+    history_id: int = 0
 
     @property
     def is_claim(self) -> bool:

@@ -31,6 +31,7 @@ _WRITABLE_BYTES: Final = "etcdpy_volume_writable_bytes"
 _UNARCHIVED_AGE: Final = "etcdpy_backup_unarchived_age_seconds"
 _DROPPED_AUDIT_LINES: Final = "etcdpy_audit_dropped_lines_total"
 _SPLIT_BRAIN: Final = "etcdpy_split_brain"
+_OTHER_CLUSTER: Final = "etcdpy_recovery_other_cluster"
 _LEFT_OUT_WRITES: Final = "etcdpy_recovery_left_out_writes"
 _SERIES: Final = re.compile(
     rf"^((?:{_LOG_SYNCS}|{_COMMITS}|{_ROUND_TRIPS}|etcd_server_|etcd_debugging_mvcc_|etcd_network_active_peers"
@@ -93,9 +94,8 @@ def parse_metrics(text: str) -> Metrics:
         ),
         sent_bytes={int(labels.get("To", ""), 16): int(count) for labels, count in series[_SENT_BYTES]},
         history_id=int(labels_of("etcdpy_history_info").get("history_id", "0"), 16),
-        split_clusters=tuple(
-            (other.get("cluster_id", ""), other.get("peer_urls", "")) for other, _ in series[_SPLIT_BRAIN]
-        ),
+        split_clusters=_clusters_in(series[_SPLIT_BRAIN]),
+        other_clusters=_clusters_in(series[_OTHER_CLUSTER]),
         left_out_writes={old.get("member", ""): int(writes) for old, writes in series[_LEFT_OUT_WRITES]},
         volumes=tuple(Volume(name, sizes[name], free) for name, free in available.items() if name in sizes),
         writable_bytes=int(value(_WRITABLE_BYTES)) if series[_WRITABLE_BYTES] else None,
@@ -113,6 +113,10 @@ def parse_metrics(text: str) -> Metrics:
         backup=_backup(value) if series[_UNARCHIVED_AGE] else None,
         integrity=_integrity(value, series),
     )
+
+
+def _clusters_in(series: Series) -> tuple[tuple[str, str], ...]:
+    return tuple((other.get("cluster_id", ""), other.get("peer_urls", "")) for other, _ in series)
 
 
 def _parse_labels(text: str) -> dict[str, str]:

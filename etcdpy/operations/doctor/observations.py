@@ -123,9 +123,9 @@ class Metrics:
         connected_peers: the members whose peer port this member can reach. A connection dialled by either
             side carries raft messages in both directions.
         foreign_peers: the members that this member rejects because they have a different history id.
-        split_clusters: the id and the peer URLs of each other cluster that has written since a recovery, as
-            this one has.
-        left_out_writes: how many writes each old member may have that this cluster lacks, by its name.
+        other_clusters: the id and the peer URLs of each other side of a recovery that has a running member.
+        split_clusters: those of them that have a leader, as this one has.
+        left_out_writes: how many writes each old member may have that a recovery lacks, by its name.
         sent_bytes: the bytes sent to each peer, including link heartbeats.
         writable_bytes: how many bytes of requests still fit on the volumes; None if plenty or not reported.
         flags: values by flag name. etcdpy reports all flags that the rules use; for etcd, only the command
@@ -152,6 +152,7 @@ class Metrics:
     foreign_peers: frozenset[int] = frozenset()
     sent_bytes: Mapping[int, int] = field(default_factory=dict)
     history_id: int = 0
+    other_clusters: tuple[tuple[str, str], ...] = ()
     split_clusters: tuple[tuple[str, str], ...] = ()
     left_out_writes: Mapping[str, int] = field(default_factory=dict)
     volumes: tuple[Volume, ...] = ()

@@ -30,6 +30,7 @@ PAGES: Final = {
     "audit-lines-dropped": "alerts.md#etcdauditlinesdropped",
     "different-clusters": "corruption.md#split-brain",
     "split-brain": "corruption.md#split-brain",
+    "other-cluster": "corruption.md#split-brain",
     "left-out-writes": "corruption.md#split-brain",
     "split-cluster": "corruption.md#split-brain",
     "duplicate-member": "corruption.md#split-brain",

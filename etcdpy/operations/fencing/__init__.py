@@ -1,23 +1,20 @@
-"""Decides who stops when a recovered cluster meets the cluster that it replaces, or another recovery of it.
+"""Keeps a recovered cluster and the cluster that it replaces from both starting, where that is safe.
 
-A recovery assumes that the old quorum is gone for good, and the operator may be wrong about that. So a side
-that has written since the recovery is never stopped. The invariants are:
+A recovery assumes that the old quorum is gone for good, and the operator may be wrong about that. Nothing can
+prove which side the clients need, so this package only refuses starts. The invariants are:
 
-- A member fences only itself. It then exits, and keeps its data.
-- Clocks decide only who stops, never what is kept. Members exchange ages, so their clocks need not agree.
-- Silence and an unreadable archive prove nothing.
-- What a member cannot know counts as a write.
+- A member that has had a leader since its start is never stopped because of another cluster.
+- A fence strands no write. An old member is fenced only if `recover` has read each client's write in its log,
+  and so has either kept it or reported it as left out.
 
-Read `rule` first, then `guard`.
+No decision reads a clock, and what is unknown fences nobody. Read `rule` first, then `guard`.
 
-    rule        the decision, as a pure function of two sides
-    sides       what a member reports about its cluster, and the record of a recovery
-    guard       collects the reports, and acts on the decision
-    knowledge   builds this member's report; `saver` stores what it has learned
-    contacts    the other clusters that a member has met, and its logs and metrics about them
-    first_start keeps a member that was set aside from bootstrapping
-    asking      the requests to other peer ports, also to those of etcd and earlier releases
-    last_write  finds the last write of a client in a member's log
-    files       what is stored: the record, the last write, and the marks of `etcdpyutl recover`
-    codec       the JSON in those files and requests
+    rule        the decisions, as pure functions
+    records     the record of a recovery, and what members report to each other
+    first_start the checks of a member that was recovered or set aside
+    guard       the checks of a running member, and its answers
+    contacts    the logs and metrics about two clusters that both go on
+    writes      finds the clients' writes in a log
+    files       the stored record, and the mark of `recover --set-aside`
+    codec       the JSON in those files and in requests
 """

@@ -1,20 +1,16 @@
-"""Converts the classes of `sides` to JSON values and back.
-
-A time is encoded as its distance from `origin`. In a request, each member passes its current time, so only
-ages travel. A file uses 0. Unknown fields are ignored, so that a later release can add some.
-"""
+"""Converts the classes of `records` to JSON values and back. Unknown fields are ignored."""
 
 from __future__ import annotations
 
 import json
-import math
 from contextlib import contextmanager
+from dataclasses import fields
 from typing import TYPE_CHECKING, Any
 
-from etcdpy.operations.fencing.sides import Activity, History, LogTail, Record, Side, Write
+from etcdpy.operations.fencing.records import History, LogTail, Record, Report
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterator
 
 Fields = dict[str, Any]
 
@@ -28,122 +24,64 @@ def as_value_error() -> Iterator[None]:
         raise ValueError(f"malformed fields: {error!r}") from error
 
 
-def dump_side(side: Side, now: float) -> bytes:
-    """Return the body of a request or a response."""
-    fields = {
-        "history": encode_history(side.history),
-        "member_id": side.member_id,
-        "name": side.name,
-        "peer_urls": side.peer_urls,
-        "has_leader": side.has_leader,
-        "has_served": side.has_served,
-        "is_empty": side.is_empty,
-        "activity": encode_activity(side.activity, now),
-        "record": None if side.record is None else encode_record(side.record, now),
-        "witnessed": encode_witnessed(side.witnessed, now),
-        "left_out": side.left_out,
-    }
-    return json.dumps(fields).encode()
+def encode(value: object) -> Any:
+    """Return a `LogTail`, a `Record` or a `Report` as a JSON value."""
+    if isinstance(value, LogTail | Record | Report):
+        return {field.name: encode(getattr(value, field.name)) for field in fields(value)}
+    if isinstance(value, tuple | frozenset):
+        return list(map(encode, value if isinstance(value, tuple) else sorted(value)))
+    return list(map(list, value.items())) if isinstance(value, dict) else value
 
 
-def load_side(body: bytes, now: float) -> Side:
-    """Return the report in a body. Raises ValueError."""
+def dump_report(report: Report) -> bytes:
+    return json.dumps(encode(report)).encode()
+
+
+def load_report(body: bytes) -> Report:
+    """Return the report in a request or a response. Raises ValueError."""
     with as_value_error():
-        fields = json.loads(body)
-        return Side(
-            history=decode_history(fields["history"]),
-            member_id=int(fields["member_id"]),
-            name=str(fields["name"]),
-            peer_urls=tuple(map(str, fields["peer_urls"])),
-            has_leader=bool(fields["has_leader"]),
-            has_served=bool(fields["has_served"]),
-            is_empty=bool(fields["is_empty"]),
-            activity=decode_activity(fields["activity"], now),
-            record=None if fields["record"] is None else decode_record(fields["record"], now),
-            witnessed=decode_witnessed(fields["witnessed"], now),
-            left_out=int(fields["left_out"]),
+        values = json.loads(body)
+        return Report(
+            history=_decode_history(values["history"]),
+            member_id=int(values["member_id"]),
+            name=str(values["name"]),
+            peer_urls=tuple(map(str, values["peer_urls"])),
+            revision=int(values["revision"]),
+            has_leader=bool(values["has_leader"]),
+            is_restored=bool(values["is_restored"]),
+            record=None if values["record"] is None else decode_record(values["record"]),
+            unread=None if values["unread"] is None else int(values["unread"]),
         )
 
 
-def encode_history(history: History) -> list[int]:
-    return [history.cluster_id, history.history_id]
-
-
-def decode_history(ids: list[int]) -> History:
-    return History(*map(int, ids))
-
-
-def encode_activity(activity: Activity, origin: float) -> Fields:
-    write = activity.write
-    return {
-        "write": None if write is None else [write.term, write.index, write.request_id, write.time - origin],
-        "checked_index": activity.checked_index,
-        "went_back_at": None if activity.went_back_at is None else activity.went_back_at - origin,
-    }
-
-
-def decode_activity(fields: Fields, origin: float) -> Activity:
-    write = None
-    if fields["write"] is not None:
-        term, index, request_id, time = fields["write"]
-        write = Write(int(term), int(index), int(request_id), decode_time(time, origin))
-    went_back_at = None if fields["went_back_at"] is None else decode_time(fields["went_back_at"], origin)
-    return Activity(write, int(fields["checked_index"]), went_back_at)
-
-
-def encode_record(record: Record, origin: float) -> Fields:
-    return {
-        "time": record.time - origin,
-        "revision": record.revision,
-        "member_ids": sorted(record.member_ids),
-        "peer_urls": record.peer_urls,
-        "log_ends": [[encode_history(history), index] for history, index in record.log_ends.items()],
-        "request_ids": sorted(record.request_ids),
-        "outdated_ids": sorted(record.outdated_ids),
-        "archived": dict(record.archived),
-    }
-
-
-def decode_record(fields: Fields, origin: float) -> Record:
+def decode_record(values: Fields) -> Record:
+    if "log_ends" in values:
+        # 0.8.0 could leave writes out in silence. Without history ids and URLs, its record only reports.
+        histories = frozenset(History(int(ids[0])) for ids, _ in values["log_ends"])
+        return Record(
+            int(values["revision"]), histories, member_ids=frozenset(map(int, values["member_ids"]))
+        )
     return Record(
-        time=decode_time(fields["time"], origin),
-        revision=int(fields["revision"]),
-        member_ids=frozenset(map(int, fields["member_ids"])),
-        peer_urls=tuple(map(str, fields["peer_urls"])),
-        log_ends={decode_history(ids): int(index) for ids, index in fields["log_ends"]},
-        request_ids=frozenset(map(int, fields["request_ids"])),
-        outdated_ids=frozenset(map(int, fields["outdated_ids"])),
-        archived={timeline: int(revision) for timeline, revision in fields["archived"].items()},
+        revision=int(values["revision"]),
+        histories=frozenset(map(_decode_history, values["histories"])),
+        logs=tuple(map(decode_tail, values["logs"])),
+        peer_urls=tuple(map(str, values["peer_urls"])),
+        archived={str(timeline): int(revision) for timeline, revision in values["archived"]},
+        member_ids=frozenset(map(int, values["member_ids"])),
     )
 
 
-def encode_witnessed(witnessed: Mapping[History, Activity], origin: float) -> list[Any]:
-    return [[encode_history(history), encode_activity(known, origin)] for history, known in witnessed.items()]
-
-
-def decode_witnessed(pairs: list[Any], origin: float) -> dict[History, Activity]:
-    return {decode_history(ids): decode_activity(fields, origin) for ids, fields in pairs}
-
-
-def encode_tail(tail: LogTail) -> Fields:
-    return {
-        "history": encode_history(tail.history),
-        "member_id": tail.member_id,
-        "first_index": tail.first_index,
-        "writes": list(tail.writes.items()),
-    }
-
-
-def decode_tail(fields: Fields) -> LogTail:
+def decode_tail(values: Fields) -> LogTail:
     return LogTail(
-        history=decode_history(fields["history"]),
-        member_id=int(fields["member_id"]),
-        first_index=int(fields["first_index"]),
-        writes={int(index): int(request_id) for index, request_id in fields["writes"]},
+        history=_decode_history(values["history"]),
+        first_index=int(values["first_index"]),
+        writes={int(index): int(request_id) for index, request_id in values["writes"]},
+        committed=int(values.get("committed", 0)),  # 0.8.0's mark lacks these
+        terms={int(term): int(index) for term, index in values.get("terms", ())},
+        members=frozenset(map(int, values.get("members", ()))),
+        is_kept=bool(values.get("is_kept")),
     )
 
 
-def decode_time(distance: float, origin: float) -> float:
-    if not math.isfinite(distance):
-        raise ValueError(f"{distance} is no time")
-    return origin + distance
+def _decode_history(ids: list[int]) -> History:
+    return History(*map(int, ids))

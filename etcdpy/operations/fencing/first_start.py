@@ -1,18 +1,35 @@
-"""Keeps a member from bootstrapping after `recover --set-aside`."""
+"""The checks before the first start of a member that was recovered or set aside."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import asyncio
+from contextlib import suppress
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
 
+from etcdpy.api.peer.initial_cluster import fetch_members
+from etcdpy.api.peer.recovery import REPORT_PATH
+from etcdpy.operations.fencing import codec, rule
 from etcdpy.operations.fencing.files import SET_ASIDE_NAME, is_set_aside
-from etcdpy.server.startup.advice import must_join
+from etcdpy.operations.fencing.records import History, Report
+from etcdpy.server.startup.advice import must_join, still_running
 from etcdpy.server.startup.bootstrap import layout
+from etcdpy.server.startup.fence import Cause
 from etcdpy.server.startup.unfinished_recovery import read_resume_command
 from etcdpy.state.cluster.bootstrap import BootstrapError
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Collection, Mapping
+
     from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
+    from etcdpy.net.http1.client import HttpClient
+    from etcdpy.operations.fencing.records import Record
+
+    # Returns the last revision of each of these timelines that it can read.
+    ReadRevisions = Callable[[Collection[str]], Awaitable[Mapping[str, int]]]
+
+TIMEOUT_S: Final = 2.0
 
 
 def check_set_aside(config: Config, log: Logger) -> None:
@@ -27,3 +44,68 @@ def check_set_aside(config: Config, log: Logger) -> None:
         )
     if not (config.is_joining or config.join):
         raise BootstrapError(must_join(where.data_dir / SET_ASIDE_NAME))
+
+
+async def check_premise(
+    client: HttpClient, own: Report, record: Record, read_revisions: ReadRevisions | None
+) -> Cause | None:
+    """Look for the clusters that a recovery took for dead, and return why it is fenced, if it is.
+
+    Raises:
+        BootstrapError: only this start is refused.
+    """
+    found: list[Report] = []
+    revisions: dict[str, int] = {}
+
+    async def ask(url: str) -> None:
+        if (other := await exchange(client, url, own)) is not None:
+            found.append(other)
+        elif (cluster := await fetch_members(client, [url], TIMEOUT_S)) is not None:
+            found.append(Report(History(cluster.cluster_id), peer_urls=(url,)))
+
+    async def read_archive() -> None:
+        if read_revisions is not None and record.archived:
+            revisions.update(await read_revisions(record.archived))
+
+    with suppress(TimeoutError):
+        async with asyncio.timeout(TIMEOUT_S):
+            await asyncio.gather(read_archive(), *map(ask, set(record.peer_urls) - set(own.peer_urls)))
+    verdicts = [(rule.check_premise(own.cluster_id, record, other), other) for other in found]
+    if winners := [other for verdict, other in verdicts if verdict is rule.Verdict.FENCE]:
+        return Cause(f"cluster {winners[0].cluster_id:x}", evidence=_describe(winners[0], record))
+    if timeline := rule.find_grown_timeline(record, revisions):
+        known = record.archived[timeline]
+        evidence = f"it has revision {revisions[timeline]}, and the sources had {known}"
+        return Cause(f"the cluster of timeline {timeline} in the archive", evidence=evidence)
+    if others := [other for verdict, other in verdicts if verdict is rule.Verdict.REFUSE]:
+        evidence = "; ".join(sorted(_describe(other, record) for other in others))
+        raise BootstrapError(still_running(evidence, record.revision))
+    return None
+
+
+async def exchange(client: HttpClient, url: str, own: Report) -> Report | None:
+    """Send this member's report to a peer URL. Return the other member's, with that URL, if it has one."""
+    if own.record is not None:
+        own = replace(own, record=replace(own.record, logs=()))  # these can exceed the limit of a request
+    with suppress(OSError, ValueError):
+        # The client repeats only a GET if a pooled connection turns out to be closed.
+        response = await client.request("GET", url, REPORT_PATH, codec.dump_report(own), seconds=TIMEOUT_S)
+        return replace(codec.load_report(response.body), peer_urls=(url,))
+    return None
+
+
+def _describe(other: Report, record: Record) -> str:
+    place = f"at {other.peer_urls[0]}"
+    if other.revision is None:
+        return f"etcd or an earlier etcdpy {place} belongs to the old cluster {other.cluster_id:x}"
+    has_other_history = any(map(all, record.histories)) and (other.history.history_id or other.revision == 1)
+    if record.names(other.history):
+        data = "has data that the recovery has replaced"
+    elif other.record is not None:
+        data = "comes from another recovery"
+    elif other.is_restored:
+        data = "comes from a restore"
+    else:
+        data = "began empty, with a bootstrap" if has_other_history else "has the old cluster's id"
+    leader = "a leader" if other.has_leader else "no leader"
+    return f"{other.name} {place} {data}, is at revision {other.revision}, and has {leader}"

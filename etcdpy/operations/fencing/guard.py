@@ -1,284 +1,179 @@
-"""Collects the reports of other members, and pauses or fences this one if the rule says so.
+"""Applies the rule to one member, and answers the questions of others.
 
-A member exchanges reports with:
-
-- its peers, whenever it connects to a leader. It inherits the record of a recovery from them, and the time of
-  the writes on which it catches up;
-- the old peer URLs that have not joined, while it leads a recovered cluster. Old members would dial it, but
-  another recovery would not;
-- each member of a related cluster that it has met, about once a second.
+A recovered cluster marks its responses on the peer port. So an ordinary member sends no request of its own.
+It asks only a peer that has this mark: for the record if it has joined that cluster, and otherwise again and
+again, for as long as it dials that peer.
 """
 
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+import os
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.api.peer.recovery import Treatment
-from etcdpy.api.peer.remote_member import LINK_CHECK_S
-from etcdpy.operations.fencing import asking, codec
-from etcdpy.operations.fencing.asking import NoReport
-from etcdpy.operations.fencing.contacts import Contacts
-from etcdpy.operations.fencing.knowledge import Knowledge
-from etcdpy.operations.fencing.rule import Verdict, decide
+from etcdpy.foundation.metrics import labels
+from etcdpy.operations.fencing import codec, files, rule
+from etcdpy.operations.fencing.contacts import Contact, Contacts
+from etcdpy.operations.fencing.first_start import check_premise, exchange
+from etcdpy.operations.fencing.records import History, Report
+from etcdpy.operations.fencing.writes import read_tail
+from etcdpy.server.report.metric_names import family
+from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM, layout
 from etcdpy.server.startup.fence import Cause
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine, Iterable, Iterator, Sequence
+    from collections.abc import Callable, Iterator
 
-    from etcdpy.api.peer.transport import PeerTransport
     from etcdpy.foundation.metrics import Family
-    from etcdpy.operations.fencing.asking import ReadEnds
-    from etcdpy.operations.fencing.contacts import Contact
-    from etcdpy.operations.fencing.sides import Record, Side
-    from etcdpy.server.base.platform import Platform
+    from etcdpy.net.http1.client import HttpClient
+    from etcdpy.operations.fencing.first_start import ReadRevisions
+    from etcdpy.operations.fencing.records import Record
     from etcdpy.server.runtime import Runtime
-    from etcdpy.state.cluster import MemberRecord
+    from etcdpy.storage import wal
 
-# The longest time for which a recovered member asks before it serves.
-START_DELAY_S_MAX: Final = 3.5
-# After the first write, the old URLs are asked at this share of the recovery's age, within these limits.
-AGE_SHARE: Final = 0.001
-OLD_URLS_INTERVAL_S_MIN: Final = 5.0
-OLD_URLS_INTERVAL_S_MAX: Final = 3600.0
+ASKING_PAUSE_S: Final = 0.5
 
 
 class Guard:
-    """Applies the rule to one member. It implements `api.peer.recovery.RecoveryGuard`.
+    """The fencing of one member. It implements `api.peer.recovery.RecoveryGuard`."""
 
-    Args:
-        appended_at: when the log was last changed before this start.
-    """
-
-    def __init__(
-        self, runtime: Runtime, platform: Platform, transport: PeerTransport, appended_at: float
-    ) -> None:
+    def __init__(self, runtime: Runtime, file_system: wal.Files, client: HttpClient) -> None:
         self._member = runtime.member
         self._fence = runtime.fence
-        self._transport = transport
-        self._loop = asyncio.get_running_loop()
-        self._known = Knowledge(self._member, platform, appended_at)
-        self._contacts = Contacts(self._member.log)
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._file_system = file_system
+        self._client = client
+        self._layout = layout(self._member.config)
+        self._notes = files.read_notes(self._layout.wal_dir, self._member.cluster_id)
+        self._old_tail = files.read_set_aside(self._layout)
+        self._kept_name = files.read_kept_name(self._layout)
+        self._contacts = Contacts(self._member)
         self._asking: dict[str, asyncio.Task[None]] = {}
-        self._fencing: asyncio.Task[None] | None = None
-        self._first_peers: Sequence[MemberRecord] = ()
-        self._synced_link: object = None  # see `_link`
-        self._old_urls_at = 0.0
 
-    async def start(self, others: Sequence[MemberRecord], read_ends: ReadEnds | None) -> None:
-        """Exchange reports with other members. Call this when the peer port is open, before Raft starts.
+    @property
+    def record(self) -> Record | None:
+        return None if self._notes is None else self._notes.record
 
-        A recovered member that has not written waits for the responses, and may be fenced afterwards.
+    async def check_start(self, read_revisions: ReadRevisions | None) -> None:
+        """Raise BootstrapError if a recovered member must not start. Call this when the peer port is open."""
+        node = self._member.node
+        if self.record is not None and node.is_alone and node.term <= BOOTSTRAP_TERM:
+            cause = await check_premise(self._client, self._report(), self.record, read_revisions)
+            if cause is not None:
+                raise self._fence.mark(self._member.log, cause)
 
-        Args:
-            others: the peers of a new member, which its log does not list yet.
-        """
-        self._first_peers = others
-        self._known.save()
-        self._ask_each(self._peer_urls())
-        self._transport.periodic.every(LINK_CHECK_S, self._tick)
-        own = self._known.side()
-        if own.record is not None and not own.activity.has_written and self._member.node.is_alone:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(START_DELAY_S_MAX):
-                    await self._ask_before_serving(own.record, read_ends)
-        if self._fencing is not None:
-            await asyncio.wait([self._fencing])
+    def confirm_joined(self) -> None:
+        """Remove the mark of `--set-aside`. Call this when the member has published its attributes."""
+        if files.is_set_aside(self._layout):
+            self._store(lambda: files.remove_set_aside(self._file_system, self._layout))
 
-    async def stop(self, *, saves: bool) -> None:
+    async def stop(self) -> None:
         """Cancel all requests. Call this after the member has stopped."""
-        tasks = list(self._tasks)
+        tasks = list(self._asking.values())
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        await self._known.close(saves=saves)
 
     def families(self) -> Iterator[Family]:
         """Yield the metrics."""
         yield from self._contacts.families()
-        yield from self._known.families()
+        unread = self._contacts.unread()
+        homes = (self._layout.data_dir, self._layout.snap_dir)
+        for copy, writes in self._notes.unread.items() if self._notes else ():
+            if any(os.path.exists(home / copy) for home in homes):
+                unread[self._member.config.name] = writes
+        left_out = family("etcdpy_recovery_left_out_writes")
+        for name, writes in sorted(unread.items()):
+            left_out.add(writes, labels(member=name))
+        yield left_out
 
     # For the peer port.
 
     @property
-    def is_yielding(self) -> bool:
-        return self._member.node.is_paused
+    def replaced_ids(self) -> set[int] | None:
+        return None if self.record is None else self.record.cluster_ids
 
     def answer(self, body: bytes) -> bytes:
-        """Take another member's report, and return this one's. Raises ValueError."""
-        other = codec.load_side(body, self._known.clock())
-        self._receive(other, other.peer_urls)
-        return codec.dump_side(self._known.side(other), self._known.clock())
+        own = self._report()
+        self._note(own, codec.load_report(body))
+        return codec.dump_report(own)
 
-    def treatment(self, cluster_id: int, member_id: int, *, decides: bool) -> Treatment:
-        """Return how to respond to a stream from a member of another cluster."""
-        record = self._known.record
-        if record is None:
-            # A member that joins has the removed ids at once, but the record only after it has asked.
-            may_inherit = self._synced_link is None and not self._member.node.is_alone
-            return Treatment.IGNORE if may_inherit else Treatment.FENCE_IF_REMOVED
-        if not record.replaces(cluster_id, member_id):
-            return Treatment.IGNORE
-        if decides:
-            return Treatment.INVITE
-        return Treatment.IGNORE if self._known.has_witnessed(cluster_id) else Treatment.FENCE_IF_REMOVED
+    def called_by(self, cluster_id: int, member_id: int, peer_urls: str, *, is_leader: bool) -> None:
+        if rule.replaces(self.record, Report(History(cluster_id), member_id)):
+            self._contacts.add(Contact(cluster_id, peer_urls, is_leader))
 
-    def invited(self, url: str) -> None:
-        """Ask a member that has refused a stream, because it replaces this member's cluster."""
-        if url not in self._contacts.urls:
-            self._ask_each([url])
-
-    def is_split_from(self, cluster_id: int) -> bool:
-        """Return whether this member reports a split brain with a cluster."""
-        split = self._contacts.having(Verdict.SPLIT_BRAIN)
-        return any(contact.side.cluster_id == cluster_id for contact in split)
+    def met_recovered(self, url: str, *, is_own_cluster: bool) -> None:
+        if not (url in self._asking or self._member.is_stopped or (is_own_cluster and self._notes)):
+            self._asking[url] = asyncio.create_task(self._ask(url))
+            self._asking[url].add_done_callback(lambda _: self._asking.pop(url))
 
     # Asking.
 
-    def _tick(self) -> None:
-        if self._member.is_stopped:
-            return
-        self._known.save()
-        link = self._link()
-        if link is not None and link != self._synced_link:
-            self._spawn(self._sync(link))
-        if self._contacts:
-            self._review()
-            self._ask_each(self._contacts.urls)
-        record = self._known.record
-        if record is not None and self._member.is_leader and self._loop.time() >= self._old_urls_at:
-            self._old_urls_at = self._loop.time() + self._old_urls_interval_s(record)
-            self._ask_each(self._old_urls(record))
+    async def _ask(self, url: str) -> None:
+        other = await exchange(self._client, url, self._report())
+        if other is not None and other.record is not None and not self._member.is_stopped:
+            if other.cluster_id == self._member.cluster_id:
+                self._inherit(other.record)
+            elif (unread := self._judge(other, other.record)) is not None:
+                await exchange(self._client, url, self._report(unread))
+        await asyncio.sleep(ASKING_PAUSE_S)
 
-    def _old_urls_interval_s(self, record: Record) -> float:
-        """Ask at each tick while this member may give way. Later, a host is ever less likely to return."""
-        if not self._known.activity.has_written:
-            return 0.0
-        interval_s = AGE_SHARE * (self._known.clock() - record.time)
-        return min(max(interval_s, OLD_URLS_INTERVAL_S_MIN), OLD_URLS_INTERVAL_S_MAX)
-
-    def _link(self) -> object:
-        """Return a value that changes whenever this member may catch up, or None if it has no leader."""
-        leader_id = self._member.leader_id
-        if not leader_id:
-            return None
-        write = self._known.activity.write
-        guessed_index = write.index if write is not None and not write.request_id else 0
-        return leader_id, self._transport.active_since(leader_id), guessed_index
-
-    async def _sync(self, link: object) -> None:
-        """Ask all peers. This is repeated at each tick until the leader has responded."""
-        leader = self._member.state.membership.get(self._member.leader_id)
-        await _wait_for(self._ask_each(self._peer_urls()))
-        client = self._transport.client
-        if self._member.is_leader or (leader and not all(map(client.has_failed, leader.peer_urls))):
-            self._synced_link = link
-            self._known.settle_set_aside()
-
-    async def _ask_before_serving(self, record: Record, read_ends: ReadEnds | None) -> None:
-        async def ask(url: str) -> None:
-            if await self._ask(url) is NoReport.UNSUPPORTED:
-                side = await asking.find_leader(self._transport.client, url, record)
-                if side is not None:
-                    self._receive(side, side.peer_urls)
-
-        async def read_archive() -> None:
-            if read_ends is not None:
-                writer = await asking.find_archived_writer(read_ends, record, self._known.clock())
-                if writer is not None:
-                    self._receive(writer, ())
-
-        began_at = self._loop.time()
-        await asyncio.gather(read_archive(), *map(ask, self._old_urls(record)))
-        if self._loop.time() - began_at >= asking.TIMEOUT_S:  # silent members may have uploaded meanwhile
-            await read_archive()
-
-    def _peer_urls(self) -> list[str]:
+    def _judge(self, other: Report, record: Record) -> int | None:
+        """Fence this member, or note the contact. Return its unread writes, if the record can show them."""
         member = self._member
-        peers = member.state.membership.members or self._first_peers
-        return [url for peer in peers if peer.id != member.member_id for url in peer.peer_urls]
+        own = self._report()
+        if own.cluster_id in record.cluster_ids:
+            tail = read_tail(member.node, own.history)
+            has_had_leader = bool(member.leader_id or member.metrics.leader_changes)
+            if rule.check_old_member(tail, other, has_had_leader=has_had_leader) is rule.Verdict.FENCE:
+                evidence = f"{other.name} at {other.peer_urls[0]} serves cluster {other.cluster_id:x}"
+                member.fail("fenced after a recovery", self._fence.mark(member.log, Cause(evidence=evidence)))
+                return None
+            if record.logs:
+                own = self._report(rule.count_unread(tail, record.logs))
+        self._note(own, other)
+        return own.unread
 
-    def _old_urls(self, record: Record) -> list[str]:
-        """Return the old peer URLs that no member of this cluster has."""
-        used = {url for member in self._member.state.membership.members for url in member.peer_urls}
-        return [url for url in record.peer_urls if url not in used]
-
-    def _ask_each(self, urls: Iterable[str]) -> list[asyncio.Task[None]]:
-        """Send a request to each URL that has none running, and return the tasks for all of them."""
-
-        async def ask(url: str) -> None:
-            try:
-                await self._ask(url)
-            finally:
-                del self._asking[url]
-
-        tasks = []
-        for url in urls:
-            if url not in self._asking:
-                self._asking[url] = self._spawn(ask(url))
-            tasks.append(self._asking[url])
-        return tasks
-
-    async def _ask(self, url: str) -> Side | NoReport:
-        own = self._known.side(self._contacts.side_at(url))
-        other = await asking.exchange(self._transport.client, url, own, self._known.clock)
-        if other is NoReport.CLOSED:
-            self._contacts.remove(url)
-            self._review()
-        elif not isinstance(other, NoReport):
-            self._receive(other, (url,))
-        return other
-
-    def _spawn(self, work: Coroutine[object, object, None]) -> asyncio.Task[None]:
-        task = self._loop.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return task
-
-    # Deciding.
-
-    def _receive(self, other: Side, urls: tuple[str, ...]) -> None:
-        if self._member.is_stopped:
+    def _inherit(self, record: Record) -> None:
+        """Store the record of the cluster that this member has joined, and compare its old log with it."""
+        if self._notes is not None:
             return
-        if other.cluster_id == self._member.cluster_id:
-            self._known.learn_from_peer(other)
-        elif decide(self._known.side(), other) is not Verdict.UNRELATED:
-            self._known.learn_from_contact(other)
-            self._contacts.add(other, urls, self._loop.time())
-        self._review()
-
-    def _review(self) -> None:
-        """Decide about all contacts. A member that may have to stop takes no further write."""
         member = self._member
-        if member.is_stopped or not (self._contacts or member.node.is_paused):
-            return
-        self._contacts.judge(self._known.side(), self._loop.time())
-        self._contacts.log(self._loop.time())
-        must_stop = bool(self._contacts.having(Verdict.FENCE))
-        member.node.pause(must_stop or bool(self._contacts.having(Verdict.WAIT)))
-        member.wakeup.wake()
-        if must_stop and self._fencing is None:
-            self._fencing = self._spawn(self._confirm_and_fence())
+        writes = 0
+        if self._old_tail is not None and self._old_tail.history.cluster_id != member.cluster_id:
+            writes = rule.count_unread(self._old_tail, record.logs)
+        if writes:
+            member.log.warn(
+                f"the old data of {member.config.name} may have {writes} writes that this cluster lacks",
+                remedy="run `etcdpyctl doctor`",
+            )
+        notes = files.Notes(record, {self._kept_name: writes} if writes else {})
+        self._notes = notes
+        wal_dir = self._layout.wal_dir
+        self._store(lambda: files.write_notes(self._file_system, wal_dir, member.cluster_id, notes))
 
-    async def _confirm_and_fence(self) -> None:
-        """Ask the peers, one of which may know of a later write. Then check the log again, and stop."""
-        urls = [url for contact in self._contacts.having(Verdict.FENCE) for url in contact.urls]
-        await asyncio.gather(*map(self._ask, [*self._peer_urls(), *urls]))
-        self._review()
-        self._fencing = None
-        winners = self._contacts.having(Verdict.FENCE)
-        if winners and not self._member.is_stopped:
-            self._stop(winners[0])
+    def _store(self, change: Callable[[], None]) -> None:
+        """Change a file. A failure does not stop the member, and its next start tries again."""
+        try:
+            change()
+        except OSError as error:
+            self._member.log.warn("failed to update the files of a recovery", error=error)
 
-    def _stop(self, winner: Contact) -> None:
-        own = self._known.side(winner.side)
-        gave_way_to = "" if winner.side.replaces(own) else winner.place
-        error = self._fence.mark(self._member.log, Cause(gave_way_to, own.left_out))
-        self._member.fail(f"fenced by {winner.place}", error)
+    def _report(self, unread: int | None = None) -> Report:
+        member = self._member
+        return Report(
+            history=History(member.cluster_id, member.history_id.value),
+            member_id=member.member_id,
+            name=member.config.name,
+            peer_urls=tuple(map(str, member.config.initial_advertise_peer_urls)),
+            revision=member.state.store.revision,
+            has_leader=member.node.has_recent_leader,
+            is_restored=bool(member.history_id.lineage.origin),
+            record=self.record,
+            unread=unread,
+        )
 
-
-async def _wait_for(tasks: Sequence[asyncio.Task[None]]) -> None:
-    if tasks:
-        await asyncio.wait(tasks)
+    def _note(self, own: Report, other: Report) -> None:
+        if rule.are_rivals(own, other):
+            old = other if own.unread is None else own
+            urls = ",".join(other.peer_urls)
+            self._contacts.add(Contact(other.cluster_id, urls, other.has_leader, old.name, old.unread))

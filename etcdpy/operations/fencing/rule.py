@@ -1,127 +1,125 @@
-"""The rule that decides which member stops after a recovery. All functions are pure."""
+"""The decisions about a member that starts after a recovery. All functions are pure."""
 
 from __future__ import annotations
 
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
+
+from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, UNKNOWN_WRITE
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Iterable, Mapping
 
-    from etcdpy.operations.fencing.sides import Activity, History, LogTail, Record, Side
-
-# A larger difference between two revisions comes from the bump of a recovery, and not from writes.
-_BUMP_MIN: Final = 100_000_000
+    from etcdpy.operations.fencing.records import LogTail, Record, Report
 
 
 class Verdict(Enum):
-    """What a member does about a member of another cluster."""
+    """What becomes of a start. A refused member may start again, but a fenced one needs the operator."""
 
-    UNRELATED = auto()
     GO_ON = auto()
-    WAIT = auto()
+    REFUSE = auto()
     FENCE = auto()
-    SPLIT_BRAIN = auto()
 
 
-def decide(own: Side, other: Side) -> Verdict:
-    """Return what the member with the report `own` does. The other member calls this with both swapped.
+def check_premise(cluster_id: int, record: Record, other: Report) -> Verdict:
+    """Decide about a recovered member that has found another one before its cluster's first election.
 
-    Between a recovered cluster and one that it replaces:
+        the other member belongs to         has a leader, and at least      otherwise
+                                            the recovered revision
+        a replaced history                  FENCE                           REFUSE
+        another recovery of that history    FENCE                           REFUSE
+        a replaced cluster id               REFUSE                          REFUSE
+        any other recovery of it            REFUSE                          REFUSE
+        anything else                       GO_ON                           GO_ON
 
-        has written since the recovery  result
-        only the recovered cluster      the old member is fenced
-        only the old cluster            the recovered member is fenced
-        both                            nobody is stopped, and both report a split brain
-        neither, and the old member
-            is empty, unlike the data   the old member is fenced: it has only lost its disk
-            has a leader                the recovered member is fenced
-            has no leader               the old member waits: it does not campaign, and asks again
-
-    Between *siblings*, which are two recoveries of one cluster:
-
-        has written                     result
-        one                             the other is fenced
-        both                            nobody is stopped, and both report a split brain
-        neither                         the one goes on that has served, or else that has more data
-
-    The two reports may be stale, and both members may decide at once. They are never both fenced, because a
-    member knows its own state, and no cluster can take back that it has written or served.
+    A fence advises joining the other cluster. The revision matters, because the replaced data can be that of
+    an empty bootstrap.
     """
+    if other.cluster_id == cluster_id:
+        return Verdict.GO_ON
+    histories = [other.history, *(other.record.histories if other.record else ())]
+    if other.has_leader and (other.revision or 0) >= record.revision and any(map(record.names, histories)):
+        return Verdict.FENCE
+    is_rival = other.cluster_id in record.cluster_ids or _are_siblings(record, other.record)
+    return Verdict.REFUSE if is_rival else Verdict.GO_ON
+
+
+def find_grown_timeline(record: Record, revisions: Mapping[str, int]) -> str:
+    """Return a timeline that is now beyond all sources, which fences the recovered member, or ""."""
+    return next((name for name, known in record.archived.items() if revisions.get(name, 0) > known), "")
+
+
+def check_old_member(tail: LogTail, peer: Report, *, has_had_leader: bool) -> Verdict:
+    """Decide about a member that has found a recovered one at the URL of one of its peers.
+
+    this member has had a leader since its start    GO_ON
+    the peer has no leader                          GO_ON
+    its record does not name this history           GO_ON
+    this log may have a write that it lacks         GO_ON
+    otherwise                                       FENCE
+    """
+    record = peer.record
+    if has_had_leader or not peer.has_leader or record is None or not record.names(tail.history):
+        return Verdict.GO_ON
+    return Verdict.FENCE if is_read(tail, record.logs) else Verdict.GO_ON
+
+
+def replaces(record: Record | None, other: Report) -> bool:
+    """Return whether a member may be an old one. This is enough for a report, but not for a fence."""
+    if record is None:
+        return False
+    is_in_snapshot = UNKNOWN_HISTORY in record.histories and other.member_id in record.member_ids
+    return other.cluster_id in record.cluster_ids or is_in_snapshot
+
+
+def are_rivals(own: Report, other: Report) -> bool:
+    """Return whether one cluster replaces the other, or both replace a third. Such members report it."""
     if own.cluster_id == other.cluster_id:
-        return Verdict.UNRELATED
-    if own.replaces(other):
-        return _judge_recovery(own, other)[0]
-    if other.replaces(own):
-        return _judge_recovery(other, own)[1]
-    if own.record is None or other.record is None or not _are_siblings(own.record, other.record):
-        return Verdict.UNRELATED
-    if own.activity.has_written and other.activity.has_written:
-        return Verdict.SPLIT_BRAIN
-    return Verdict.FENCE if _rank(own, own.record) < _rank(other, other.record) else Verdict.GO_ON
+        return False
+    return (
+        replaces(own.record, other) or replaces(other.record, own) or _are_siblings(own.record, other.record)
+    )
 
 
-def witnessed_after(recovered: Side, other: Side) -> dict[History, Activity]:
-    """Return `Side.witnessed` with one more report. That can also show a write to be older."""
-    witnessed = dict(recovered.witnessed)
-    if recovered.record is None or not recovered.replaces(other):
-        return witnessed
-    activity = _known_activity(recovered, other)
-    witnessed = {history: known for history, known in witnessed.items() if not history.matches(other.history)}
-    if _has_written_since(activity, recovered.record):
-        witnessed[other.history] = activity
-    return witnessed
+def is_read(tail: LogTail, logs: Iterable[LogTail]) -> bool:
+    """Return whether one of these logs provably has each write of `tail`."""
+    return not _writes_after(tail, max((_shared_index(tail, log) for log in logs), default=0))
 
 
-def count_left_out(own: Side, other: Side, read_tail: Callable[[], LogTail]) -> int:
-    """Return how many writes the other cluster may lack if this member yields to it, or 0 if unknown."""
-    if other.record is None or decide(own, other) not in (Verdict.FENCE, Verdict.WAIT):
+def count_unread(tail: LogTail, logs: Iterable[LogTail]) -> int:
+    """Return at most how many writes of `tail` are in none of these logs, for a report.
+
+    A member that has lagged for long shares nothing that `is_read` could compare, but is no cause for alarm.
+    """
+    return _writes_after(tail, max((_shared_index(tail, log, log.committed) for log in logs), default=0))
+
+
+def _are_siblings(first: Record | None, second: Record | None) -> bool:
+    """Return whether two recoveries replace one cluster."""
+    if first is None or second is None:
+        return False
+    has_snapshot = UNKNOWN_HISTORY in first.histories | second.histories
+    return bool(
+        first.cluster_ids & second.cluster_ids or (has_snapshot and first.member_ids & second.member_ids)
+    )
+
+
+def _writes_after(tail: LogTail, index: int) -> int:
+    return max(tail.first_index - 1 - index, 0) + sum(later > index for later in tail.writes)
+
+
+def _shared_index(tail: LogTail, log: LogTail, assumed_index: int = 0) -> int:
+    """Return an index up to which `log` has each write of `tail`."""
+    # A request id is unique, so two logs that share one also share all earlier entries.
+    shared = [
+        index for index, write in tail.writes.items() if log.writes.get(index) == write != UNKNOWN_WRITE
+    ]
+    if shared:
+        return max(shared)
+    # A lagging log, or a snapshot, has none of the described writes. But one leader has written all entries
+    # of a term. `--force-new-cluster` is the exception, and it changes the members.
+    if not (tail.history.is_same(log.history) and tail.members and tail.members == log.members):
         return 0
-    if other.replaces(own):
-        return read_tail().count_left_out(other.record)
-    if own.record is None or own.replaces(other):
-        return 0
-    revisions = own.record.revision - other.record.revision
-    return revisions if 0 < revisions < _BUMP_MIN else 0
-
-
-def _known_activity(recovered: Side, old: Side) -> Activity:
-    """Return what an old member knows, together with what its peers have reported to a recovered one."""
-    activity = old.activity
-    for history, witnessed in recovered.witnessed.items():
-        if history.matches(old.history):
-            activity = activity.merged(witnessed)
-    return activity
-
-
-def _has_written_since(activity: Activity, record: Record) -> bool:
-    """Return whether an old cluster has a write that is younger than a recovery, and in none of its logs."""
-    if activity.went_back_at is not None and activity.went_back_at > record.time:
-        return True
-    write = activity.write
-    return write is not None and write.time > record.time and write.request_id not in record.request_ids
-
-
-def _judge_recovery(recovered: Side, old: Side) -> tuple[Verdict, Verdict]:
-    """Return the verdicts of the recovered member and of the old one."""
-    record = recovered.record
-    assert record is not None, "only a recovered cluster replaces another"
-    has_new_writes = recovered.activity.has_written or old.cluster_id in record.outdated_ids
-    if _has_written_since(_known_activity(recovered, old), record):
-        if has_new_writes:
-            return Verdict.SPLIT_BRAIN, Verdict.SPLIT_BRAIN
-        return Verdict.FENCE, Verdict.GO_ON
-    has_lost_data = old.is_empty and not old.activity.has_written and record.revision > 1
-    if has_new_writes or has_lost_data:
-        return Verdict.GO_ON, Verdict.FENCE
-    if old.has_leader:
-        return Verdict.FENCE, Verdict.GO_ON
-    return Verdict.GO_ON, Verdict.WAIT
-
-
-def _are_siblings(first: Record, second: Record) -> bool:
-    return bool(first.member_ids & second.member_ids or first.cluster_ids & second.cluster_ids)
-
-
-def _rank(side: Side, record: Record) -> tuple[bool, bool, int, int]:
-    return side.activity.has_written, side.has_served, record.revision, side.cluster_id
+    ends = [min(index, log.terms.get(term, 0)) for term, index in tail.terms.items()]
+    differing = [index for index in tail.writes if index >= log.first_index]
+    return min([max([assumed_index, *ends]), *(index - 1 for index in differing)])

@@ -42,6 +42,7 @@ class _Answer(NamedTuple):
     report: FoundingReport | None = None
     view: MemberList | None = None
     is_healthy: bool = False
+    replaced_ids: frozenset[int] = frozenset()
 
 
 class Survey:
@@ -98,7 +99,11 @@ class Survey:
         answered = {member.id: by_urls[member.peer_urls] for member in (*founders, *voters)}
         reports = {id_: answer.report for id_, answer in answered.items() if answer.report is not None}
         joined = [listing for listing in self.listings if listing.url in self._api.join_urls]
-        views = [listing.view for listing in joined] + [by_urls[urls].view for urls in self._listed]
+        # After a recovery, `--initial-cluster` still lists the old members, and one of them may be running.
+        replaced = {cluster_id for answer in answers for cluster_id in answer.replaced_ids}
+        listed = filter(None, (by_urls[urls].view for urls in self._listed))
+        views = [listing.view for listing in joined]
+        views += [view for view in listed if view.cluster_id not in replaced]
         occupied = [url for url, is_taken in zip(self._applicant.peer_urls, taken, strict=True) if is_taken]
         occupied += self._running_at([member for member in known if set(member.peer_urls) == own_urls])
         denial = next((listing.error for listing in joined if is_denial(listing.error)), None)
@@ -141,7 +146,9 @@ class Survey:
         if running is None:
             return _Answer(report)
         members = tuple(sorted(running.members, key=lambda member: member.id))
-        return _Answer(report, MemberList(running.cluster_id, members), bool(is_healthy))
+        return _Answer(
+            report, MemberList(running.cluster_id, members), bool(is_healthy), running.replaced_ids
+        )
 
     async def _fetch_report(self, urls: Urls) -> FoundingReport | None:
         headers = {EMPTY_URLS: quote(",".join(self._applicant.client_urls), errors="replace")}
@@ -196,7 +203,7 @@ def _confirmed_views(
     """Return the healthy voters' member lists, ignoring URLs that now lead to another member or cluster."""
     confirmed = {}
     for voter in voters:
-        report, view, is_healthy = answers[voter.peer_urls]
+        report, view, is_healthy, _ = answers[voter.peer_urls]
         if report is None or view is None or not is_healthy or view.cluster_id not in cluster_ids:
             continue
         if report.member_id in (0, voter.id) and any(member.id == voter.id for member in view.members):

@@ -94,8 +94,6 @@ class Member:
 
     Attributes:
         applied_index: index of the last applied entry; `applied_term` is its term.
-        client_revocation: the last entry with which a client has revoked a lease here. In the log, it looks
-            like an expiry.
         is_learner: whether this member is a non-voting learner.
         is_read_replica: whether it is a learner that serves all requests (`--learner-serves-clients`).
         is_short_of_disk: whether each new write must be checked against the free disk space.
@@ -142,7 +140,6 @@ class Member:
         )
         self._transfers: list[tuple[int, float, Callable[[Exception | None], None]]] = []
         self.leader_found_at: float | None = None
-        self.client_revocation = b""
         self.skipped_ticks = 0
         self.is_stopped = False
         self._has_failed = False
@@ -237,8 +234,6 @@ class Member:
             for copy in repeat_login(encoded):
                 self.inbox.add_request(copy)
         else:
-            if kind == "lease_revoke":
-                self.client_revocation = encoded
             self.inbox.add_request(encoded)
         self.wakeup.wake()
 

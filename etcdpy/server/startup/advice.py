@@ -8,11 +8,19 @@ from __future__ import annotations
 import os
 from pathlib import Path
 from shlex import quote
+from typing import TYPE_CHECKING
 
 from etcdpy.foundation.advice import ADD_ARCHIVE, REPLACE, SEE_RECOVERY
 from etcdpy.foundation.redaction import hide_in_setting
 
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from etcdpy.server.startup.fence import Cause
+
 _RECOVER = "etcdpyutl recover"
+# Both `way_out` and the advice about a damaged log have these words.
+_FROM_OWN_DATA = "what is intact"
 _PUT_BACK = "put member/snap/db back if it was moved away"
 
 
@@ -35,7 +43,7 @@ def way_out(
         command += " --allow-missing-log"
     elif _is_log_apart(data_dir, wal_dir):
         command += f" --from-wal-dir={quote(str(wal_dir))}"
-    rescue = f"keep what is intact with `{command}`. {ADD_ARCHIVE}. {SEE_RECOVERY}"
+    rescue = f"keep {_FROM_OWN_DATA} with `{command}`. {ADD_ARCHIVE}. {SEE_RECOVERY}"
     if not has_database:
         rescue = f"{_PUT_BACK}. Then {rescue}"
     if is_alone is None:
@@ -66,24 +74,47 @@ def missed_restore(data_dir: Path, wal_dir: Path | None, peer: str) -> str:
     )
 
 
-def replaced_by_recovery(data_dir: Path, wal_dir: Path, marker: Path, cluster: str, left_out: int) -> str:
+def replaced_by_recovery(data_dir: Path, wal_dir: Path, marker: Path, cluster: str, cause: Cause) -> str:
     """Return the error of an old member that is fenced."""
     go_back = f"{_RECOVER} {in_place_flags(data_dir.absolute(), wal_dir.absolute())} --go-back={cluster}"
+    kept = _what_is_kept(cause.left_out, "the new cluster")
+    if cause.evidence:
+        kept = f"{cause.evidence}, and the recovery has read all writes of this member. Nothing was deleted"
     return (
-        "a recovery has replaced this member's cluster, so this member is fenced "
-        f"({marker.absolute()}). {_what_is_kept(left_out, 'the new cluster')}. To join the new cluster, "
-        f"{_join_steps(data_dir, wal_dir)}. To go back to the old cluster, stop all members, and run "
-        f"`{go_back}` for each, with its own directories. {SEE_RECOVERY}"
+        f"a recovery has replaced this member's cluster, so this member is fenced ({marker.absolute()}). "
+        f"{kept}. To join the new cluster, {_join_steps(data_dir, wal_dir)}. To go back to the old cluster, "
+        f"first stop all members of the new one, or they fence this member again. Then run `{go_back}` for "
+        f"each member, with its own directories. {SEE_RECOVERY}"
     )
 
 
-def gave_way(data_dir: Path, wal_dir: Path, marker: Path, winner: str, left_out: int) -> str:
+def gave_way(data_dir: Path, wal_dir: Path, marker: Path, cause: Cause) -> str:
     """Return the error of a recovered member that is fenced."""
+    evidence = f": {cause.evidence}" if cause.evidence else ""
     return (
-        f"this member was recovered, but {winner} is in use. No client has written here, so this member is "
-        f"fenced ({marker.absolute()}). {_what_is_kept(left_out, 'that cluster')}. To join that cluster, "
+        f"this member was recovered, but {cause.gave_way_to} is in use{evidence}. No client has written "
+        f"here, so this member is fenced ({marker.absolute()}). "
+        f"{_what_is_kept(cause.left_out, 'that cluster')}. To join that cluster, "
         f"{_join_steps(data_dir, wal_dir)}. To insist on a recovery, stop all its members, recover again "
         f"with their data or their archive among the sources, and start only this one. {SEE_RECOVERY}"
+    )
+
+
+def still_running(evidence: str, revision: int) -> str:
+    """Return the error of a recovered member that has found other members before its first election."""
+    return (
+        f"this member was recovered from data at revision {revision}, but other members are running: "
+        f"{evidence}. Nothing was changed. Stop them, and run `{_RECOVER} --data-dir=DIR --set-aside` for "
+        "each. Then start this member again, and the others with --join. If they have writes that you need, "
+        f"recover again with their data among the sources. {SEE_RECOVERY}"
+    )
+
+
+def was_replaced(cluster_id: int, client_urls: Sequence[str]) -> str:
+    """Return the error of a member that would bootstrap the cluster that a peer's recovery has replaced."""
+    return (
+        f"refusing to bootstrap the empty cluster {cluster_id:x}, because a recovery has replaced it. "
+        f"Start this member with --join={','.join(client_urls) or 'CLIENT-URL'}. {SEE_RECOVERY}"
     )
 
 
@@ -114,11 +145,11 @@ def with_way_out(text: str, data_dir: Path, wal_dir: Path | None) -> str:
 
 
 def with_database_reminder(text: str, database: Path) -> str:
-    """Append a reminder if the text advises a recovery, and the database is missing.
+    """Append a reminder if the text advises a recovery from this member's data, and its database is missing.
 
     An operator moves it away to rebuild it from the log. A recovery without it would lose its keys.
     """
-    if _RECOVER not in text or _PUT_BACK in text or os.path.exists(database):
+    if _FROM_OWN_DATA not in text or _PUT_BACK in text or os.path.exists(database):
         return text
     return f"{text.removesuffix('.')}. Before a recovery, {_PUT_BACK}"
 

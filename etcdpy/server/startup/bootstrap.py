@@ -40,7 +40,7 @@ from etcdpy.server.disk.log_writer import RaftStorage, snapshot_record
 from etcdpy.server.repair.stand_in import fill_stand_in
 from etcdpy.server.snapshots import STORAGE_VERSION
 from etcdpy.server.startup.advice import way_out
-from etcdpy.server.startup.fence import FENCED_NAME, LAST_WRITE_NAME, RECORD_NAME, Fence
+from etcdpy.server.startup.fence import FENCED_NAME, RECORD_NAME, Fence
 from etcdpy.server.startup.force_flag import FORCED_NAME, RESTART_CLIENTS, REUSED_REVISIONS, ForceFlag
 from etcdpy.server.startup.force_new_cluster import new_cluster_entries, other_voters
 from etcdpy.server.startup.unfinished_recovery import unfinished_recovery
@@ -597,7 +597,7 @@ def _create_wal(
     cluster ID but no member list. That list may have come from DNS or a discovery service.
     """
     # These files are left over if only the segments of an old WAL were deleted.
-    for name in (HISTORY_ID_NAME, ORIGIN_NAME, FORCED_NAME, FENCED_NAME, RECORD_NAME, LAST_WRITE_NAME):
+    for name in (HISTORY_ID_NAME, ORIGIN_NAME, FORCED_NAME, FENCED_NAME, RECORD_NAME):
         wal.remove_file(files, where.wal_dir / name)
     metadata = Metadata(NodeID=cluster.local.id, ClusterID=cluster.id).SerializeToString()
     entries = first_entries(cluster) if is_founder else []

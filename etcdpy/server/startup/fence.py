@@ -1,4 +1,4 @@
-"""Keeps a member stopped once it has yielded to another cluster. `operations.fencing` decides about that.
+"""Keeps a member stopped once it is fenced. `operations.fencing` decides about that.
 
 Exiting is not enough: a service manager restarts the old members, and they would form a quorum whenever the
 new cluster is unreachable. So a member also leaves a marker, which only an operator removes.
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
 # Files in the WAL directory. The marker holds a `Cause` as JSON, or nothing.
 FENCED_NAME = "fenced"
 RECORD_NAME = "recovery"
-LAST_WRITE_NAME = "last-write"
 
 
 class Cause(NamedTuple):
@@ -35,18 +34,20 @@ class Cause(NamedTuple):
 
     Attributes:
         gave_way_to: the cluster to which a recovered member has yielded. Empty for an old member.
-        left_out: the number of its writes that the other cluster may lack, or 0 if that is unknown.
+        left_out: the number of its writes that the other cluster may lack. Only 0.8.0 has fenced with any.
+        evidence: what the member has seen of the other cluster. Empty if an earlier release has fenced it.
     """
 
     gave_way_to: str = ""
     left_out: int = 0
+    evidence: str = ""
 
 
 def read_cause(files: wal.Files, wal_dir: Path) -> Cause:
     """Return the cause in a marker. It is empty if the disk was full, or if 0.7.0 has written it."""
     with suppress(OSError, ValueError, TypeError, KeyError):
         fields = json.loads(files.read(wal_dir / FENCED_NAME))
-        return Cause(str(fields["gave_way_to"]), int(fields["left_out"]))
+        return Cause(str(fields["gave_way_to"]), int(fields["left_out"]), str(fields.get("evidence", "")))
     return Cause()
 
 
@@ -81,8 +82,8 @@ class Fence:
         data_dir = self._config.data_dir
         wal_dir = self._path.parent
         if cause.gave_way_to:
-            return BootstrapError(gave_way(data_dir, wal_dir, self._path, cause.gave_way_to, cause.left_out))
+            return BootstrapError(gave_way(data_dir, wal_dir, self._path, cause))
         cluster = "CLUSTER-ID"
         with suppress(OSError, wal.WalError, DecodeError):
             cluster = f"{Metadata.FromString(read_metadata(self._files, wal_dir)).ClusterID:x}"
-        return BootstrapError(replaced_by_recovery(data_dir, wal_dir, self._path, cluster, cause.left_out))
+        return BootstrapError(replaced_by_recovery(data_dir, wal_dir, self._path, cluster, cause))

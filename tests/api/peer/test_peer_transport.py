@@ -13,6 +13,7 @@ import pytest
 
 from etcdpy.api.peer import listener, probing
 from etcdpy.api.peer.codec import MessageEncoder
+from etcdpy.api.peer.headers import request_headers
 from etcdpy.api.peer.listener import PeerListener
 from etcdpy.api.peer.metrics import PeerMetrics
 from etcdpy.api.peer.remote_member import PIPELINE_WORKERS, STREAM_KINDS
@@ -27,7 +28,7 @@ from etcdpy.api.peer.transport import PeerTransport
 from etcdpy.config.logs.logger import Logger
 from etcdpy.net.http1.client import HttpClient
 from etcdpy.net.http1.listening import close_listeners
-from etcdpy.net.http1.messages import Body
+from etcdpy.net.http1.messages import Body, Response
 from etcdpy.raft.codec import encode_message
 from etcdpy.raft.messages import ConfState, Entry, Message, MessageType, Snapshot
 from etcdpy.server.core.history_id import HistoryId
@@ -89,9 +90,6 @@ class FakeMember:
 
     def is_removed(self, member_id: int) -> bool:
         return member_id in self.removed
-
-    def should_fence(self, member_id: int) -> bool:
-        return False
 
     def report_urls(self, member_id: int, urls: list[str]) -> bool:
         return False
@@ -446,6 +444,42 @@ def test_removed_member_is_notified() -> None:
             two.member.removed.add(1)
             one.transport.add(2, [two.url])
             await one.member.is_told_removed.wait()
+
+    run(scenario)
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [{}, {"X-Server-Version": "3.7.5", "X-Etcd-Cluster-ID": "1"}, {"X-Etcd-Cluster-ID": f"{CLUSTER:x}"}],
+    ids=["web server", "other cluster", "no version"],
+)
+def test_status_410_of_a_stranger_is_no_removal(headers) -> None:
+    requests = []
+
+    async def refuse(request):
+        requests.append(request.path)
+        return Response(410, "removed member", headers=headers)
+
+    async def scenario() -> None:
+        async with pair() as (member, stranger):
+            stranger.listener._stream = refuse
+            member.transport.add(2, [stranger.url])
+            await wait_until(lambda: len(requests) > 2 * len(STREAM_KINDS))
+            assert not member.member.is_told_removed.is_set()
+
+    run(scenario)
+
+
+def test_a_removed_id_of_another_cluster_gets_a_mismatch() -> None:
+    async def scenario() -> None:
+        async with pair() as (neighbour, member):
+            member.member.removed.add(1)
+            headers = request_headers(1, CLUSTER + 1, [])
+            client = neighbour.transport.client
+            response = await client.request(
+                "GET", member.url, "/raft/stream/message/1", b"", headers, seconds=30
+            )
+            assert (response.status, response.text) == (412, "cluster ID mismatch")
 
     run(scenario)
 

@@ -12,15 +12,14 @@ from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog
 from etcdpy.operations.backup.store import open_store
 from tests.commands.utl.outages import keys_in_files
+from tests.operations.fencing.hosts import NO_BOOTSTRAP, REPLACED, REPORTED
 from tests.operations.join.members import NO_DELAY, Members
-from tests.operations.join.test_fencing import FENCED
 from tests.support.application import Application
 from tests.support.server import READY_LINE
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
 
-BESIDE_RESTORED = "refusing to bootstrap beside a restored member"
 ALREADY_BOOTSTRAPPED = "has already been bootstrapped"
 # Runs `etcdpyutl`, and kills it before the rename with the given number.
 KILLED = """
@@ -118,15 +117,25 @@ class Site(Members):
         assert done.output, done.errors
         return json.loads(done.output)
 
-    def check_fenced(self, *members):
+    def check_returning(self, recovered, *members):
+        """Start old members. Each stays out or is reported, and a fence strands no write."""
         empty = [member for member in members if not self.has_data(member)]
         self.boot(*members)
         for member in members:
-            assert member.process.wait(90) == 1
-            # An empty member stops at the first response, be it of the recovered member or of an old one.
-            reasons = [FENCED, BESIDE_RESTORED, ALREADY_BOOTSTRAPPED] if member in empty else [FENCED]
-            assert any(reason in self.log(member) for reason in reasons), member.log_tail(8)
-            assert READY_LINE not in self.log(member)
+            eventually(lambda member=member: not member.is_running or REPORTED in self.log(member), 90)
+            if member in empty:
+                # An empty member stops at the first response, be it of the recovered member or of an old one.
+                assert member.process.wait(90) == 1
+                assert any(reason in self.log(member) for reason in (NO_BOOTSTRAP, ALREADY_BOOTSTRAPPED))
+            elif member.is_running:
+                self.wait_for(recovered, REPORTED)
+            else:
+                assert self.ends_with(member, REPLACED) == 1
+                assert READY_LINE not in self.log(member)
+                own_keys = keys_in_files(self.directory / member.name / "member")
+                assert own_keys <= self.keys(recovered) | self.given_up
+        for member in members:
+            self.kill(member)
 
 
 @pytest.fixture
@@ -138,7 +147,7 @@ def site(utl):
 
 
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 17))])
-def test_no_write_is_lost_in_silence_and_no_old_member_serves(site, seed):
+def test_no_write_is_lost_in_silence_and_no_old_member_serves_unreported(site, seed):
     rng = random.Random(seed)
     survivor, *others = rng.sample(site.members, 3)
     with site.application() as application:
@@ -169,7 +178,7 @@ def test_no_write_is_lost_in_silence_and_no_old_member_serves(site, seed):
             site.recover(survivor, [survivor.name, site.archive], rng)
             application.check()
         site.lose_data(*rng.sample(others, rng.randint(0, 2)))
-        site.check_fenced(*others)
+        site.check_returning(survivor, *others)
         site.lose_data(others[0])
         site.rejoin(others[0], survivor)
         application.check()
@@ -199,7 +208,7 @@ def test_a_drill_disturbs_nothing_and_the_printed_steps_undo_a_mistaken_recovery
     assert len(site.given_up) == 3
     with site.connect(first) as client:
         client.put("recovered", "")
-    site.check_fenced(joined, fenced)
+    site.check_returning(first, joined, fenced)
     utl.run_ok("recover", f"--data-dir={joined.name}", "--set-aside")
     site.rejoin(joined, first)
 

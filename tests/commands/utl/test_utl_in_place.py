@@ -22,13 +22,12 @@ from etcdpy.commands.utl.recover import recovery
 from etcdpy.commands.utl.recover.scope import REQUEST_IDS_MAX
 from etcdpy.commands.utl.stopped_member import read_member
 from etcdpy.operations.fencing.files import (
-    WENT_BACK_NAME,
     is_set_aside,
     read_notes,
     read_set_aside,
     write_set_aside,
 )
-from etcdpy.operations.fencing.sides import History, LogTail
+from etcdpy.operations.fencing.records import History, LogTail
 from etcdpy.proto.rpc_pb2 import PutRequest
 from etcdpy.server.apply.requests import encode_request
 from etcdpy.server.core.stored_id import encode_id
@@ -269,9 +268,85 @@ def test_a_crash_while_setting_aside_leaves_the_data_or_the_mark(tmp_path, origi
 
 def test_setting_aside_replaces_the_mark_of_earlier_data(utl, data):
     layout = resolve_layout(str(data), "")
-    write_set_aside(layout, LogTail(History(0), 0), "member.before-0")
+    write_set_aside(layout, LogTail(History(0)), "member.before-0")
     utl.run_ok("recover", "--data-dir=data", "--set-aside")
     assert read_set_aside(layout).writes
+
+
+def test_setting_aside_says_what_it_has_set_aside(utl, data):
+    cluster = cluster_of(data)
+    keys = (
+        len(salvaging.serve(salvaging.copy(data, utl.directory / "forced"), force_new_cluster=True).keys) - 1
+    )
+    output = utl.run_ok("recover", "--data-dir=data", "--set-aside")
+    assert f"Set aside cluster {cluster} at revision up to " in output
+    assert f"with {keys} keys and up to 1 later write in its log" in output
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ["--data-dir={}", "--set-aside"],
+        ["--data-dir={}", "--dry-run"],
+        ["data", *IN_PLACE, "--other-member={}"],
+    ],
+    ids=["set-aside", "description", "other-member"],
+)
+@pytest.mark.parametrize("path", ["dtaa", "unrelated"])
+def test_a_mistyped_directory_is_an_error_unless_the_disk_is_new(utl, data, words, path):
+    (utl.directory / "unrelated").mkdir()
+    (utl.directory / "unrelated/notes.txt").touch()
+    words = [word.format(path) for word in words]
+    before = digest_of_files(utl.directory)
+    done = utl.run("recover", *words)
+    assert (done.code != 0, f"{path} " in done.errors, "--new-disk" in done.errors) == (True, True, True)
+    assert digest_of_files(utl.directory) == before
+    utl.run_ok("recover", *words, "--new-disk")
+
+
+def test_released_scripts_can_name_the_directory_of_a_lost_volume(utl, monkeypatch):
+    utl.run_ok("recover", "--data-dir=first", "--set-aside", "--resume-command=its Job, again")
+    monkeypatch.setenv("ETCD_DATA_DIR", "second")
+    utl.run_ok("recover", "--data-dir=second", "--dry-run")
+
+
+@pytest.mark.parametrize("source", ["file", "other"])
+def test_after_going_back_the_rejected_cluster_is_a_question(utl, data, source):
+    original = cluster_of(data)
+    data.rename(utl.directory / "other")
+    data.mkdir()
+    members = ("--other-member=other", "--initial-cluster=m1=http://127.0.0.1:1")
+    rejected = in_place(utl, source, *members)["cluster_id"]
+    assert rejected in in_place(utl, f"--go-back={original}", members[0])["warnings"][0]
+    for sources, recommended in ((["data", "other"], "other"), (["data"], None)):
+        done = utl.run("recover", *sources, *IN_PLACE, *members, "-w", "json")
+        assert (done.code, json.loads(done.output)["recommended"]) == (1, recommended)
+    assert in_place(utl, "data", "other", *members, "--choose=other")["left_out_writes"] == {"data": None}
+    assert b"last" in stored_keys(data / DATABASE)
+
+
+def test_a_source_that_an_earlier_recovery_has_left_out_is_not_dismissed(utl, data):
+    copy(data, utl.directory / "other")
+    in_place(utl, "file")
+    for _ in range(2):  # the second result has a revision above all of the source's
+        done = utl.run("recover", "data", "other", *IN_PLACE)
+        assert (done.code, "You have to choose" in done.output) == (1, True)
+        in_place(utl, "data")
+
+
+def test_a_source_that_an_earlier_recovery_has_kept_is_neither_a_question_nor_a_warning(utl, data):
+    copy(data, utl.directory / "other")
+    in_place(utl, "data")
+    result = in_place(utl, "data", "other")
+    assert (result["chosen"], result["warnings"]) == ("data", [])
+
+
+def test_the_directory_of_etcd_is_named_although_its_revision_is_lower(utl, data):
+    utl.run_ok("export", "--from=data", "--data-dir=of-etcd")
+    in_place(utl, "data")
+    result = in_place(utl, "data", "--other-member=of-etcd")
+    assert result["left_out_writes"] == {"of-etcd": None}
+    assert "left out (their number is unknown)" in result["warnings"][0]
 
 
 def test_the_record_of_a_recovery_has_every_uncommitted_write(utl, data):
@@ -280,7 +355,8 @@ def test_the_record_of_a_recovery_has_every_uncommitted_write(utl, data):
     requests = [encode_request("put", request, number) for number in range(1, count + 1)]
     append(data, requests)
     cluster_id = int(in_place(utl, "data")["cluster_id"], 16)
-    assert read_notes(data / "member/wal", cluster_id).record.request_ids >= set(range(1, count + 1))
+    (log,) = read_notes(data / "member/wal", cluster_id).record.logs
+    assert set(log.writes.values()) >= set(range(1, count + 1))
 
 
 def test_damaged_data_can_be_set_aside_but_not_that_of_a_running_member(utl, data):
@@ -369,9 +445,6 @@ class Volumes:
 
     def files(self):
         found = files_of(self.layout.snap_dir, self.layout.wal_dir)
-        # This mark of the data directory lies beside the log if that is also `--wal-dir`.
-        if self.layout.wal_dir == self.layout.data_dir:
-            found.pop(WENT_BACK_NAME, None)
         return {
             name: content for name, content in found.items() if not name.startswith(("tmp.", "crash-note"))
         }

@@ -5,10 +5,10 @@ from itertools import permutations
 
 import pytest
 
-from etcdpy.commands.utl.recover.decision import covers, decide, is_superseded
+from etcdpy.commands.utl.recover.decision import Code, Decision, covers, decide, is_superseded
 from etcdpy.commands.utl.recover.facts import Facts, Fingerprint, Kind
-from etcdpy.commands.utl.recover.losses import describe_losses
-from etcdpy.operations.fencing.sides import Record
+from etcdpy.commands.utl.recover.losses import Result, count_left_out, describe_losses
+from etcdpy.operations.fencing.records import Record
 
 
 def log(text, **facts):
@@ -160,15 +160,54 @@ def test_each_choice_says_what_it_gives_up(chosen, other, losses):
     assert describe_losses(chosen, [chosen, replace(other, name="other")]) == losses
 
 
-def test_a_recovery_supersedes_only_a_source_that_it_has_read_whole():
+def record_of(old, *, is_kept=True):
+    return Record(10, frozenset({old.history}), (replace(old.tail, is_kept=is_kept),))
+
+
+def test_a_recovery_supersedes_only_a_source_that_it_has_kept_whole():
+    write = Fingerprint(2, "x", "x", is_request=True, write_id=4)
     old = log("2a 2b")
+    old = replace(old, entries={**old.entries, 2: write})
     recovered = log("2c", cluster_id=2)
-    record = Record(time=0, revision=10, member_ids=old.members, log_ends={old.history: 2})
-    later_write = Fingerprint(2, "x", "x", is_request=True, write_id=5)
+    record = record_of(old)
+    later_write = write._replace(write_id=5)
     assert is_superseded(old, recovered, record)
+    assert not is_superseded(old, recovered, record_of(old, is_kept=False))
     assert not is_superseded(replace(old, is_end_unknown=True), recovered, record)
     assert not is_superseded(replace(old, entries={**old.entries, 3: later_write}), recovered, record)
     assert not is_superseded(replace(old, cluster_id=3), recovered, record)
     assert not is_superseded(replace(old, revision=11), recovered, record)
     assert not is_superseded(replace(old, revision=None), recovered, record)
     assert not is_superseded(old, replace(recovered, damage="x"), record)
+
+
+@pytest.mark.parametrize("history_id", [0, 8])
+def test_a_recovery_from_an_archive_does_not_supersede_an_empty_bootstrap(history_id):
+    archive = replace(log("2a 2b 2c |", history_id=0), kind=Kind.ARCHIVE)
+    empty = log("2x |", history_id=history_id, revision=2)
+    empty = replace(empty, entries={1: empty.entries[1]._replace(write_id=5)})
+    assert not is_superseded(empty, log("2d", cluster_id=2), record_of(archive))
+
+
+CHOSEN = log("2a 2b 2c |")
+SNAPSHOT = replace(log("2 |", revision=5), kind=Kind.SNAPSHOT)
+
+
+@pytest.mark.parametrize(
+    ("chosen", "other", "writes"),
+    [
+        (CHOSEN, log("2a 2b |"), 0),
+        (CHOSEN, log("2a 2b 2c 2d 2- 2e |", revision=12), 2),
+        (CHOSEN, log("2x 2- 2y |", history_id=8, revision=3), 2),
+        (CHOSEN, log("1 2x |", history_id=8, revision=9), None),  # a restore's writes are not in the log
+        (CHOSEN, log("2- |", history_id=0, revision=1), 0),
+        (CHOSEN, log("", revision=3), None),  # the directory of etcd
+        (CHOSEN, log("2a |", is_end_unknown=True), None),
+        (CHOSEN, log("2a |", has_disagreement=True), None),
+        (replace(CHOSEN, damage="salvaged"), log("2a |"), None),
+        (SNAPSHOT, log("2a 2b |", revision=5), None),
+    ],
+)
+def test_the_writes_that_a_result_lacks_are_counted_or_unknown(chosen, other, writes):
+    result = Result(chosen, None, Decision(Code.REQUESTED, ""), (), has_moment=False)
+    assert count_left_out(result, replace(other, name="other")) == writes

@@ -6,14 +6,33 @@ import sys
 
 from etcdpy.client import prefix
 from etcdpy.commands.utl.main import main as etcdpyutl
+from etcdpy.operations.backup.archive import Archive
+from etcdpy.operations.backup.catalog import Catalog
+from etcdpy.operations.backup.store import open_store
+from etcdpy.server.startup.fence import FENCED_NAME
 from tests.operations.join.members import NO_DELAY, PASSWORD, Members
 from tests.support.server import READY_LINE
 from tests.support.waiting import eventually
 
 REPLACED = "a recovery has replaced this member's cluster, so this member is fenced"
 GAVE_WAY = "this member was recovered, but cluster"
-WAITING = "not campaigning"
+REFUSED = "but other members are running"
+NO_BOOTSTRAP = "refusing to bootstrap the empty cluster"
+REPORTED = "after a recovery, "
 SPLIT_BRAIN = "split brain"
+
+
+def with_archive(directory):
+    url = (directory / "archive").as_uri()
+    return Site(directory, 3, f"--backup-url={url}", "--backup-interval=100ms"), url
+
+
+def wait_for_archive(url, revision):
+    def has_revision():
+        timelines = Catalog(Archive(open_store(url))).timelines
+        return timelines and timelines[0].bases and timelines[0].highest_revision() >= revision
+
+    eventually(has_revision, 90)
 
 
 class Site(Members):
@@ -25,13 +44,22 @@ class Site(Members):
     def data(self, member):
         return self.directory / member.name
 
-    def boot(self, *members, flags=()):
+    def boot(self, *members, flags=(), command=()):
         for member in members:
-            self.run(member, self.initial(*self.members), *flags)
+            self.run(member, self.initial(*self.members), *flags, command=command)
 
-    def serve(self, *members):
-        self.boot(*members)
+    def serve(self, *members, flags=(), command=()):
+        self.boot(*members, flags=flags, command=command)
         self.ready(*members)
+
+    def begin(self, *, command=()):
+        """Start all members, and give each one key."""
+        self.serve(*self.members, command=command)
+        if self.credentials:
+            self.enable_auth(self.members[0])
+        self.write(self.members[0], "first")
+        for member in self.members:
+            assert self.count(member, "first") == 1
 
     def kill_all(self):
         for member in self.members:
@@ -54,9 +82,12 @@ class Site(Members):
         self.utl(member, *(sources or [self.data(member)]), "--in-place")
 
     def rejoin(self, member, running):
-        self.utl(member, "--set-aside")
+        self.utl(member, "--set-aside", "--new-disk")
         self.boot(member, flags=[self.join(running), *self.credentials])
         self.ready(member)
+
+    def is_fenced(self, member):
+        return (self.data(member) / "member/wal" / FENCED_NAME).exists()
 
     def check_fenced(self, member, text):
         """Check that a member has exited without serving, and that it stays out."""
@@ -66,9 +97,21 @@ class Site(Members):
             self.boot(member)
         assert self.ends_with(member, text) == 1
 
-    def findings(self, member):
+    def check_refused(self, member, *texts):
+        """Check that one start has failed, with these texts in its error."""
+        self.boot(member)
+        assert self.ends_with(member, REFUSED) == 1
+        assert not self.is_fenced(member)
+        for text in texts:
+            assert text in self.log(member).partition(REFUSED)[2]
+
+    def cluster_id(self, member):
+        with self.connect(member, timeout=60) as client:
+            return f"{client.get('any').header.cluster_id:x}"
+
+    def findings(self, *members):
         """Return the texts of doctor's findings, by code."""
-        flags = [f"--endpoints={self.url(member)}"]
+        flags = [f"--endpoints={','.join(map(self.url, members))}"]
         if tls := self._settings.get("tls"):
             flags += [
                 f"--cacert={tls.ca}",

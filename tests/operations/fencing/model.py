@@ -1,21 +1,21 @@
 """A small model of hosts, their data and their network, which calls the real rule and the real codec.
 
-Raft is reduced to its outcome: a connected majority has a leader, and copies the longest log.
-The model also keeps the truth, with one clock, and checks each fence against it.
+Raft is reduced to its outcome: a connected majority elects its newest log, and copies it. As in etcd, a
+bootstrap and a restore derive all ids from the hosts. The model also keeps the truth about each write, and
+checks each fence against it.
 """
 
 from copy import copy
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from itertools import combinations
 from typing import NamedTuple
 
-from etcdpy.operations.fencing import codec
-from etcdpy.operations.fencing.rule import Verdict, count_left_out, decide, witnessed_after
-from etcdpy.operations.fencing.sides import Activity, History, LogTail, Record, Side, Write
+from etcdpy.operations.fencing import codec, rule
+from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, History, LogTail, Record, Report
+from etcdpy.operations.fencing.rule import Verdict
 
-ORIGINAL = 1
-STEP_S = 10
-CLOCK_OFFSETS_S = (0, 3600, -3600, 86400, -25)
+ORIGINAL = 1  # recovered clusters have higher ids, and unrelated ones have negative ids
+BUMP = 1000
 
 
 class Violation(Exception):
@@ -23,11 +23,27 @@ class Violation(Exception):
 
 
 class Entry(NamedTuple):
-    """An acknowledged write, a new voter, or going back. `time` is the true time, and also the id."""
+    """An acknowledged write, or the request with which a member publishes after an election."""
 
-    time: int
-    cluster: int
-    is_key: bool = True
+    id: int
+    term: int
+    is_write: bool
+
+
+class Settings(NamedTuple):
+    """What varies between runs.
+
+    Attributes:
+        archive_lag: how many entries the archive lacks; None if the members have no archive.
+        elects_first: whether members elect a leader before they reach other clusters, or afterwards.
+        restarts: whether a service manager starts a member again until the operator stops it.
+        described: how many entries at the end of a log have known contents.
+    """
+
+    archive_lag: int | None = None
+    elects_first: bool = False
+    restarts: bool = False
+    described: int = 100
 
 
 @dataclass(frozen=True)
@@ -36,117 +52,152 @@ class Data:
 
     Attributes:
         members: the member id on each host.
-        base: the keys that a recovery has taken from its source.
-        heard: the entries of any cluster that this member has had a chance to learn about.
-        fence: None, or the number of writes that the member's error names.
+        base: the writes that a restore or a recovery has taken from its source.
+        origin: tells restores apart; 0 after a bootstrap.
+        replaced: the truth about which cluster ids a recovery has replaced.
     """
 
     cluster: int
     member_id: int
     members: dict
     base: frozenset = frozenset()
+    first_revision: int = 1
+    origin: int = 0
     log: tuple = ()
-    activity: Activity = field(default_factory=Activity)
     record: Record | None = None
-    witnessed: dict = field(default_factory=dict)
-    heard: frozenset = frozenset()
-    has_served: bool = False
-    fence: int | None = None
+    replaced: frozenset = frozenset()
+    is_fenced: bool = False
 
     @property
-    def keys(self):
-        return self.base | {entry for entry in self.log if entry.is_key}
+    def history(self):
+        return History(self.cluster, self.log[0].id if self.log else 0)
 
+    @property
+    def own_writes(self):
+        return {entry.id for entry in self.log if entry.is_write}
 
-class Recovery(NamedTuple):
-    """The truth about a recovery."""
+    @property
+    def writes(self):
+        return self.base | self.own_writes
 
-    time: int
-    replaced: frozenset
+    @property
+    def revision(self):
+        return self.first_revision + len(self.own_writes)
 
+    def tail(self, described):
+        """The first entry is that of the bootstrap, or the snapshot of a restore."""
+        entries = dict(enumerate(self.log, 2))
+        first_index = max(2 if self.origin else 1, len(self.log) + 2 - described)
+        writes = {
+            index: entry.id for index, entry in entries.items() if entry.is_write and index >= first_index
+        }
+        terms = {1: 1} | {entry.term: index for index, entry in entries.items()}
+        members = frozenset(self.members.values())
+        return LogTail(self.history, first_index, writes, len(self.log) + 1, terms, members)
 
-def rule_of_0_7_0(own, other):
-    return Verdict.FENCE if other.replaces(own) and other.has_leader else Verdict.GO_ON
+    def accepts(self, other):
+        """Return whether Raft messages pass between two members."""
+        if self.log and other.log:
+            return self.history == other.history
+        return (self.cluster, self.origin) == (other.cluster, other.origin)
 
 
 class World:
-    """A healthy cluster with one key and a snapshot. The methods up to `finish` are the steps.
+    """A healthy cluster with one write and a snapshot. The methods up to `finish` are the steps.
 
-    Args:
-        archive_lag: how many writes the archive lacks; None if the members have no archive.
-        elects_first: whether members elect a leader before they reach other clusters, or afterwards.
+    Attributes:
+        enabled: the hosts that the operator has started and not stopped.
+        served: the running hosts that have had a leader since their start.
+        errors: why the last start of each host has failed, and the hosts that its error names.
+        reported: the writes that `recover` has reported as left out.
+        contacts: the pairs of hosts of which the first reports the second.
     """
 
-    def __init__(self, size, archive_lag=None, rule=decide, elects_first=False):
+    def __init__(self, size, settings):
         self.hosts = range(size)
-        self.archive_lag = archive_lag
-        self.rule = rule
-        self.elects_first = elects_first
-        self.now = 100_000
-        members = {host: host + 1 for host in self.hosts}
-        self.data = {host: Data(ORIGINAL, host + 1, members) for host in self.hosts}
+        self.settings = settings
+        self.last_id = 100
+        self.data = dict.fromkeys(self.hosts)
         self.copies = dict.fromkeys(self.hosts, ())
-        self.running = frozenset(self.hosts)
+        self.marked = frozenset()
+        self.running = frozenset()
+        self.enabled = frozenset()
+        self.served = frozenset()
         self.isolated = frozenset()
+        self.reported = frozenset()
+        self.contacts = frozenset()
         self.leaders = {}
-        self.verdicts = {}
+        self.errors = {}
         self.archive = {}
-        self.recoveries = {}
-        self.entries = frozenset()
-        self.named = frozenset()
-        self.unknowable = 0
+        self.start(*self.hosts)
         self._settle()
         self.write(0)
-        self.snapshot = self.data[0]
+        self.snapshot = replace(self.data[0])
 
     def after(self, step):
         """Return the world after a step, which is the name of a method and its arguments."""
         world = copy(self)
-        for name in ("data", "copies", "archive", "recoveries"):
+        for name in ("data", "copies", "archive", "errors", "leaders"):
             setattr(world, name, dict(getattr(self, name)))
-        world.now += STEP_S
         getattr(world, step[0])(*step[1:])
         world._settle()
+        if self.settings.restarts and (failed := world.enabled - world.running):
+            world.start(*failed)
+            world._settle()
         return world
 
     def possible_steps(self):
         stopped = [host for host in self.hosts if host not in self.running]
-        bootable = [host for host in stopped if self.data[host] and self.data[host].fence is None]
+        groups = [hosts for size in (1, 2, 3) for hosts in combinations(stopped, size)]
         writers = sorted(set(self.leaders.values()))
         steps = [("write", host) for host in writers]
-        steps += [("stop", host) for host in self.running]
-        steps += [("stop", *self.running)] * (len(self.running) > 1)
-        steps += [("start", *hosts) for size in (1, 2, 3) for hosts in combinations(bootable, size)]
+        steps += [(kind, host) for host in self.running for kind in ("stop", "reboot")]
+        steps += [(kind, *self.running) for kind in ("stop", "reboot")] * (len(self.running) > 1)
+        steps += [(kind, *hosts) for hosts in groups for kind in ("start", "restore")]
+        steps += [(kind, *hosts) for hosts in groups if len(hosts) < 3 for kind in ("lose_disk", "reuse")]
         if self.isolated:
-            steps += [("heal",), *(("heal_during_write", host) for host in writers)]
+            steps.append(("heal",))
         else:
             sizes = range(1, len(self.hosts) // 2 + 1)
             steps += [("partition", *hosts) for size in sizes for hosts in combinations(self.hosts, size)]
         for host in stopped:
             steps += [("recover", host, source) for source in self._sources(host)]
             steps += [("go_back", host, cluster) for cluster in self._ways_back(host)]
-            if self.data[host]:
+            if self._is_ours(host):
                 steps.append(("set_aside", host))
-            else:
+                steps += [("force", host)] * (bool(self.data[host].log) and not self.data[host].is_fenced)
+            elif not self.data[host]:
                 steps += [("join", host, leader) for leader in writers if self._can_join(host, leader)]
         return steps
 
     # The steps.
 
     def write(self, host):
-        self._commit(self.leaders[host], is_key=True)
+        self._commit(self.leaders[host], is_write=True)
 
     def stop(self, *hosts):
-        self.running -= set(hosts)
+        self.enabled -= set(hosts)
+        self._exit(hosts)
+
+    def reboot(self, *hosts):
+        self._exit(hosts)
+        self.start(*hosts)
 
     def start(self, *hosts):
-        """Start members together. A recovered one asks before it can have a leader."""
-        self.running |= set(hosts)
-        if self.rule is decide:
-            first = [host for host in hosts if self._may_give_way(host)]
-            self._meet([pair for pair in self._pairs() if pair[0] in first])
-            for host in self.running.intersection(first):
-                self._read_archive(host)
+        """Start members together. One without data bootstraps, and a recovered one checks its premise."""
+        self.enabled |= set(hosts)
+        for host in hosts:
+            self.errors.pop(host, None)
+            if not self.data[host]:
+                self._bootstrap(host)
+            elif self.data[host].is_fenced:
+                self.errors[host] = ("fenced",)
+        started = [host for host in hosts if host not in self.errors]
+        self.running |= set(started)
+        unproven = [host for host in started if self.data[host].record and not self.data[host].log]
+        for host, error in [(host, self._check_premise(host)) for host in unproven]:
+            if error:
+                self._refuse(host, error)
 
     def partition(self, *hosts):
         self.isolated = frozenset(hosts)
@@ -154,76 +205,107 @@ class World:
     def heal(self):
         self.isolated = frozenset()
 
-    def heal_during_write(self, host):
-        """All members decide at once, by reports that were sent just before a write."""
-        writers = self._followers(host)
-        self.heal()
-        reports = {member: self._side(member) for member in self.running}
-        self._commit(host, is_key=True, hosts=writers)
-        self._meet(self._pairs(), reports)
+    def lose_disk(self, *hosts):
+        self.marked -= set(hosts)
+        for host in hosts:
+            self.data[host] = None
+            self.copies[host] = ()
+
+    def reuse(self, *hosts):
+        """Give hosts to an unrelated cluster. A cluster of two also lists the next host by mistake."""
+        self.lose_disk(*hosts)
+        listed = {*hosts, *([(hosts[-1] + 1) % len(self.hosts)] if len(hosts) > 1 else [])}
+        cluster = -sum(1 << host for host in listed)
+        for host in hosts:
+            self.data[host] = Data(cluster, host + 1, {other: other + 1 for other in listed})
+        self.start(*hosts)
+
+    def restore(self, *hosts):
+        """`snapshot restore` with the first flags."""
+        self.lose_disk(*hosts)
+        for host in hosts:
+            restored = {"base": self.snapshot.writes, "first_revision": self.snapshot.revision + BUMP}
+            self.data[host] = replace(self._founder(host), origin=1, **restored)
+
+    def force(self, host):
+        self._change(host, members={host: self.data[host].member_id})
+        self.start(host)
 
     def recover(self, host, source):
+        """Report what the result lacks of the source and of the exchanged data, and record those as read."""
+        self.enabled -= {host}
         chosen, read = self._read_source(source)
-        old = [*self._own_data(host), read]
-        self.named |= frozenset().union(*(data.keys for data in old)) - chosen.keys
-        earlier = [data.record for data in old if data.record]
-        ends = [end for record in earlier for end in record.log_ends.items()]
-        ends += [(History(data.cluster), len(data.log)) for data in old]
-        outdated = set()
-        if chosen.record:
-            outdated = chosen.record.cluster_ids if chosen.log else chosen.record.outdated_ids
-        urls = {url for record in earlier for url in record.peer_urls}
+        own = [data for data in (self.data[host], *self.copies[host]) if data]
+        compared = [read, *own[:1]]
+        self.reported = self.reported.union(*(data.writes - chosen.writes for data in compared))
+        named = [data for data in (read, *own) if data is not self.snapshot]
+        earlier = [data.record for data in named if data.record]
+        histories = {data.history for data in named}.union(*(record.histories for record in earlier))
+        member_ids = {member_id for data in named for member_id in data.members.values()}
+        if source == "snapshot" and member_ids.isdisjoint(read.members.values()):
+            histories.add(UNKNOWN_HISTORY)
+        logs = [data.tail(self.settings.described) for data in compared if data is not self.snapshot]
+        logs += [log for data in compared if data.record for log in data.record.logs]
+        urls = {str(member) for data in (read, *own) for member in data.members}
         record = Record(
-            time=self._clock(host),
-            revision=1 + len(chosen.keys),
-            member_ids=frozenset(member_id for data in old for member_id in data.members.values()),
-            peer_urls=tuple(urls | {str(member) for data in old for member in data.members}),
-            log_ends=dict(sorted(ends, key=lambda end: end[1])),
-            request_ids=frozenset(entry.time for data in old for entry in data.log),
-            outdated_ids=frozenset(outdated),
-            archived=self._archived(old) if source in ("archive", "point in time") else {},
+            revision=chosen.revision,
+            histories=frozenset(histories),
+            logs=tuple(logs),
+            peer_urls=tuple(sorted(urls.union(*(record.peer_urls for record in earlier)))),
+            archived=self._archived(named) if source in ("archive", "point in time") else {},
+            member_ids=frozenset(member_ids).union(
+                read.members.values(), *(old.member_ids for old in earlier)
+            ),
         )
+        replaced = frozenset().union(*({data.cluster} | data.replaced for data in (read, *own)))
+        revision = max(data.revision for data in (read, *own)) + BUMP
         self._keep(host)
-        self.data[host] = Data(self.now, self.now, {host: self.now}, chosen.keys, record=record)
-        self.recoveries[self.now] = Recovery(self.now, frozenset(record.cluster_ids))
+        self.marked -= {host}
+        new_id = self._new_id()
+        self.data[host] = Data(
+            new_id, new_id, {host: new_id}, chosen.writes, revision, new_id, (), record, replaced
+        )
 
     def set_aside(self, host):
-        self.named |= self.data[host].keys
+        self.enabled -= {host}
         self._keep(host)
+        self.marked |= {host}
 
     def join(self, host, leader):
-        members = {**self.data[leader].members, host: self.now}
-        followers = self._followers(leader)
-        for follower in followers:
+        new_id = self._new_id()
+        members = {**self.data[leader].members, host: new_id}
+        for follower in self._followers(leader):
             self._change(follower, members=members)
-        self.data[host] = Data(self.data[leader].cluster, self.now, members, self.data[leader].base)
+        self.data[host] = replace(self.data[leader], member_id=new_id)
+        self.marked -= {host}
+        self.errors.pop(host, None)
         self.running |= {host}
-        self._commit(leader, is_key=False, hosts=followers)
+        self.enabled |= {host}
 
     def go_back(self, host, cluster):
         (data,) = (data for data in self._own_data(host) if data.cluster == cluster)
         if data is not self.data[host]:
             self.copies[host] = tuple(other for other in self.copies[host] if other is not data)
-            if self.data[host]:
-                self.set_aside(host)
-        entry = Entry(self.now, cluster, is_key=False)
-        self.entries |= {entry}
-        activity = replace(data.activity, went_back_at=self._clock(host))
-        self.data[host] = replace(data, fence=None, activity=activity, heard=data.heard | {entry})
+            self._keep(host)
+        self.enabled -= {host}
+        self.marked -= {host}
+        self.data[host] = replace(data, is_fenced=False)
 
     def finish(self):
-        """Heal the network, restart all members, and check the promises after each. Raises Violation."""
-        bootable = [host for host in self.hosts if self.data[host] and self.data[host].fence is None]
-        world = self.after(("heal",)).after(("start", *(set(bootable) - self.running)))
-        world._check()
-        running = tuple(world.running)
-        world = world.after(("stop", *running))
-        for host in running:
-            world = world.after(("start", host))
-        world._check()
+        """Heal the network, and start all members. Follow the advice if none serves. Raises Violation."""
+        world = self.after(("heal",))
+        world = world.after(("start", *(host for host in self.hosts if host not in world.running)))
+        world._check_reports()
+        if not world._serving():
+            world = world._follow_advice()
+            if not world._serving():
+                raise Violation("stuck", f"the advice has not helped: {world.errors}")
         return world
 
     # What the commands accept.
+
+    def _is_ours(self, host):
+        return bool(self.data[host]) and self.data[host].cluster > 0
 
     def _own_data(self, host):
         return [data for data in (self.data[host], *self.copies[host]) if data]
@@ -233,10 +315,19 @@ class World:
         return any(self._reaches(host, other) for other in others & self.running)
 
     def _sources(self, host):
-        directories = [other for other in self.hosts if self.data[other] and other not in self.running]
+        """Return the sources of a recovery that `recover` neither refuses nor takes for a copy."""
+        if self.data[host] and not self._is_ours(host):
+            return []
+        directories = [other for other in self.hosts if self._is_ours(other) and other not in self.running]
         sources = [*directories, "snapshot", *(["archive", "point in time"] if self.archive else [])]
+        read = {name: self._read_source(name)[1] for name in sources}
         own = self._own_data(host)
-        return [name for name in sources if not self._is_listening(host, [*own, self._read_source(name)[1]])]
+        return [
+            name
+            for name, data in read.items()
+            if (host in data.members or any(old.cluster == data.cluster for old in own))
+            and not self._is_listening(host, [*own, data])
+        ]
 
     def _read_source(self, source):
         """Return the data that a recovery takes, and the data whose log it reads."""
@@ -244,40 +335,44 @@ class World:
             return self.snapshot, self.snapshot
         if source in self.hosts:
             return self.data[source], self.data[source]
-        latest = replace(self.archive[max(self.archive)], record=None)
+        latest = replace(self.archive[max(self.archive)], record=None, replaced=frozenset())
         return (latest if source == "archive" else replace(latest, log=latest.log[:-1])), latest
 
-    def _archived(self, old):
-        ends = {cluster: [len(data.keys)] for cluster, data in self.archive.items()}
-        for data in old:
-            ends.get(data.cluster, []).append(len(data.keys))
-        return {str(cluster): max(revisions) for cluster, revisions in ends.items()}
+    def _archived(self, named):
+        clusters = {data.cluster for data in named}
+        return {
+            str(timeline): max(data.revision for data in (end, *named) if data.cluster == end.cluster)
+            for timeline, end in self.archive.items()
+            if end.cluster in clusters
+        }
 
     def _ways_back(self, host):
         current = self.data[host]
         clusters = [data.cluster for data in self._own_data(host)]
-        unique = [cluster for cluster in clusters if clusters.count(cluster) == 1]
+        unique = {
+            data.cluster for data in self._own_data(host) if clusters.count(data.cluster) == 1 and data.writes
+        }
         if not current:
-            return unique
-        others = [] if self._is_listening(host, [current]) else set(unique) - {current.cluster}
-        return [
-            *others,
-            *([current.cluster] if current.fence is not None and current.cluster in unique else []),
-        ]
+            return sorted(unique)
+        others = set() if self._is_listening(host, [current]) else unique - {current.cluster}
+        return sorted(others | (unique & {current.cluster} if current.is_fenced else set()))
 
     def _can_join(self, host, leader):
         voters = set(self.data[leader].members) - {host}
-        return self._reaches(host, leader) and voters <= set(self._followers(leader))
+        return (
+            self._is_ours(leader) and self._reaches(host, leader) and voters <= set(self._followers(leader))
+        )
 
     def _keep(self, host):
         if self.data[host]:
-            self.copies[host] += (self.data[host],)
+            self.copies[host] = (self.data[host], *self.copies[host])
         self.data[host] = None
 
     # Raft.
 
-    def _clock(self, host):
-        return self.now + CLOCK_OFFSETS_S[host]
+    def _new_id(self):
+        self.last_id += 1
+        return self.last_id
 
     def _change(self, host, **fields):
         self.data[host] = replace(self.data[host], **fields)
@@ -285,207 +380,184 @@ class World:
     def _reaches(self, host, other):
         return (host in self.isolated) == (other in self.isolated)
 
-    def _peers(self, host):
-        """Return the running members that this one lists and reaches, including itself."""
-        members = self.data[host].members
-        running = [other for other in members if other in self.running and self._reaches(host, other)]
-        return [other for other in running if self.data[other].member_id == members[other]]
+    def _dialled(self, host, listed=None):
+        """Return the running hosts that a member lists and reaches."""
+        listed = self.data[host].members if listed is None else listed
+        return [other for other in listed if other in self.running and self._reaches(host, other)]
 
     def _followers(self, host):
-        own_id = self.data[host].member_id
-        return [other for other in self._peers(host) if self.data[other].members.get(host) == own_id]
-
-    def _commit(self, leader, *, is_key, hosts=None):
-        data = self.data[leader]
-        entry = Entry(self.now, data.cluster, is_key)
-        self.entries |= {entry}
-        for host in hosts or self._followers(leader):
-            self._append(host, (*data.log, entry))
-        if self.archive_lag is not None:
-            log = self.data[leader].log
-            self.archive[data.cluster] = replace(self.data[leader], log=log[: len(log) - self.archive_lag])
-
-    def _append(self, host, log):
-        """A member that catches up sees old writes for the first time, and takes them for new."""
+        """Return the members that follow this one if it leads, including itself."""
         data = self.data[host]
-        if len(log) > len(data.log):
-            seen = Activity(Write(2, len(log), log[-1].time, self._clock(host)), len(log))
-            self._change(host, log=log, activity=data.activity.merged(seen), heard=data.heard | set(log))
+        return [
+            other
+            for other in self._dialled(host)
+            if self.data[other].member_id == data.members[other]
+            and self.data[other].members.get(host) == data.member_id
+            and self.data[other].accepts(data)
+        ]
+
+    def _has_quorum(self, host):
+        return 2 * len(self._followers(host)) > len(self.data[host].members)
+
+    def _founder(self, host):
+        return Data(ORIGINAL, host + 1, {other: other + 1 for other in self.hosts})
+
+    def _bootstrap(self, host):
+        peers = [self.data[other] for other in self._dialled(host, self.hosts)]
+        if host in self.marked or any(peer.record and ORIGINAL in peer.record.cluster_ids for peer in peers):
+            self.errors[host] = ("must join",)
+        elif any(peer.log and peer.members.get(host) == host + 1 for peer in peers):
+            self.errors[host] = ("already bootstrapped",)
+        else:
+            self.data[host] = self._founder(host)
+
+    def _commit(self, leader, *, is_write, term=0):
+        data = self.data[leader]
+        log = (*data.log, Entry(self._new_id(), term or data.log[-1].term, is_write))
+        for host in self._followers(leader):
+            self._change(host, log=log)
+        lag = self.settings.archive_lag
+        if lag is not None and data.cluster > 0 and len(log) > lag:
+            self.archive[log[0].id] = replace(self.data[leader], log=log[: len(log) - lag])
+
+    def _rank(self, host):
+        log = self.data[host].log
+        return (log[-1].term, len(log)) if log else (0, 0)
+
+    def _keep_leaders(self):
+        """Let each leader that still has a quorum bring its followers up to date."""
+        leading = [host for host, leader in self.leaders.items() if host == leader and self._has_quorum(host)]
+        self.leaders = {}
+        for leader in leading:
+            if all(self._rank(host) <= self._rank(leader) for host in self._followers(leader)):
+                self._lead(leader)
 
     def _elect(self):
-        waiting = {host for (host, _), verdict in self.verdicts.items() if verdict is Verdict.WAIT}
-        leading = set(self.leaders.values())
-        self.leaders = {}
-        for host in sorted(self.running, key=lambda host: (-len(self.data[host].log), host not in leading)):
-            followers = self._followers(host)
-            has_quorum = 2 * len(followers) > len(self.data[host].members)
-            is_complete = all(len(self.data[other].log) <= len(self.data[host].log) for other in followers)
-            may_lead = host in leading or host not in waiting
-            if has_quorum and is_complete and may_lead and self.leaders.keys().isdisjoint(followers):
-                self.leaders |= dict.fromkeys(followers, host)
-        for host, leader in self.leaders.items():
-            self._append(host, self.data[leader].log)
-            self._change(host, has_served=True)
+        for host in sorted(self.running, key=self._rank, reverse=True):
+            if self._has_quorum(host) and self.leaders.keys().isdisjoint(self._followers(host)):
+                self._commit(host, is_write=False, term=self._new_id())
+                self._lead(host)
+
+    def _lead(self, leader):
+        for host in self._followers(leader):
+            self.leaders[host] = leader
+            self.served |= {host}
+            self._change(host, log=self.data[leader].log, members=self.data[leader].members)
+
+    def _exit(self, hosts):
+        self.running -= set(hosts)
+        self.served -= set(hosts)
+        self.leaders = {host: leader for host, leader in self.leaders.items() if host not in hosts}
 
     def _settle(self):
-        self.verdicts = {}
-        if not self.elects_first:
-            leaders = self.leaders
-            self._elect_only(set(leaders.values()))
-            self._exchange()
-        while True:
-            before = (self.running, self.leaders)
-            self._elect()
-            self._exchange()
-            if (self.running, self.leaders) == before:
-                return
-
-    def _elect_only(self, leading):
-        """Keep the leaders that still have a quorum."""
-        self.leaders = {}
-        for leader in leading & self.running:
-            followers = self._followers(leader)
-            if 2 * len(followers) > len(self.data[leader].members):
-                self.leaders |= dict.fromkeys(followers, leader)
+        self._stop_empty_founders()
+        self._keep_leaders()
+        if not self.settings.elects_first:
+            self._ask()
+        self._elect()
+        self._ask()
+        self._keep_leaders()
 
     # Fencing.
 
-    def _exchange(self):
-        if self.recoveries:
-            for host in self.leaders.keys() & self.running:
-                self._ask_peers(host)
-            self._meet(self._pairs())
+    def _stop_empty_founders(self):
+        for host in self.running:
+            data = self.data[host]
+            if not (data.log or data.origin) and any(
+                self.data[other].origin for other in self._dialled(host)
+            ):
+                self._refuse(host, ("beside a restore",))
 
-    def _may_give_way(self, host):
+    def _report(self, host):
         data = self.data[host]
-        return data.record and not data.activity.has_written and len(data.members) == 1
-
-    def _pairs(self):
-        """Return who contacts whom in another cluster."""
-        return [
-            (host, other)
-            for host in self.running
-            for other in self.running
-            if self.data[host].cluster != self.data[other].cluster
-            and self._reaches(host, other)
-            and (other in self.data[host].members or self._asks(host, other))
-        ]
-
-    def _asks(self, host, other):
-        data = self.data[host]
-        is_asking = len(data.members) == 1 or self.leaders.get(host) == host
-        return self.rule is decide and is_asking and data.record and str(other) in data.record.peer_urls
-
-    def _side(self, host):
-        data = self.data[host]
-        return Side(
-            History(data.cluster),
+        return Report(
+            data.history,
             data.member_id,
+            revision=data.revision,
             has_leader=host in self.leaders,
-            has_served=data.has_served,
-            activity=data.activity,
             record=data.record,
-            witnessed=data.witnessed,
         )
 
-    def _sent(self, side, sender, receiver):
-        return codec.load_side(codec.dump_side(side, self._clock(sender)), self._clock(receiver))
+    def _received(self, host):
+        return codec.load_report(codec.dump_report(self._report(host)))
 
-    def _ask_peers(self, host):
-        for other in self._peers(host):
-            data = self.data[host]
-            if other != host:
-                peer = self._sent(self._side(other), other, host)
-                own_entries = {entry for entry in self.data[other].heard if entry.cluster == data.cluster}
-                self._change(
-                    host,
-                    activity=data.activity.merged(peer.activity),
-                    record=data.record or peer.record,
-                    heard=data.heard | own_entries,
-                )
-
-    def _meet(self, pairs, reports=None):
-        """Let all pairs exchange their reports at once, and then fence the members that have lost."""
-        reports = reports or {host: self._side(host) for host in self.running}
-        heard = {host: self.data[host].heard for host in self.running}
-        received = {}
-        self.verdicts = {}
-        for host, other in {*pairs, *((other, host) for host, other in pairs)}:
-            report = self._sent(reports[other], other, host)
-            received[host, other] = report
-            self.verdicts[host, other] = self.rule(self._side(host), report)
-            if self._side(host).replaces(report):
-                witnessed = witnessed_after(self._side(host), report)
-                self._change(host, witnessed=witnessed, heard=self.data[host].heard | heard[other])
-        losers = sorted(pair for pair, verdict in self.verdicts.items() if verdict is Verdict.FENCE)
-        fences = {}
-        for host, winner in losers:
-            if self.rule is decide:
-                self._ask_peers(host)
-            if self.rule(self._side(host), received[host, winner]) is Verdict.FENCE:
-                self._check_fence(host, self.data[winner].cluster, heard[winner])
-                fences[host] = winner
-        self._check_survivor(fences)
-        for host, winner in fences.items():
-            self._fence(host, received[host, winner])
-
-    def _read_archive(self, host):
-        record = self.data[host].record
-        for cluster in record.cluster_ids & self.archive.keys():
-            revision = len(self.archive[cluster].keys)
-            writer = Side(History(cluster), 0, activity=Activity(Write(0, 0, 0, self._clock(host))))
-            has_grown = revision > record.archived.get(str(cluster), revision)
-            if has_grown and self.rule(self._side(host), writer) is Verdict.FENCE:
-                self._fence(host, writer)
-
-    def _count_left_out(self, host, other):
+    def _check_premise(self, host):
         data = self.data[host]
-        writes = {index: entry.time for index, entry in enumerate(data.log, 1) if entry.is_key}
-        tail = LogTail(History(data.cluster), data.member_id, 1, writes)
-        return count_left_out(self._side(host), other, lambda: tail)
-
-    def _fence(self, host, winner):
-        left_out = self._count_left_out(host, winner)
-        # The error of a recovered member warns of all its data. That of an old one must have the number.
-        if left_out or not winner.replaces(self._side(host)) or self.rule is not decide:
-            self.named |= self.data[host].keys
-        self._change(host, fence=left_out)
-        self.running -= {host}
-        self.leaders = {member: leader for member, leader in self.leaders.items() if member != host}
-
-    # The promises.
-
-    def _check_fence(self, host, winner, heard_by_winner):
-        cluster = self.data[host].cluster
-        recovery = self.recoveries.get(winner)
-        since = recovery.time if recovery and cluster in recovery.replaced else 0
-        written = {entry for entry in self.entries if entry.cluster == cluster and entry.time > since}
-        knowable = heard_by_winner.union(*(self.data[peer].heard for peer in self._peers(host)))
-        if written & knowable:
-            raise Violation("stopped", f"host {host} was fenced although its side has written")
-        self.unknowable += bool(written)
-
-    def _check_survivor(self, fences):
-        beaten = {self.data[host].cluster: self.data[winner].cluster for host, winner in fences.items()}
-        if any(beaten.get(winner) == loser for loser, winner in beaten.items()):
-            raise Violation("both", "two clusters have fenced each other")
-
-    def _check(self):
-        serving = {self.data[leader].cluster: self.data[leader] for leader in self.leaders.values()}
-        split = {
-            self.data[host].cluster
-            for (host, _), verdict in self.verdicts.items()
-            if verdict is Verdict.SPLIT_BRAIN
+        others = self._dialled(host, map(int, data.record.peer_urls))
+        verdicts = {
+            other: rule.check_premise(data.cluster, data.record, self._received(other)) for other in others
         }
-        if len(serving) > 1 and not split >= serving.keys():
-            raise Violation("several", f"{len(serving)} clusters serve, and doctor reports no split brain")
-        if not serving:
-            return  # doctor reports `no-quorum`, and each fenced or waiting member names the next command
-        told = set(self.named)
-        for (host, other), verdict in self.verdicts.items():
-            is_counted = self._count_left_out(host, self._sent(self._side(other), other, host)) > 0
-            if verdict is Verdict.SPLIT_BRAIN or is_counted:
-                told |= self.data[host].keys
-        for data in serving.values():
-            if hidden := {entry for entry in self.entries if entry.is_key} - data.keys - told:
-                raise Violation("hidden", f"nothing names the missing writes {sorted(hidden)}")
+        named = [other for other, verdict in verdicts.items() if verdict is not Verdict.GO_ON]
+        if unrelated := [other for other in named if not self._is_ours(other)]:
+            raise Violation("unrelated", f"host {host} does not start because of {unrelated}")
+        revisions = {str(timeline): end.revision for timeline, end in self.archive.items()}
+        if Verdict.FENCE in verdicts.values() or rule.find_grown_timeline(data.record, revisions):
+            return ("fenced",)
+        return ("refused", *named) if named else ()
+
+    def _ask(self):
+        """Let each member ask the recovered members of other clusters that it dials."""
+        contacts = set()
+        for host in sorted(self.running):
+            data = self.data[host]
+            for other in self._dialled(host):
+                if host not in self.running or not self.data[other].record:
+                    continue
+                report = self._received(other)
+                tail = data.tail(self.settings.described)
+                verdict = rule.check_old_member(tail, report, has_had_leader=host in self.served)
+                if verdict is Verdict.FENCE:
+                    if stranded := data.writes - self.data[other].writes - self.reported:
+                        raise Violation("stranded", f"the fence of host {host} strands {sorted(stranded)}")
+                    self._refuse(host, ("fenced",))
+                elif rule.are_rivals(self._report(host), report):
+                    contacts |= {(host, other), (other, host)}
+        self.contacts = frozenset(pair for pair in contacts if self.running.issuperset(pair))
+
+    def _refuse(self, host, error):
+        if host in self.served:
+            raise Violation("stopped", f"host {host} has had a leader, and is stopped: {error}")
+        if error == ("fenced",):
+            if not self._is_ours(host):
+                raise Violation("unrelated", f"host {host} is fenced")
+            self._change(host, is_fenced=True)
+        self.errors[host] = error
+        self._exit([host])
+
+    # The end.
+
+    def _serving(self):
+        return sorted(leader for leader in set(self.leaders.values()) if self._is_ours(leader))
+
+    def _check_reports(self):
+        """Each side must report the recovered cluster that it dials. Otherwise doctor sees different ids."""
+        for host in self.leaders:
+            data = self.data[host]
+            for other in self._dialled(host):
+                replaced = self.data[other].replaced
+                is_rival = data.cluster != self.data[other].cluster and replaced & {
+                    data.cluster,
+                    *data.replaced,
+                }
+                if is_rival and (host, other) not in self.contacts:
+                    raise Violation("unreported", f"host {host} serves beside host {other}")
+
+    def _follow_advice(self):
+        """Do what the error of a refused start says. Otherwise follow doctor's remedy for a lost quorum."""
+        for host, (kind, *named) in self.errors.items():
+            if kind == "refused":
+                world = self.after(("stop", *named, *self.errors))
+                for other in named:
+                    world = world.after(("set_aside", other))
+                world = world.after(("start", host))
+                if not world.data[host].is_fenced:  # the archive can still fence it, with other advice
+                    return world
+        ours = [host for host in self.hosts if self._is_ours(host) or not self.data[host]]
+        if not ours:
+            return self.after(("stop", *self.hosts)).after(("lose_disk", 0))._follow_advice()
+        world = self.after(("stop", *ours))
+        first, *others = ours
+        world = world.after(("recover", first, "archive" if self.archive else "snapshot"))
+        for other in others:
+            world = world.after(("set_aside", other))
+        return world.after(("start", first))

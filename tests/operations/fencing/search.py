@@ -1,59 +1,66 @@
-"""Searches the model for broken promises: `python -m tests.operations.fencing.search --depth=4`."""
+"""Searches the model for broken promises: `python -m tests.operations.fencing.search --depth=3`."""
 
 import argparse
 import random
 import sys
 from collections import Counter
 
-from etcdpy.operations.fencing.rule import decide
-from tests.operations.fencing.model import Violation, World, rule_of_0_7_0
+from tests.operations.fencing.model import Settings, Violation, World
 
 # The exhaustive search begins after each of these, because a recovery needs an outage.
 OUTAGES = (
-    (),
     (("stop", 0, 1, 2),),
     (("stop", 0), ("write", 1), ("stop", 1, 2)),
     (("partition", 0), ("stop", 0)),
+    (("stop", 0, 1, 2), ("lose_disk", 1, 2), ("recover", 0, 0)),
     (("stop", 0, 1, 2), ("recover", 0, 0), ("start", 0), ("write", 0)),
+    (("partition", 0), ("stop", 0), ("write", 1), ("force", 0), ("write", 0), ("write", 0), ("stop", 0)),
 )
 OUTAGES_OF_FIVE = (
     (),
-    (("stop", 0, 1, 2, 3, 4), ("partition", 0, 1), *(("set_aside", host) for host in range(5))),
+    (("stop", 0, 1, 2, 3, 4), ("partition", 0, 1)),
     (("partition", 0, 1), ("stop", 0, 1), ("recover", 0, 0), ("start", 0)),
 )
 # A partition has to last for several steps, or neither side gets far.
 WEIGHTS = {
-    "write": 2,
+    "write": 3,
     "start": 4,
     "recover": 2,
     "join": 8,
     "partition": 2,
-    "heal": 0.3,
-    "heal_during_write": 0.3,
+    "heal": 0.5,
+    "lose_disk": 0.5,
+    "restore": 0.3,
+    "reuse": 0.3,
+    "force": 0.3,
 }
-# The lag of the archive, and whether members elect before they reach another cluster.
-SETTINGS = ((None, False), (0, True), (1, False))
+SETTINGS = (
+    Settings(),
+    Settings(archive_lag=0, elects_first=True, described=1),
+    Settings(archive_lag=1, restarts=True, described=0),
+)
 
 
 class Search:
     """Counts sequences of steps, and keeps those that break a promise.
 
     Attributes:
-        violations: the kind, the text and the steps of each.
-        unknowable: the sequences that fence a member which could not learn of its side's writes.
+        violations: the kind, the text, the settings and the steps of each.
+        steps: how often each kind of step was taken. A recovery counts under its kind of source.
+        endings: how often each kind of error was left after the network had healed.
     """
 
-    def __init__(self, rule=decide):
-        self.rule = rule
+    def __init__(self):
         self.sequences = 0
-        self.unknowable = 0
+        self.steps = Counter()
+        self.endings = Counter()
         self.violations = []
 
     def try_all(self, depth):
         """Try every sequence of up to `depth` steps on three hosts."""
-        for archive_lag, elects_first in SETTINGS:
+        for settings in SETTINGS:
             for outage in OUTAGES:
-                world = World(3, archive_lag, self.rule, elects_first)
+                world = World(3, settings)
                 for step in outage:
                     world = world.after(step)
                 self._descend(world, outage, depth)
@@ -62,7 +69,8 @@ class Search:
         """Try random sequences."""
         rng = random.Random(seed)
         for _ in range(count):
-            world = World(size, rng.choice([None, 0, 1]), self.rule, rng.random() < 0.5)
+            settings = Settings(*map(rng.choice, ([None, 0, 1], [False, True], [False, True], [0, 1, 100])))
+            world = World(size, settings)
             steps = rng.choice(OUTAGES_OF_FIVE if size == 5 else OUTAGES)
             for step in steps:
                 world = world.after(step)
@@ -78,12 +86,12 @@ class Search:
     def _take(self, world, steps):
         """Take the last step, and check how the sequence would end. Return None after a violation."""
         self.sequences += 1
+        self.steps[next(word for word in reversed(steps[-1]) if isinstance(word, str))] += 1
         try:
             world = world.after(steps[-1])
-            if world.recoveries:
-                self.unknowable += world.finish().unknowable > 0
+            self.endings.update(kind for kind, *_ in world.finish().errors.values())
         except Violation as violation:
-            self.violations.append((*violation.args, steps))
+            self.violations.append((*violation.args, world.settings, steps))
             return None
         return world
 
@@ -98,25 +106,22 @@ def random_step(steps, rng):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--depth", type=int, default=3, help="steps after each outage, on three hosts")
-    parser.add_argument("--random", type=int, default=1000, help="random runs on five hosts")
+    parser.add_argument("--random", type=int, default=1000, help="random runs on three hosts, and on five")
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--old-rule", action="store_true", help="use the rule of 0.7.0")
     options = parser.parse_args()
-    search = Search(rule_of_0_7_0 if options.old_rule else decide)
+    search = Search()
     search.try_all(options.depth)
     exhaustive = search.sequences
-    search.try_random(options.seed, options.random)
-    lines = [
-        f"{exhaustive} sequences on three hosts, and {search.sequences - exhaustive} on five",
-        f"{search.unknowable} fence a member that could not learn of its side's writes",
-    ]
-    for kind, count in Counter(kind for kind, _, _ in search.violations).items():
+    for size in (3, 5):
+        search.try_random(options.seed, options.random, size)
+    lines = [f"{exhaustive} short sequences, and {search.sequences - exhaustive} random ones"]
+    for kind, count in Counter(kind for kind, *_ in search.violations).items():
         found = sorted(
-            (found for found in search.violations if found[0] == kind), key=lambda found: len(found[2])
+            (found for found in search.violations if found[0] == kind), key=lambda found: len(found[3])
         )
         lines += [
             f"{count} violations of the kind {kind}:",
-            *(f"  {text}: {steps}" for _, text, steps in found[:3]),
+            *(f"  {text}: {settings} {steps}" for _, text, settings, steps in found[:3]),
         ]
     sys.stdout.write("\n".join(lines) + "\n")
     return bool(search.violations)

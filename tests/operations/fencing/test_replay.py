@@ -2,17 +2,17 @@
 
 import json
 import random
+import shutil
 import subprocess
 import sys
 
 import pytest
 
 from etcdpy.client import Client, EtcdError, prefix
-from etcdpy.operations.fencing.rule import Verdict
 from etcdpy.testing import namespaces
 from etcdpy.testing.firewall import Partition
-from tests.operations.fencing.hosts import SPLIT_BRAIN, WAITING, Site
-from tests.operations.fencing.model import ORIGINAL, World
+from tests.operations.fencing.hosts import REPORTED, Site
+from tests.operations.fencing.model import ORIGINAL, Settings, World
 from tests.operations.fencing.search import OUTAGES, random_step
 from tests.support.groups import needs
 from tests.support.waiting import eventually
@@ -25,18 +25,29 @@ pytestmark = [
 
 STEPS = 11
 ETCDPYUTL = "from etcdpy.commands.utl.script import run; run()"
-LOGGED = {Verdict.WAIT: WAITING, Verdict.SPLIT_BRAIN: SPLIT_BRAIN}
+PLAYED = (
+    "write",
+    "stop",
+    "start",
+    "partition",
+    "heal",
+    "lose_disk",
+    "recover",
+    "set_aside",
+    "go_back",
+    "join",
+)
 
 
 def outcome(world):
     """Return what the real members must show after a step."""
-    fenced = {host for host, data in world.data.items() if data and data.fence is not None}
-    return world.running, fenced, world.leaders.keys(), world.verdicts
+    fenced = {host for host, data in world.data.items() if data and data.is_fenced}
+    return world.running, fenced, world.leaders.keys(), world.contacts
 
 
 def is_playable(step):
-    """Return whether real members do a step in one way. Starts together and timed writes would race."""
-    return step[0] != "heal_during_write" and not (step[0] == "start" and len(step) > 2)
+    """Return whether real members do a step in one way. Starts together would race."""
+    return step[0] in PLAYED and not (step[0] == "start" and len(step) > 2)
 
 
 def draw_sequence(seed):
@@ -44,8 +55,8 @@ def draw_sequence(seed):
     rng = random.Random(seed)
     while True:
         steps = []
-        worlds = [World(3), World(3, elects_first=True)]
-        planned = list(OUTAGES[seed % len(OUTAGES)])
+        worlds = [World(3, Settings()), World(3, Settings(elects_first=True))]
+        planned = list(rng.choice([outage for outage in OUTAGES if all(map(is_playable, outage))]))
         has_met = False
         while outcome(worlds[0]) == outcome(worlds[1]):
             possible = list(filter(is_playable, worlds[0].possible_steps()))
@@ -55,10 +66,8 @@ def draw_sequence(seed):
                 planned = [("heal",)]
             steps.append(planned.pop(0) if planned else random_step(possible, rng))
             worlds = [world.after(steps[-1]) for world in worlds]
-            has_met |= bool(outcome(worlds[0])[1] or worlds[0].verdicts)
-        # Of two siblings with equal data that have both served, the random cluster id decides.
-        is_tied = len(worlds[0].recoveries) > 1 and any(step[0] == "heal" for step in steps)
-        if has_met and not is_tied and outcome(worlds[0]) == outcome(worlds[1]):
+            has_met |= bool(outcome(worlds[0])[1] or worlds[0].contacts)
+        if has_met and outcome(worlds[0]) == outcome(worlds[1]):
             return steps
 
 
@@ -69,7 +78,7 @@ class Player:
         self.site = site
         self._network = partition
         self.hosts = [hosts[member.name] for member in site.members]
-        self.world = World(3)
+        self.world = World(3, Settings())
         self.cluster_ids = {}
         for host in self.world.hosts:
             self.start(host)
@@ -103,12 +112,16 @@ class Player:
     def heal(self):
         self._network.heal_all()
 
+    def lose_disk(self, *hosts):
+        for host in hosts:
+            shutil.rmtree(self.site.data(self.site.members[host]), ignore_errors=True)
+
     def recover(self, host, source):
         member = self.site.members[host]
         path = self.site.directory / (source if source == "snapshot" else self.site.members[source].name)
         identity = f"--initial-cluster={member.name}={member.peer_url}"
         result = self._utl(host, path, "--in-place", identity, "--bump-revision=1000000000")
-        self.cluster_ids[self.world.now] = result["cluster_id"]
+        self.cluster_ids[self.world.data[host].cluster] = result["cluster_id"]
 
     def set_aside(self, host):
         self._utl(host, "--set-aside")
@@ -121,7 +134,7 @@ class Player:
 
     def _put(self, host):
         with self.site.connect(self.site.members[host], timeout=60) as client:
-            key = f"key/{self.world.now}"
+            key = f"key/{max(self.world.data[host].writes)}"
             eventually(lambda: client.put(key, ""), 90)
             return f"{client.get(key).header.cluster_id:x}"
 
@@ -141,20 +154,16 @@ class Player:
                 eventually(lambda member=member: not member.is_running, 60)
             if host in world.leaders:
                 self.site.ready(member)
-                keys = {b"key/%d" % entry.time for entry in world.data[host].keys}
+                keys = {b"key/%d" % write for write in world.data[host].writes}
                 eventually(lambda member=member, keys=keys: self._read_keys(member) == keys, 90)
             elif host in world.running:
                 self.site.wait_for(member, "now serving peer/client/metrics")
                 eventually(lambda member=member: not is_healthy(member), 60)
-        for (host, _), verdict in world.verdicts.items():
-            if host in world.running and verdict in LOGGED:
-                self.site.wait_for(self.site.members[host], LOGGED[verdict])
-        fenced = {host for host in world.hosts if self._is_fenced(host)}
+        for host, _ in world.contacts:
+            self.site.wait_for(self.site.members[host], REPORTED)
+        fenced = {host for host, member in enumerate(self.site.members) if self.site.is_fenced(member)}
         running = {host for host, member in enumerate(self.site.members) if member.is_running}
         assert (running, fenced) == outcome(world)[:2]
-
-    def _is_fenced(self, host):
-        return (self.site.data(self.site.members[host]) / "member/wal/fenced").exists()
 
     def _read_keys(self, member):
         with self.site.connect(member, timeout=2) as client:

@@ -1,122 +1,148 @@
-"""The rule of fencing, and the reports that it reads."""
+"""The tables of the rule, and the forms in which its facts are stored and sent."""
 
+import ast
 import json
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
-from etcdpy.operations.fencing import codec, files
-from etcdpy.operations.fencing.rule import Verdict, count_left_out, decide, witnessed_after
-from etcdpy.operations.fencing.sides import Activity, History, LogTail, Record, Side, Write
+from etcdpy.operations.fencing import codec, files, rule
+from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, UNKNOWN_WRITE, History, LogTail, Record, Report
+from etcdpy.operations.fencing.rule import Verdict
+from etcdpy.storage import wal
 
-GO_ON, WAIT, FENCE, SPLIT = Verdict.GO_ON, Verdict.WAIT, Verdict.FENCE, Verdict.SPLIT_BRAIN
-RECORD = Record(100.0, 50, frozenset({11, 12}), ("http://a",), {History(1, 5): 40}, frozenset({7}))
-EARLIER = Activity(Write(2, 60, 8, 90.0), 60)
-LATER = Activity(Write(2, 61, 9, 110.0), 61)
-OLD = Side(History(1, 5), 12, activity=EARLIER)
-NEW = Side(History(2), 21, has_served=False, record=RECORD)
-WRITTEN = replace(NEW, activity=LATER)
-SIBLING = replace(NEW, history=History(3), member_id=31)
-
-# Two members, and the verdict of each.
-CASES = {
-    "only the recovered cluster has written": (WRITTEN, replace(OLD, has_leader=True), GO_ON, FENCE),
-    "only the old cluster has written": (NEW, replace(OLD, activity=LATER), FENCE, GO_ON),
-    "both have written": (WRITTEN, replace(OLD, activity=LATER), SPLIT, SPLIT),
-    "neither, with a leader": (NEW, replace(OLD, has_leader=True), FENCE, GO_ON),
-    "neither, without a leader": (NEW, OLD, GO_ON, WAIT),
-    "a leader that has lost its data": (
-        NEW,
-        Side(History(1), 12, has_leader=True, is_empty=True),
-        GO_ON,
-        FENCE,
-    ),
-    "an empty cluster that was recovered": (
-        replace(NEW, record=replace(RECORD, revision=1)),
-        Side(History(1), 12, has_leader=True, is_empty=True),
-        FENCE,
-        GO_ON,
-    ),
-    "a write that the recovery has read": (
-        WRITTEN,
-        replace(OLD, activity=Activity(Write(2, 40, 7, 110.0))),
-        GO_ON,
-        FENCE,
-    ),
-    "going back": (WRITTEN, replace(OLD, activity=replace(EARLIER, went_back_at=101.0)), SPLIT, SPLIT),
-    "a lagging member of a side that has written": (
-        replace(WRITTEN, witnessed={History(1, 5): LATER}),
-        OLD,
-        SPLIT,
-        SPLIT,
-    ),
-    "a second recovery of a cluster that has written": (
-        replace(NEW, record=replace(RECORD, outdated_ids=frozenset({1}))),
-        replace(OLD, has_leader=True),
-        GO_ON,
-        FENCE,
-    ),
-    "a member that has joined after the sources ended": (WRITTEN, replace(OLD, member_id=13), GO_ON, FENCE),
-    "a sibling that has written": (WRITTEN, replace(SIBLING, has_served=True), GO_ON, FENCE),
-    "a sibling that has served": (replace(NEW, has_served=True), SIBLING, GO_ON, FENCE),
-    "siblings that start together": (NEW, SIBLING, FENCE, GO_ON),
-    "a sibling with more data": (replace(NEW, record=replace(RECORD, revision=51)), SIBLING, GO_ON, FENCE),
-    "siblings that have written": (WRITTEN, replace(SIBLING, activity=LATER), SPLIT, SPLIT),
-    "a copy": (replace(WRITTEN, record=None), OLD, Verdict.UNRELATED, Verdict.UNRELATED),
-    "another cluster": (WRITTEN, Side(History(9), 91), Verdict.UNRELATED, Verdict.UNRELATED),
-}
+OLD = History(1, 5)
+NEW_ID = 2
+# The recovery has read 100 entries. It names the writes among the last ten.
+READ = LogTail(OLD, 91, {92: 192, 95: 195, 100: 200}, 98, {2: 60, 3: 100}, frozenset({1, 2, 3}))
+RECORD = Record(50, frozenset({OLD}), (READ,), ("http://old:2380",), {"timeline": 50}, READ.members)
+OF_SNAPSHOT = Record(50, frozenset({UNKNOWN_HISTORY}), member_ids=READ.members)
+LEADING = Report(OLD, 2, "m2", ("http://old:2380",), revision=50, has_leader=True)
+RECOVERED = Report(History(NEW_ID, 6), 9, revision=10**9, has_leader=True, is_restored=True, record=RECORD)
+SIBLING = replace(RECOVERED, history=History(3, 7))
 
 
-@pytest.mark.parametrize("case", CASES)
-def test_each_side_gets_its_verdict_whatever_the_other_clock_shows(case):
-    first, second, *verdicts = CASES[case]
-    assert [decide(first, second), decide(second, first)] == verdicts
-    for offset in (-1e6, 1e6):
-        moved = [codec.load_side(codec.dump_side(side, 120), 120 + offset) for side in (first, second)]
-        assert [decide(*moved), decide(*reversed(moved))] == verdicts
+def tail(first_index, writes, terms, **fields):
+    return replace(READ, first_index=first_index, writes=writes, terms=terms, **fields)
 
 
-def test_a_member_that_catches_up_takes_the_time_of_its_peer():
-    late = Activity(replace(EARLIER.write, time=500.0), 60)
-    guess = Activity(Write(3, 70, 0, 500.0), 70)
-    assert late.merged(EARLIER) == EARLIER.merged(late) == EARLIER
-    assert guess.merged(replace(EARLIER, checked_index=70)).write == EARLIER.write
-    assert guess.merged(EARLIER) == guess, "the peer has not seen all entries of the snapshot"
-    assert EARLIER.merged(LATER) == LATER
+@pytest.mark.parametrize(
+    ("other", "verdict"),
+    [
+        pytest.param(LEADING, Verdict.FENCE, id="the old cluster"),
+        pytest.param(SIBLING, Verdict.FENCE, id="another recovery"),
+        pytest.param(replace(LEADING, has_leader=False), Verdict.REFUSE, id="a lone survivor"),
+        pytest.param(replace(LEADING, revision=2), Verdict.REFUSE, id="a replaced empty bootstrap"),
+        pytest.param(replace(LEADING, history=History(1, 8)), Verdict.REFUSE, id="another history"),
+        pytest.param(replace(LEADING, history=History(1)), Verdict.REFUSE, id="an unknown history"),
+        pytest.param(Report(History(1)), Verdict.REFUSE, id="etcd"),
+        pytest.param(replace(SIBLING, has_leader=False), Verdict.REFUSE, id="a starting recovery"),
+        pytest.param(replace(SIBLING, record=OF_SNAPSHOT), Verdict.REFUSE, id="a recovery of a snapshot"),
+        pytest.param(replace(LEADING, history=History(4, 5)), Verdict.GO_ON, id="the same member id"),
+        pytest.param(
+            replace(SIBLING, record=replace(RECORD, histories=frozenset({History(4, 9)}))),
+            Verdict.GO_ON,
+            id="an unrelated recovery",
+        ),
+        pytest.param(RECOVERED, Verdict.GO_ON, id="itself"),
+    ],
+)
+def test_a_recovered_member_checks_its_premise(other, verdict):
+    assert rule.check_premise(NEW_ID, RECORD, other) is verdict
 
 
-def test_a_recovered_member_forgets_a_write_that_turns_out_to_be_old():
-    late = replace(OLD, activity=Activity(replace(EARLIER.write, time=500.0), 60))
-    witness = replace(WRITTEN, witnessed=witnessed_after(WRITTEN, late))
-    assert witness.witnessed == {OLD.history: late.activity}
-    assert witnessed_after(witness, OLD) == {}
+def test_an_unknown_history_fences_no_recovered_member():
+    record = replace(RECORD, histories=frozenset({History(1)}))
+    assert rule.check_premise(NEW_ID, record, replace(LEADING, history=History(1))) is Verdict.REFUSE
+    assert rule.check_premise(NEW_ID, OF_SNAPSHOT, LEADING) is Verdict.GO_ON
 
 
-def test_the_writes_beyond_the_logs_of_the_record_are_counted():
-    tail = LogTail(OLD.history, 12, 44, {44: 7, 45: 8, 47: 9})
-    assert count_left_out(OLD, WRITTEN, lambda: tail) == 3 + 2, "7 is an uncommitted write that was read"
-    assert replace(tail, history=History(1, 6)).count_left_out(RECORD) == 43 + 2
-    with_snapshot = replace(RECORD, log_ends={**RECORD.log_ends, History(0): 1000})
-    assert tail.count_left_out(with_snapshot) == 3 + 2
-    further = replace(SIBLING, record=replace(RECORD, revision=53))
-    assert count_left_out(further, WRITTEN, lambda: tail) == 3
+def test_only_a_timeline_that_was_read_and_has_grown_counts():
+    assert rule.find_grown_timeline(RECORD, {"timeline": 51}) == "timeline"
+    assert not rule.find_grown_timeline(RECORD, {"timeline": 50, "other": 99})
+    assert not rule.find_grown_timeline(RECORD, {})
+
+
+@pytest.mark.parametrize(
+    ("own", "is_fenced", "unread"),
+    [
+        pytest.param(READ, True, 0, id="the same log"),
+        pytest.param(tail(1, {92: 192}, {3: 93}), True, 0, id="a short lag"),
+        pytest.param(tail(1, {40: 140}, {2: 45}), True, 0, id="a long lag"),
+        pytest.param(tail(101, {}, {3: 100}), True, 0, id="a snapshot of what was read"),
+        pytest.param(tail(91, READ.writes, {3: 100, 4: 110}), True, 0, id="elections since"),
+        pytest.param(tail(91, {100: 200, 101: 201, 105: 205}, {3: 105}), False, 2, id="later writes"),
+        pytest.param(tail(106, {}, {3: 105}), False, 5, id="a later snapshot"),
+        pytest.param(tail(91, {95: 195, 100: 300}, {3: 100}), False, 1, id="another write at an index"),
+        pytest.param(tail(91, {93: 300}, {3: 93}), False, 1, id="a write that the log lacks"),
+        pytest.param(tail(1, {70: 170}, {2: 70}), False, 0, id="beyond the known end of a term"),
+        pytest.param(tail(1, {40: 140}, {2: 45}, members=frozenset({2})), False, 1, id="forced"),
+        pytest.param(tail(1, {40: 140}, {2: 45}, members=frozenset()), False, 1, id="unknown members"),
+        pytest.param(tail(31, {40: 140}, {2: 45}, history=History(1, 8)), False, 31, id="another history"),
+        pytest.param(tail(1, {}, {2: 4}, history=History(1, 8)), False, 0, id="an idle empty bootstrap"),
+        pytest.param(replace(READ, history=History(1)), False, 0, id="an unknown history"),
+    ],
+)
+def test_an_old_member_is_fenced_only_if_all_its_writes_were_read(own, is_fenced, unread):
+    verdict = rule.check_old_member(own, RECOVERED, has_had_leader=False)
+    assert (verdict is Verdict.FENCE, rule.count_unread(own, RECORD.logs)) == (is_fenced, unread)
+
+
+def test_entries_that_cannot_be_judged_match_no_others():
+    unknown = tail(91, {95: UNKNOWN_WRITE}, {3: 95})
+    assert not rule.is_read(unknown, [unknown])
+
+
+def test_a_leader_spares_an_old_member_and_only_a_leader_fences_one():
+    assert rule.check_old_member(READ, RECOVERED, has_had_leader=True) is Verdict.GO_ON
+    for peer in (replace(RECOVERED, has_leader=False), replace(RECOVERED, record=None)):
+        assert rule.check_old_member(READ, peer, has_had_leader=False) is Verdict.GO_ON
+
+
+def test_member_ids_make_rivals_only_if_the_cluster_id_is_unknown():
+    unrelated = replace(LEADING, history=History(4, 5))
+    of_snapshot = replace(RECOVERED, record=OF_SNAPSHOT)
+    for first, second, are_rivals in (
+        (RECOVERED, LEADING, True),
+        (RECOVERED, SIBLING, True),
+        (of_snapshot, LEADING, True),
+        (RECOVERED, unrelated, False),
+        (of_snapshot, replace(unrelated, member_id=4), False),
+        (RECOVERED, RECOVERED, False),
+    ):
+        assert rule.are_rivals(first, second) == rule.are_rivals(second, first) == are_rivals
+
+
+def test_only_the_reports_about_contacts_read_a_clock():
+    for path in Path(rule.__file__).parent.glob("*.py"):
+        nodes = list(ast.walk(ast.parse(path.read_text())))
+        names = {node.attr for node in nodes if isinstance(node, ast.Attribute)}
+        names |= {node.name for node in nodes if isinstance(node, ast.alias)}
+        allowed = {"clock"} if path.name == "contacts.py" else set()
+        assert names & {"time", "datetime", "clock", "unix_ns", "st_mtime"} == allowed, path.name
+
+
+def test_a_report_arrives_unchanged():
+    report = replace(RECOVERED, unread=3, record=replace(RECORD, logs=(replace(READ, is_kept=True),)))
+    assert codec.load_report(codec.dump_report(report)) == report
 
 
 @pytest.mark.parametrize("wrong", [None, [], "text", {"write": 1}, float("nan"), 1e400])
 def test_a_malformed_report_raises_only_value_error(wrong):
-    fields = json.loads(codec.dump_side(WRITTEN, 0))
-    for name in ("history", "activity", "record", "member_id"):
+    fields = json.loads(codec.dump_report(RECOVERED))
+    for name in ("history", "revision", "record", "member_id"):
         body = json.dumps(fields | {name: wrong}).encode()
         if (name, wrong) != ("record", None):
             with pytest.raises(ValueError, match=r"."):
-                codec.load_side(body, 0)
+                codec.load_report(body)
 
 
-def test_a_file_counts_as_missing_if_it_is_damaged_or_of_another_cluster(tmp_path):
-    files.write_activity(tmp_path, OLD.history, replace(LATER, went_back_at=1.5))
-    files.write_activity(tmp_path, OLD.history, EARLIER)
-    assert files.read_activity(tmp_path, OLD.history) == EARLIER
-    assert files.read_activity(tmp_path, History(1, 6)) is None
-    path = tmp_path / "last-write"
-    path.write_bytes(path.read_bytes().replace(b"90.0", b"99.0"))
-    assert files.read_activity(tmp_path, OLD.history) is None
+def test_a_record_counts_as_missing_if_it_is_damaged_or_of_another_cluster(tmp_path):
+    notes = files.Notes(RECORD, {"member.before-1": 7})
+    files.write_notes(wal.RealFiles(), tmp_path, NEW_ID, notes)
+    assert files.read_notes(tmp_path, NEW_ID) == notes
+    assert files.read_notes(tmp_path, 3) is None
+    path = tmp_path / "recovery"
+    path.write_bytes(path.read_bytes().replace(b"192", b"193"))
+    assert files.read_notes(tmp_path, NEW_ID) is None

@@ -7,6 +7,7 @@ Invariants:
 
 - No source is changed. `--in-place` moves the old data aside, and deletes nothing.
 - The result has every acknowledged write that any source has. If that cannot be proved, nothing is built.
+- Data that is listed, exchanged or set aside is named in the report if the result lacks any of its writes.
 - The new revision is far above that of every source, and of the data that it replaces.
 
 Read `decision` first, then `recovery`.

@@ -12,7 +12,7 @@ from etcdpy.commands.utl.backup.flags import read_moment, read_timeline_id
 from etcdpy.commands.utl.backup.outcome import REVISION_MARGIN, describe_replay
 from etcdpy.commands.utl.backup.restore import backup_notes
 from etcdpy.commands.utl.new_member import data_of
-from etcdpy.commands.utl.recover.decision import covers
+from etcdpy.commands.utl.recover.decision import are_related, covers
 from etcdpy.commands.utl.recover.facts import Facts, Fingerprint, Kind
 from etcdpy.commands.utl.recover.losses import describe_losses, describe_unknown
 from etcdpy.commands.utl.recover.old_members import OldMembers
@@ -22,10 +22,10 @@ from etcdpy.foundation.escaping import printable
 from etcdpy.operations.backup.errors import BackupError, DamagedError, NotRestorableError, WrongKeyError
 from etcdpy.operations.backup.moments import Moment, choose_files
 from etcdpy.operations.backup.replay import Replay, replayed
-from etcdpy.operations.fencing.sides import History
+from etcdpy.operations.fencing.records import History
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Collection, Iterator, Mapping, Sequence
     from pathlib import Path
 
     from etcdpy.commands.commandline.parser import Options
@@ -50,15 +50,17 @@ class ArchiveSource(Source):
         options: Options,
         directories: Sequence[MemberSource],
         replaced: MemberSource | None,
+        rejected: Collection[int],
         scratch_dir: Path | None,
     ) -> None:
         super().__init__(options)
         self._moment = read_moment(options)
         self._catalog = catalog
+        directories = [source for source in directories if source.facts.cluster_id not in rejected]
         self._directories = directories
         self._notes: list[Row] = []
         self._final_members: ClusterState | None = None
-        self.choice = TimelineChoice(self._catalog, self._moment, directories, scratch_dir)
+        self.choice = TimelineChoice(self._catalog, self._moment, directories, rejected, scratch_dir)
         # Beside another choice, the archive only gives revisions and members. It needs no base and no key.
         may_be_chosen = options.text("choose") in ("", name)
         timelines = self._catalog.timelines
@@ -95,11 +97,28 @@ class ArchiveSource(Source):
     def timelines(self) -> Sequence[TimelineCatalog]:
         return self._catalog.timelines
 
-    def later_log_ends(self) -> Iterator[tuple[History, int]]:
-        """Yield the last index of each timeline after this one. The recovery ends their clusters too."""
-        for timeline in self.timelines[self.timelines.index(self._timeline) + 1 :]:
-            if (end := timeline.newest()) is not None:
-                yield History(timeline.timeline.cluster_id), end.index
+    def later_histories(self) -> list[History]:
+        """Return those of the timelines after this one. The recovery ends their clusters too."""
+        later = self.timelines[self.timelines.index(self._timeline) + 1 :]
+        starts = [timeline.timeline for timeline in later if not timeline.is_empty]
+        return [History(start.cluster_id, start.history_id) for start in starts]
+
+    def identified(self, directories: Sequence[Facts]) -> Facts:
+        """Return the facts with the history id and the last members, as far as they are known.
+
+        The choice does without both. It trusts the terms of logs with one history id, and a forced timeline
+        has the same terms for other entries.
+        """
+        facts = self.facts
+        related = (
+            log.history_id
+            for log in directories
+            if log.history_id and log.cluster_id == facts.cluster_id and are_related(log, facts)
+        )
+        members = frozenset(() if self._final_members is None else self._final_members.members)
+        return replace(
+            facts, history_id=self._timeline.timeline.history_id or next(related, 0), members=members
+        )
 
     def describe_losses(self, timeline_id: str, sources: Sequence[Facts]) -> list[str]:
         """Return what the choice of one timeline gives up. Only this source's timeline was compared."""

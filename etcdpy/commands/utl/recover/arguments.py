@@ -10,7 +10,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CommandError
-from etcdpy.commands.utl.data_directory import MEMBER_DIRECTORY, MemberLayout, has_member_data, resolve_layout
+from etcdpy.commands.utl.data_directory import (
+    MEMBER_DIRECTORY,
+    VOLUME_NAMES,
+    MemberLayout,
+    has_member_data,
+    resolve_layout,
+)
 from etcdpy.commands.utl.database import require_exists
 from etcdpy.commands.utl.recover.exchange import earlier_copies, find_own_data
 from etcdpy.commands.utl.recover.replaced import Replaced, is_same_place
@@ -74,7 +80,25 @@ def find_other_members(target: Layout, options: Options) -> list[Layout]:
     for name in paths:
         require_exists(Path(name).absolute().parent)
     layouts = {Path(name).resolve(): resolve_layout(name, "") for name in paths}
-    return [layout for layout in layouts.values() if not is_same_place(layout, target)]
+    others = [layout for layout in layouts.values() if not is_same_place(layout, target)]
+    for layout in others:
+        check_is_data_directory(layout, options)
+    return others
+
+
+def check_is_data_directory(layout: Layout, options: Options) -> None:
+    """Raise CommandError for a path that is probably mistyped. The member's real data would stay in use.
+
+    Released scripts also name the directories of lost volumes. They have their paths from the deployment.
+    """
+    path = layout.data_dir
+    is_scripted = options.text("resume-command") or os.environ.get("ETCD_DATA_DIR") == str(path)
+    if options.is_set("new-disk") or is_scripted or is_set_aside(layout) or earlier_copies(layout):
+        return
+    names = {entry.name for entry in path.iterdir()} - set(VOLUME_NAMES) if path.is_dir() else None
+    if names is None or (names and MEMBER_DIRECTORY not in names and not wal.exists(layout.wal_dir)):
+        problem = "does not exist" if names is None else "is not a member's data directory"
+        raise _bad(f"{path} {problem}. Check the path. If the member has lost its data, add --new-disk")
 
 
 def check_no_earlier_run(names: Sequence[str], options: Options) -> None:
@@ -181,6 +205,8 @@ def read_cluster(
 
 def choice_command(options: Options, *flags: str) -> str:
     """Return the command with more flags. It keeps all sources, so its revision exceeds theirs."""
+    if options.text("script"):
+        return f"{options.text('resume-command') or options.text('script')} {shlex.join(flags)}"
     words = [word for word in options.argv if word.partition("=")[0] != "--dry-run"]
     end = words.index("--") if "--" in words else len(words)
     target = [] if options.text("data-dir") else ["--data-dir=recovered.etcd"]

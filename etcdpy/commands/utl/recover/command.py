@@ -47,7 +47,9 @@ def recover(words: Sequence[str], options: Options) -> None:
     arguments.check_flags(names, options)
     layout = resolve_layout(options.text("data-dir"), options.text("wal-dir"))
     report = Report(
-        is_json=options.text("write-out") == "json", has_script=bool(options.text("resume-command"))
+        is_json=options.text("write-out") == "json",
+        has_script=bool(options.text("resume-command")),
+        script=options.text("script"),
     )
     if options.is_set("dry-run"):
         _preview(names, layout, options, report)
@@ -63,6 +65,7 @@ def _preview(names: Sequence[str], layout: Layout, options: Options, report: Rep
         members = {name: source.holdings for name, source in described.items()}
         report.end_planned(plan_going_back(members, options.text("go-back")))
     elif not names:
+        arguments.check_is_data_directory(layout, options)
         with errors_of(options.text("data-dir")):
             report.end_described(layout, *describe_member(layout, options))
     else:
@@ -95,6 +98,8 @@ def _change_in_place(names: Sequence[str], layout: Layout, options: Options, rep
             text = f"recover requires sources, and {layout.data_dir} has no interrupted recovery to finish"
             raise CommandError(text, EXIT_BAD_ARGUMENTS)
         _find_directories(arguments.without_empty(names), layout, options)
+        if options.is_set("set-aside"):
+            arguments.check_is_data_directory(layout, options)
     command = hashlib.sha256(json.dumps(options.argv).encode()).hexdigest()
     try:
         with stopped_members(layouts, options, command) as members:
@@ -134,7 +139,7 @@ def _go_back(members: Sequence[StoppedMember], target: str, report: Report) -> N
     plan = plan_going_back({member.name: member.read_holdings() for member in members}, target)
     for member in members:
         if member.name in plan.set_aside:
-            member.set_aside()
+            report.show_displaced(member.name, member.set_aside().facts)
     for member in members:
         if member.name in plan.go_back:
             member.go_back(plan.go_back[member.name])

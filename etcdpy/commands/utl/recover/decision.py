@@ -15,12 +15,13 @@ from itertools import permutations
 from typing import TYPE_CHECKING
 
 from etcdpy.commands.utl.recover.facts import Kind
+from etcdpy.operations.fencing.rule import is_read
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from etcdpy.commands.utl.recover.facts import Facts, Fingerprint
-    from etcdpy.operations.fencing.sides import Record
+    from etcdpy.operations.fencing.records import Record
 
 
 class Code(StrEnum):
@@ -38,6 +39,7 @@ class Code(StrEnum):
     OTHER_WRITES = "other-writes"
     SNAPSHOT = "snapshot"
     TIMELINE = "timeline"
+    REJECTED = "rejected"
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,11 +121,10 @@ def are_related(own: Facts, other: Facts) -> bool:
 
 
 def is_superseded(old: Facts, recovered: Facts, record: Record) -> bool:
-    """Return whether a recovery has taken all that a source has, so that its result is the better source."""
-    is_read = old.cluster_id in record.cluster_ids and not (
-        old.is_end_unknown or old.tail.count_left_out(record)
-    )
-    return is_read and not recovered.damage and old.revision is not None and old.revision <= record.revision
+    """Return whether a recovery has kept all that a source has, so that its result is the better source."""
+    kept = [log for log in record.logs if log.is_kept and log.history.cluster_id == old.cluster_id]
+    is_known = not old.is_end_unknown and old.revision is not None and old.revision <= record.revision
+    return bool(kept) and is_known and is_read(old.tail, kept) and not recovered.damage
 
 
 def belong_together(own: Facts, other: Facts) -> bool:

@@ -29,7 +29,8 @@ if TYPE_CHECKING:
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.utl.recover.directory import DirectorySource
 
-FORMAT: Final = 1
+# 0.8.0 has written format 1, which differs only in the record of a recovery.
+FORMAT: Final = 2
 _SETS: Final = ("members", "continued_by")
 
 
@@ -86,7 +87,7 @@ class DescriptionSource(MemberSource):
         self.copies = {
             copy: _decode_data(data, f"{copy} of {name}") for copy, data in content["copies"].items()
         }
-        self.data = None if content["data"] is None else _decode_data(content["data"], name)
+        self.data = None if content["data"] is None else _decode_data(content["data"], name, self.in_use)
         data = self.data or OldData(Facts(name, Kind.DIRECTORY, 1, is_unused=True), OldMembers())
         self._old_members = data.members
         self.record = data.record
@@ -181,18 +182,18 @@ def _encode_data(data: OldData, *, has_entries: bool) -> dict[str, Any]:
         "facts": encoded | {"entries": entries},
         "member_ids": sorted(data.members.ids),
         "peer_urls": list(data.members.peer_urls.items()),
-        "record": None if data.record is None else codec.encode_record(data.record, 0),
+        "record": None if data.record is None else codec.encode(data.record),
         "has_written": data.has_written,
     }
 
 
-def _decode_data(content: Mapping[str, Any], name: str) -> OldData:
+def _decode_data(content: Mapping[str, Any], name: str, in_use: bool = False) -> OldData:
     values: dict[str, Any] = {field.name: content["facts"][field.name] for field in fields(Facts)}
     values |= {field: frozenset(values[field]) for field in _SETS}
     entries = {index: Fingerprint(*entry) for index, *entry in values["entries"]}
     facts = replace(Facts(**values), name=name, kind=Kind.DIRECTORY, entries=entries)
     peer_urls = {member_id: tuple(urls) for member_id, urls in content["peer_urls"]}
-    record = None if content["record"] is None else codec.decode_record(content["record"], 0)
+    record = None if content["record"] is None else codec.decode_record(content["record"])
     return OldData(
-        facts, OldMembers(set(content["member_ids"]), peer_urls), None, record, content["has_written"]
+        facts, OldMembers(set(content["member_ids"]), peer_urls), None, record, content["has_written"], in_use
     )

@@ -43,9 +43,10 @@ from etcdpy.state.cluster.ids import format_id
 from etcdpy.state.cluster.member import MemberRecord, decode_member
 from etcdpy.state.mvcc import CorruptStore
 from etcdpy.state.mvcc.compaction import SCHEDULED
+from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES
 from etcdpy.state.mvcc.records import main_of
 from etcdpy.storage import wal
-from etcdpy.storage.backend import NAMES, BackendCorrupt, Bucket
+from etcdpy.storage.backend import NAMES, BackendCorrupt, BackendError, Bucket
 from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, TAILS_NAME, TERM
 from etcdpy.storage.backend.file_check import BadPages
 from etcdpy.storage.backend.read_only import open_tables
@@ -89,7 +90,7 @@ class DirectorySource(MemberSource):
     def __init__(self, name: str, layout: Layout, options: Options, stack: ExitStack) -> None:
         super().__init__(options)
         self.layout = layout
-        self.in_use = ".before" not in layout.data_dir.name
+        self.in_use = not is_copy(layout)
         self._stack = stack
         self._needs_salvage = True  # until it is verified
         self._database = layout.backend
@@ -289,6 +290,22 @@ class DirectorySource(MemberSource):
         return kept | {head.applied: Fingerprint(head.term)}
 
 
+def is_copy(layout: Layout) -> bool:
+    """Return whether this is data that a recovery has set aside."""
+    return ".before" in layout.data_dir.name
+
+
+def count_keys(database: Path) -> int | None:
+    """Return the number of keys in a stopped member's database, or None if it cannot be read."""
+    names = [TAILS_NAME, NAMES[Bucket.INDEX]]
+    with suppress(OSError, BackendError, *_DATABASE_DAMAGE), database.open("rb") as file:
+        with TableCheck(file.fileno(), lambda _size: None) as check:
+            _check_tables(check, names)
+        with open_tables(database, file.fileno(), names, _refuse) as view:
+            return sum(len(entry) != TOMBSTONE_BYTES for _, entry in view.items(Bucket.INDEX))
+    return None
+
+
 def _may_hide_force(tail: member_log.Tail, head: _Head) -> bool:
     """Return whether the lost end of a log may have removed members, as `--force-new-cluster` does.
 
@@ -314,19 +331,12 @@ def _without_advice(error: Exception) -> str:
 
 def _read_intact_head(path: Path) -> _Head:
     """Read the head of a database, after checking the pages that this needs."""
-
-    def refuse(reason: str) -> None:
-        raise BadPages(reason)
-
     with path.open("rb") as file:
         with TableCheck(file.fileno(), lambda _size: None) as check:
             names = [TAILS_NAME, NAMES[Bucket.META], NAMES[Bucket.KEY]]
             names += check.tables.keys() & {NAMES[bucket] for bucket in (Bucket.SUMS, *_SMALL_BUCKETS)}
-            for name in names:
-                if name not in check.tables:
-                    refuse(f"table {name.decode()} is missing")
-                check.check_table(name)
-        with open_tables(path, file.fileno(), names, refuse) as view:
+            _check_tables(check, names)
+        with open_tables(path, file.fileno(), names, _refuse) as view:
             meta = dict(view.items(Bucket.META))
             last = view.last(Bucket.KEY)
             return _Head(
@@ -336,6 +346,17 @@ def _read_intact_head(path: Path) -> _Head:
                 view.get(Bucket.IDENTITY, IDENTITY_KEY) if NAMES[Bucket.IDENTITY] in names else None,
                 {bucket: list(view.items(bucket)) for bucket in _SMALL_BUCKETS if NAMES[bucket] in names},
             )
+
+
+def _check_tables(check: TableCheck, names: Sequence[bytes]) -> None:
+    for name in names:
+        if name not in check.tables:
+            _refuse(f"table {name.decode()} is missing")
+        check.check_table(name)
+
+
+def _refuse(reason: str) -> None:
+    raise BadPages(reason)
 
 
 def _read_history_id(layout: Layout, snapshot_index: int) -> int:

@@ -43,10 +43,15 @@ from etcdpy.commands.utl.lock import lock_for_reading
 from etcdpy.commands.utl.ownership import hand_over, hand_over_tree
 from etcdpy.foundation.fsync import sync_path
 from etcdpy.foundation.interruption import DeferredSignals
-from etcdpy.operations.fencing.files import SET_ASIDE_NAME, WENT_BACK_NAME, read_kept_name
+from etcdpy.operations.fencing.files import SET_ASIDE_NAME, read_kept_name
 from etcdpy.server.startup import crash_note
 from etcdpy.server.startup.bootstrap import STAGING_NAME, Layout, make_directories
-from etcdpy.server.startup.unfinished_recovery import JOURNAL_NAME, RESUME_NAME, in_place_command
+from etcdpy.server.startup.unfinished_recovery import (
+    JOURNAL_NAME,
+    RESUME_NAME,
+    in_place_command,
+    read_resume_command,
+)
 from etcdpy.storage import wal
 
 if TYPE_CHECKING:
@@ -54,7 +59,7 @@ if TYPE_CHECKING:
 
 KEPT_PREFIX: Final = "member.before"
 _STAGED: Final = f"{STAGING_NAME}/{MEMBER_DIRECTORY}"
-_MARK_NAMES: Final = (SET_ASIDE_NAME, WENT_BACK_NAME, RESUME_NAME)
+_MARK_NAMES: Final = (SET_ASIDE_NAME, RESUME_NAME)
 _KEPT_NAME: Final = re.compile(r"member\.before[^/]*|\.\./[^/]+\.before-[^/]+/member")
 
 
@@ -257,7 +262,7 @@ class Exchange:
         except OSError as error:
             raise CommandError(
                 f"cannot exchange the data ({error}). Nothing is lost. Remove the cause, and then run: "
-                f"{in_place_command(self._layout)}"
+                f"{read_resume_command(self._layout) or in_place_command(self._layout)}"
             ) from error
         self._remove_empty(journal.incoming)
 

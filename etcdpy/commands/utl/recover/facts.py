@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.operations.backup.archiver.entries import has_no_effect, is_login
 from etcdpy.operations.backup.format import Anchor
-from etcdpy.operations.fencing.last_write import write_id
-from etcdpy.operations.fencing.sides import DESCRIBED_ENTRIES_MAX, History, LogTail
+from etcdpy.operations.fencing.records import DESCRIBED_ENTRIES_MAX, History, LogTail
+from etcdpy.operations.fencing.writes import write_id
 from etcdpy.raft import codec as raft_codec
 from etcdpy.server.apply.requests import kind_of
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
@@ -46,7 +46,7 @@ class Fingerprint(NamedTuple):
         is_request: whether it has a unique id.
         is_write: whether it may change what a recovery keeps.
         is_forced: whether `--force-new-cluster` has appended it.
-        write_id: its request id if fencing counts it as a write, or 0.
+        write_id: see `fencing.writes`.
     """
 
     term: int
@@ -147,7 +147,9 @@ class Facts:
         indexes = range(self.last_index, self.last_index - DESCRIBED_ENTRIES_MAX, -1)
         known = list(takewhile(lambda index: index in self.entries and self.entries[index].content, indexes))
         writes = {index: self.entries[index].write_id for index in known if self.entries[index].write_id}
-        return LogTail(self.history, self.member_id, self.last_index + 1 - len(known), writes)
+        terms = {self.entries[index].term: index for index in sorted(self.entries)}
+        first_index = self.last_index + 1 - len(known)
+        return LogTail(self.history, first_index, writes, self.committed, terms, self.members)
 
     @property
     def windows(self) -> list[range]:

@@ -1,16 +1,71 @@
-"""Describes the writes that are lost if a given source is chosen. All functions are pure."""
+"""Counts and describes the writes that are lost if a given source is chosen. All functions are pure."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
-from etcdpy.commands.utl.recover.decision import belong_together, covers, shared_index
+from etcdpy.commands.utl.recover.decision import Code, belong_together, covers, is_superseded, shared_index
 from etcdpy.commands.utl.recover.facts import Kind
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Collection, Sequence
 
+    from etcdpy.commands.utl.recover.decision import Decision
     from etcdpy.commands.utl.recover.facts import Facts
+    from etcdpy.operations.fencing.records import Record
+
+
+class Result(NamedTuple):
+    """What a recovery builds.
+
+    Attributes:
+        record: that of the chosen source, if an earlier recovery has built it.
+        listed: the names of the sources.
+        has_moment: whether it ends before the end of the chosen archive.
+    """
+
+    chosen: Facts
+    record: Record | None
+    decision: Decision
+    listed: Collection[str]
+    has_moment: bool
+
+
+def count_left_out(result: Result, other: Facts) -> int | None:
+    """Return at most how many writes of some data the result lacks, or None if that is unknown."""
+    chosen, record, decision, listed, has_moment = result
+    if not other.has_data:
+        return 0
+    # A salvage or an earlier moment lacks writes although its log has their entries.
+    if has_moment or (chosen.damage and decision.base is None):
+        return None
+    is_covered = other.name == chosen.name or (other.name in listed and decision.code is not Code.REQUESTED)
+    if is_covered or (record is not None and is_superseded(other, chosen, record)):
+        return 0
+    return _count_missing(chosen, other)
+
+
+def _count_missing(chosen: Facts, other: Facts) -> int | None:
+    is_ahead = other.revision is not None and other.revision > chosen.revision_max
+    if other.kind is Kind.SNAPSHOT:
+        return None if is_ahead else 0
+    if not other.entries or other.is_end_unknown or other.has_disagreement or chosen.has_disagreement:
+        return None
+    if not belong_together(chosen, other):
+        writes = other.writes_after(0)
+        # More revisions than entries come from a restore, whose writes the log does not show.
+        return writes if other.revision is not None and other.revision_max <= writes + 1 else None
+    if covers(chosen, other):
+        return None if is_ahead else 0
+    index = 0 if chosen.kind is Kind.SNAPSHOT else shared_index(chosen, other)
+    return (other.writes_after(index) or None) if index else None
+
+
+def describe_left_out(chosen: Facts, other: Facts, writes: int | None) -> str:
+    """Return the warning about data whose writes the result lacks."""
+    verb = "is" if other.revision is not None and other.revision > chosen.revision_max else "may be"
+    number = "their number is unknown" if writes is None else f"up to {writes}"
+    return f"{other.name} {verb} ahead of the choice. The writes that only it has are left out ({number})"
 
 
 def describe_losses(chosen: Facts, sources: Sequence[Facts]) -> list[str]:

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, NamedTuple
 
 from etcdpy.commands.utl.data_directory import future_owner
 from etcdpy.commands.utl.ownership import hand_over
+from etcdpy.commands.utl.recover.directory import count_keys
 from etcdpy.commands.utl.recover.exchange import Exchange, locked_exchange
 from etcdpy.commands.utl.recover.old_members import check_stopped, find_listening
 from etcdpy.commands.utl.recover.replaced import read_copies, read_current
 from etcdpy.commands.utl.recover.way_back import Holdings, find_copy, is_in_place
 from etcdpy.operations.fencing import files
-from etcdpy.operations.fencing.sides import History, LogTail
-from etcdpy.server.runtime import NS_PER_S
+from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, LogTail
 from etcdpy.server.startup.fence import FENCED_NAME
 from etcdpy.server.startup.unfinished_recovery import RESUME_NAME, unfinished_recovery
 from etcdpy.storage import wal
@@ -35,11 +34,15 @@ class Moved(NamedTuple):
         facts: of the data that was set aside or put back. None if the member had no data.
         kept: where the member's previous data is now. Empty if nothing was moved.
         listening: the peer URLs at which the cluster that has fenced the member may still run.
+        displaced: of the data that going back has set aside.
+        keys: the number of keys in the database that was set aside. None if it cannot be read.
     """
 
     facts: Facts | None
     kept: Sequence[Path]
     listening: str = ""
+    displaced: Facts | None = None
+    keys: int | None = None
 
 
 class StoppedMember:
@@ -67,13 +70,14 @@ class StoppedMember:
     def set_aside(self) -> Moved:
         """Keep the member's data as a copy, and forbid it to bootstrap."""
         current = read_current(self.layout, self._options)
+        keys = count_keys(self.layout.backend)
         kept_name = self.exchange.new_kept_name()
         if current is not None or not files.is_set_aside(self.layout):
             # The mark comes first, so that no crash leaves an empty member without it.
-            tail = LogTail(History(0), 0) if current is None else current.facts.tail
+            tail = LogTail(UNKNOWN_HISTORY) if current is None else current.facts.tail
             self._hand_over(files.write_set_aside(self.layout, tail, kept_name))
         self.exchange.set_aside(kept_name, self._command)
-        return Moved(None if current is None else current.facts, self._places_of(kept_name))
+        return Moved(None if current is None else current.facts, self._places_of(kept_name), keys=keys)
 
     def go_back(self, target: str) -> Moved:
         """Put back the copy that has a name or a cluster id, and remove its fence."""
@@ -82,19 +86,19 @@ class StoppedMember:
         checks = not self._options.is_set("skip-peer-check")
         if current is not None and is_in_place(holdings, target):
             is_fenced = (self.layout.wal_dir / FENCED_NAME).exists()
-            self._revive(self.layout.wal_dir, current.facts)
+            wal.remove_file(wal.RealFiles(), self.layout.wal_dir / FENCED_NAME)
             return Moved(
                 current.facts, [], find_listening(current.members.urls) if is_fenced and checks else ""
             )
         if current is not None and checks:
             check_stopped(current.members.urls)  # they would lose their quorum, or become a second cluster
         name = find_copy(self.name, holdings, target)
-        facts = holdings.copies[name].facts
-        self._revive(self.exchange.log_of(name), facts)
+        wal.remove_file(wal.RealFiles(), self.exchange.log_of(name) / FENCED_NAME)
         kept_name = self.exchange.new_kept_name()
         self.exchange.go_back(name, kept_name, self._command)
         files.remove_set_aside(wal.RealFiles(), self.layout)
-        return Moved(facts, self._places_of(kept_name))
+        displaced = None if current is None else current.facts
+        return Moved(holdings.copies[name].facts, self._places_of(kept_name), displaced=displaced)
 
     def note_resume_command(self, command: str) -> None:
         """Store what the member names if it cannot start, or remove that for an empty text."""
@@ -104,11 +108,6 @@ class StoppedMember:
             self._hand_over(path)
         else:
             wal.remove_file(wal.RealFiles(), path)
-
-    def _revive(self, wal_dir: Path, facts: Facts) -> None:
-        """Remove a fence. Going back counts as a write, so that a leftover member sets no new one."""
-        self._hand_over(files.write_went_back(self.layout, facts.cluster_id, time.time_ns() / NS_PER_S))
-        wal.remove_file(wal.RealFiles(), wal_dir / FENCED_NAME)
 
     def _places_of(self, kept_name: str) -> list[Path]:
         return self.exchange.places_of(kept_name) if kept_name else []

@@ -1,7 +1,6 @@
 """The members of the clusters that `--in-place` ends.
 
-They may be fenced when they reach a new member. That comes too late for members that are running during the
-recovery, because the result would lack their next writes.
+Nothing stops a member that is running during the recovery, and the result would lack its next writes.
 """
 
 from __future__ import annotations

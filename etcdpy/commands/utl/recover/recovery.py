@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sqlite3
 import sys
-import time
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -23,7 +22,6 @@ from etcdpy.commands.utl.recover.decision import (
     Code,
     Decision,
     are_related,
-    covers,
     decide,
     is_superseded,
     last_shared_request,
@@ -32,13 +30,14 @@ from etcdpy.commands.utl.recover.describing import describe_source
 from etcdpy.commands.utl.recover.description import DescriptionSource, is_description
 from etcdpy.commands.utl.recover.directory import DirectorySource
 from etcdpy.commands.utl.recover.exchange import find_own_data
-from etcdpy.commands.utl.recover.facts import Facts, Kind
-from etcdpy.commands.utl.recover.losses import describe_losses
+from etcdpy.commands.utl.recover.losses import Result, count_left_out, describe_left_out, describe_losses
 from etcdpy.commands.utl.recover.old_members import check_stopped
-from etcdpy.commands.utl.recover.replaced import OldData, Replaced, read_copy
+from etcdpy.commands.utl.recover.replaced import OldData, Replaced, read_copy, summarize
 from etcdpy.commands.utl.recover.report import Choice, NewMember, Report
 from etcdpy.commands.utl.recover.scope import Scope
 from etcdpy.commands.utl.recover.snapshot import SnapshotSource
+from etcdpy.commands.utl.recover.source import MemberSource
+from etcdpy.commands.utl.recover.way_back import find_rejected
 from etcdpy.commands.utl.salvage.accounts import with_root_password
 from etcdpy.commands.utl.salvage.command import check_source, read_root_password
 from etcdpy.commands.utl.verify import is_bbolt
@@ -47,7 +46,6 @@ from etcdpy.operations.backup.errors import BackupError, DamagedError, NotRestor
 from etcdpy.operations.fencing.files import Notes, write_notes
 from etcdpy.server.base.errors import UnreadableEntry
 from etcdpy.server.report.backup_settings import ORIGIN_KEY, Origin
-from etcdpy.server.runtime import NS_PER_S
 from etcdpy.state.auth.store import ENABLED_KEY
 from etcdpy.state.mvcc import CorruptStore
 from etcdpy.storage import bolt, wal
@@ -58,7 +56,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
     from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.utl.recover.source import Loaded, MemberSource, Source
+    from etcdpy.commands.utl.recover.facts import Facts
+    from etcdpy.commands.utl.recover.source import Loaded, Source
     from etcdpy.server.startup.bootstrap import Layout
 
 
@@ -75,7 +74,7 @@ class Recovery:
         self._archives: list[ArchiveSource] = []
         self._snapshots: list[SnapshotSource] = []
         self._replaced: Replaced | None = None
-        self._began_at = time.time_ns() / NS_PER_S
+        self._rejected: set[int] = set()
 
     @contextmanager
     def opened(
@@ -85,6 +84,7 @@ class Recovery:
         try:
             with ExitStack() as stack:
                 self._open_members(names, directories, stack)
+                self._rejected = self._find_rejected()
                 opened = {source.facts.name: source for source in self._members_data}
                 self._sources = {
                     name: source
@@ -101,13 +101,13 @@ class Recovery:
 
     def preview(self) -> None:
         """Report the choice and what it leaves out. Raises CommandError if there is none."""
-        source, _ = self._choose()
+        source, decision = self._choose()
         self._check_unknown_revisions(source.facts)
         if isinstance(source, ArchiveSource):
             with errors_of(source.facts.name):
                 source.check_moment()
         self._find_scope(None)
-        self._report.warnings += self._omissions(source.facts)
+        self._report_omissions(source, decision)
         if isinstance(source, DescriptionSource) and source.data is not None:
             self._report.show_other_member(source.member_name or f"{source.facts.member_id:x}")
 
@@ -125,17 +125,18 @@ class Recovery:
         root_hash = read_root_password(options.text("root-password-file"))
         try:
             with ExitStack() as stack:
-                source, loaded = self._load(staging.data_dir, stack)
+                source, decision, loaded = self._load(staging.data_dir, stack)
                 # The changes of a salvage have taken revisions, which can be more than a small bump.
                 revision = max(self._new_revision(source, loaded.revision), loaded.data.last_record + 1)
                 data = loaded.data if root_hash is None else with_root_password(loaded.data, root_hash)
                 data = self._with_parent_timeline(data, source)
                 has_auth = self._check_auth(data)
                 scope = self._find_scope(staging.data_dir)
+                left_out = self._report_omissions(source, decision)
                 removed = frozenset() if scope is None else scope.member_ids
                 with errors_of(source.facts.name):
                     write_new_member(data, staging, cluster, revision, removed)
-                if scope is not None and (record := scope.record(source.facts, self._began_at)) is not None:
+                if scope is not None and (record := scope.record(source.facts, left_out)) is not None:
                     write_notes(wal.RealFiles(), staging.wal_dir, cluster.id, Notes(record))
                 loaded.describe(details, revision)
         except BackendError as error:
@@ -144,7 +145,6 @@ class Recovery:
             ) from error
         self._check_stopped()  # a member may have started meanwhile
         details.seek(0)
-        self._report.warnings += self._omissions(source.facts)
         records = [old.member for old in self._old_data() if old.member is not None]
         records += [member for directory in self._directories for member in directory.members]
         urls = [url for member in records if member.name == cluster.local.name for url in member.client_urls]
@@ -212,7 +212,9 @@ class Recovery:
                 return None
             replaced = self._replaced_source
             self._archives.append(
-                ArchiveSource(name, catalog, options, self._members_data, replaced, scratch_dir)
+                ArchiveSource(
+                    name, catalog, options, self._members_data, replaced, self._rejected, scratch_dir
+                )
             )
             return self._archives[-1]
 
@@ -226,7 +228,7 @@ class Recovery:
             )
         return has_auth
 
-    def _load(self, scratch_dir: Path, stack: ExitStack) -> tuple[Source, Loaded]:
+    def _load(self, scratch_dir: Path, stack: ExitStack) -> tuple[Source, Decision, Loaded]:
         """Load the best data. Only loading reads all files of an archive, so it can change the choice."""
         while True:
             source, decision = self._choose()
@@ -235,9 +237,9 @@ class Recovery:
             with errors_of(base.facts.name):
                 try:
                     if base is source:
-                        return source, stack.enter_context(source.load(scratch_dir))
+                        return source, decision, stack.enter_context(source.load(scratch_dir))
                     loading = continued(base, source, scratch_dir, decision.shared_index)
-                    return source, stack.enter_context(loading)
+                    return source, decision, stack.enter_context(loading)
                 except NotRestorableError as error:
                     if decision.code is not Code.NEWEST:
                         raise
@@ -307,6 +309,10 @@ class Recovery:
     def _old_data(self) -> list[OldData]:
         return [] if self._replaced is None else [*self._replaced.all, *self._replaced.others]
 
+    def _find_rejected(self) -> set[int]:
+        described = filter(None, (source.data for source in self._descriptions))
+        return find_rejected([*self._old_data(), *map(summarize, self._directories), *described])
+
     def _read_overlaps(self) -> None:
         """Add to each source's facts its entries near the ends of all logs."""
         sources = [*self._sources.values(), *self._unlisted]
@@ -325,6 +331,25 @@ class Recovery:
                 snapshot.facts = replace(snapshot.facts, continued_by=names)
 
     def _decide(self) -> Decision:
+        """Choose, but leave it to the operator to return to a cluster that `--go-back` has set aside."""
+        decision = self._decide_by_writes()
+        requested = self._options.text("choose")
+        if decision.chosen is not None:
+            if requested or self._sources[decision.chosen].facts.cluster_id not in self._rejected:
+                return decision
+            reason = f"{decision.chosen} has the newest data, but of a cluster that --go-back has set aside"
+            decision = Decision(Code.REJECTED, reason)
+        offered = [facts for facts in self._facts() if requested in ("", facts.name)]
+        wanted = [facts for facts in offered if facts.cluster_id not in self._rejected]
+        if not (self._rejected and wanted):
+            return decision
+        best = decide(wanted)
+        source = self._sources.get(best.chosen or "")
+        if isinstance(source, ArchiveSource) and source.choice.doubt:
+            return replace(decision, recommended=f"{best.chosen} --timeline={source.facts.timeline}")
+        return replace(decision, recommended=None if best.base else best.chosen)
+
+    def _decide_by_writes(self) -> Decision:
         requested = self._options.text("choose")
         for archive in self._archives:
             name = archive.facts.name
@@ -406,28 +431,43 @@ class Recovery:
         revisions = [source.highest_revision() for source in self._sources.values()]
         return max(revisions + [old.facts.revision_max for old in self._old_data()])
 
+    def _report_omissions(self, chosen: Source, decision: Decision) -> dict[str, int | None]:
+        """Report the writes that the result lacks. Return their number for all data that was compared."""
+        compared = self._compared(chosen.facts)
+        record = chosen.record if isinstance(chosen, MemberSource) else None
+        result = Result(chosen.facts, record, decision, self._sources.keys(), self._has_moment)
+        left_out = {other.name: count_left_out(result, other) for other in compared}
+        self._report.show_left_out_writes({name: writes for name, writes in left_out.items() if writes != 0})
+        for other in compared:
+            if left_out[other.name] != 0 and other.name != chosen.facts.name:
+                self._report.warnings.append(describe_left_out(chosen.facts, other, left_out[other.name]))
+        self._report.warnings += self._omissions(chosen.facts)
+        return left_out
+
+    def _compared(self, chosen: Facts) -> list[Facts]:
+        """Return the sources, and the data that is exchanged or set aside."""
+        compared = [*self._facts(), *(source.facts for source in self._unlisted)]
+        if self._replaced is not None:
+            listed = {directory.layout.data_dir.resolve() for directory in self._directories}
+            names = {facts.name for facts in compared}
+            others = [*self._replaced.own_data(chosen), *(old.facts for old in self._replaced.other_data)]
+            compared += [
+                old for old in others if old.name not in names and Path(old.name).resolve() not in listed
+            ]
+        return compared
+
+    @property
+    def _has_moment(self) -> bool:
+        return not {"revision", "time", "index"}.isdisjoint(self._options.given)
+
     def _omissions(self, chosen: Facts) -> Iterator[str]:
-        """Yield warnings about the data that is not used."""
-        others = [facts for facts in self._facts() if self._options.text("choose") and facts is not chosen]
-        directories = [*self._members_data, *self._unlisted]
-        others += [source.facts for source in self._unlisted]
-        replaced = self._replaced
-        if replaced is not None and replaced.current is not None and replaced.source is None:
-            others.append(replaced.current.facts)
-        if replaced is not None:
-            listed = {directory.layout.data_dir.name for directory in self._directories}
-            others += [old for old in replaced.unreported_copies(chosen) if Path(old.name).name not in listed]
-        has_moment = not {"revision", "time", "index"}.isdisjoint(self._options.given)
+        """Yield the other warnings about data that is not used."""
+        if self._has_moment:
+            yield f"the writes in {chosen.name} after the requested moment are left out"
         for snapshot in (source.facts for source in self._snapshots):
             if snapshot.revision == chosen.revision_max and snapshot.committed > chosen.last_index:
                 yield f"{snapshot.name} has later entries. Any changes of leases or users are left out"
-        for other in others:
-            has_log = other.kind is not Kind.SNAPSHOT and bool(other.entries)
-            if other.revision is not None and other.revision > chosen.revision_max:
-                yield f"{other.name} is ahead of the choice. Any later writes in it are left out"
-            elif has_log and other.has_data and (has_moment or not covers(chosen, other)):
-                yield f"{other.name} may be ahead of the choice. The writes that only it has are left out"
-        if not self._archives and any(directory.place for directory in directories):
+        if not self._archives and any(source.place for source in (*self._members_data, *self._unlisted)):
             yield "the cluster's --backup-url is not among the sources. Any later writes in it are left out"
         for old in self._old_data():
             is_known = old.facts.name == chosen.name or are_related(chosen, old.facts)

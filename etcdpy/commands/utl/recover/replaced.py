@@ -16,7 +16,7 @@ from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.utl.data_directory import has_member_data
 from etcdpy.commands.utl.lock import lock_for_reading
 from etcdpy.commands.utl.recover import member_log
-from etcdpy.commands.utl.recover.directory import DirectorySource
+from etcdpy.commands.utl.recover.directory import DirectorySource, is_copy
 from etcdpy.commands.utl.recover.exchange import earlier_copies, find_own_data
 from etcdpy.commands.utl.recover.facts import Facts, Kind
 from etcdpy.commands.utl.recover.old_members import OldMembers
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.utl.recover.description import DescriptionSource
     from etcdpy.commands.utl.recover.source import MemberSource
-    from etcdpy.operations.fencing.sides import Record
+    from etcdpy.operations.fencing.records import Record
     from etcdpy.server.startup.bootstrap import Layout
     from etcdpy.state.cluster.member import MemberRecord
 
@@ -53,7 +53,7 @@ class OldData:
 
     Attributes:
         member: its own record, if it is known.
-        record, has_written: see `DirectorySource`.
+        record, has_written, in_use: see `MemberSource`.
     """
 
     facts: Facts
@@ -61,6 +61,7 @@ class OldData:
     member: MemberRecord | None = None
     record: Record | None = None
     has_written: bool = True
+    in_use: bool = False
 
 
 class Replaced:
@@ -71,7 +72,8 @@ class Replaced:
         source: the same data, unless etcd has written it.
         all: the current data and its earlier copies, newest first.
         others: the data and the copies of the other members that are known.
-        other_sources: the data of those members, as far as it is readable.
+        other_data: of those, what each member uses, or has set aside and not yet replaced.
+        other_sources: the same data, as far as it is readable.
     """
 
     def __init__(
@@ -87,7 +89,9 @@ class Replaced:
             self.current = summarize(self.source)
         self.all = [] if self.current is None else [self.current]
         self.all += read_copies(layout, options).values()
+        self._waiting = None if self.current is not None else find_own_data(layout)
         self.others: list[OldData] = []
+        self.other_data: list[OldData] = []
         self.other_sources: list[MemberSource] = []
 
     def add_directory(
@@ -100,7 +104,8 @@ class Replaced:
             if source is None and not is_bbolt(own.backend):
                 with suppress(*UNREADABLE):
                     source = DirectorySource(str(own.data_dir), own, options, stack)
-            self.others.append(read_copy(own, options) if source is None else summarize(source))
+            self.other_data.append(read_copy(own, options) if source is None else summarize(source))
+            self.others.append(self.other_data[-1])
             self.other_sources += filter(None, [source])
         self.others += [read_copy(copy, options) for copy in earlier_copies(layout) if copy != own]
 
@@ -108,6 +113,7 @@ class Replaced:
         """Add the copies of a described member. Its data counts too, as a source's or as another member's."""
         if source.data is not None and is_other_member:
             self.others.append(source.data)
+            self.other_data.append(source.data)
             self.other_sources.append(source)
         self.others += source.copies.values()
 
@@ -115,17 +121,20 @@ class Replaced:
     def members(self) -> OldMembers:
         return OldMembers() if self.current is None else self.current.members
 
-    def unreported_copies(self, chosen: Facts) -> list[Facts]:
-        """Return the copies that may be ahead of the choice, if no earlier recovery has warned of them.
+    def own_data(self, chosen: Facts) -> list[Facts]:
+        """Return the data that the new member takes the place of.
 
-        That is so if the member has no data, because it was set aside.
+        A member without data was set aside, by the command or by hand. Then that is among its copies.
         """
         if self.current is not None:
-            return []
+            return [self.current.facts if self.source is None else self.source.facts]
+        waiting = "" if self._waiting is None else str(self._waiting.data_dir)
         return [
-            old.facts
-            for old in self.all
-            if old.facts.cluster_id == chosen.cluster_id or old.facts.revision_max > chosen.revision_max
+            facts
+            for facts in (old.facts for old in self.all)
+            if facts.name == waiting
+            or facts.cluster_id == chosen.cluster_id
+            or facts.revision_max > chosen.revision_max
         ]
 
 
@@ -148,7 +157,12 @@ def is_same_place(first: Layout, second: Layout) -> bool:
 
 def summarize(source: DirectorySource) -> OldData:
     return OldData(
-        source.facts, source.read_members(None), source.own_record, source.record, source.has_written
+        source.facts,
+        source.read_members(None),
+        source.own_record,
+        source.record,
+        source.has_written,
+        source.in_use,
     )
 
 
@@ -178,4 +192,4 @@ def _read_etcd(layout: Layout, options: Options) -> OldData:
         facts = replace(facts, revision=database.facts.revision)
         stored = database.read_members(None)
         members = OldMembers(stored.ids | members.ids, stored.peer_urls | members.peer_urls)
-    return OldData(facts, members, member)
+    return OldData(facts, members, member, in_use=not is_copy(layout))

@@ -37,6 +37,7 @@ _ADVICE: Final = {
     Code.UNRELATED: "Choose the cluster that your clients have used.",
     Code.CONFLICT: "Choose the side that your clients have used.",
     Code.TIMELINE: "Choose the side that your clients have used. `etcdpyutl backup list` describes each.",
+    Code.REJECTED: "Choose the cluster that you have gone back to, unless that was a mistake.",
     Code.DISAGREEMENT: "Choose a member of the majority.",
     Code.DAMAGED: "A damaged directory is salvaged, and the report lists the keys that it has lost.",
 }
@@ -72,10 +73,12 @@ class Report:
 
     Args:
         has_script: whether a script takes the next steps, so that the text leaves them out.
+        script: the command of a script that takes `--go-back=ID` and `--recover`, for the text to name.
     """
 
-    def __init__(self, *, is_json: bool, has_script: bool = False) -> None:
+    def __init__(self, *, is_json: bool, has_script: bool = False, script: str = "") -> None:
         self._has_script = has_script
+        self._script = script
         self.is_json = is_json
         self.warnings: list[str] = []
         self._left_out: dict[str, list[str]] = {}
@@ -94,6 +97,14 @@ class Report:
             )
             self._print(f"{name}: left out timeline {timeline.id} ({timeline.timeline.reason}), {extent}")
 
+    def show_left_out_writes(self, writes: Mapping[str, int | None]) -> None:
+        self._fields["left_out_writes"] = writes
+
+    def show_displaced(self, name: str, facts: Facts | None) -> None:
+        """Warn about the data that going back has set aside."""
+        if facts is not None and facts.has_data:
+            self.warnings.append(f"{name} had {describe(facts)}. The writes that only it has are left out")
+
     def show_choice(self, decision: Decision) -> None:
         self._note(decision)
         self._print("", f"The choice is {decision.chosen}: {decision.reason}.")
@@ -108,7 +119,7 @@ class Report:
         if copied:
             self._print(
                 f"It is only a copy of {' and of '.join(copied)}, whose cluster does not list this member's "
-                "peer URL. It neither fences that cluster nor gives way to it."
+                "peer URL. Neither of the two fences the other."
             )
 
     def show_other_member(self, name: str) -> None:
@@ -139,7 +150,12 @@ class Report:
         )
         if not plan.has_quorum:
             self.warnings.append("these are too few members for a quorum, so the cluster will not serve")
-        self._print(*self._warning_lines(), *([_AFTER_GOING_BACK] if is_done else []))
+        self._print(*self._warning_lines())
+        if is_done and plan.has_quorum:
+            self._print(_AFTER_GOING_BACK)
+        elif is_done:
+            command = f"{self._script} --recover" if self._script else "etcdpyutl recover with these sources"
+            self._print(f"To serve this data, recover it: {command}")
         self._end()
 
     def end_dry_run(self) -> None:
@@ -165,7 +181,7 @@ class Report:
             self._print(f"Recommended: --choose={decision.recommended}")
         if decision.code in _ADVICE:
             self._print(_ADVICE[decision.code])
-        self._print("To compare them first, build each into a spare --data-dir, without --in-place.")
+        self._advise("To compare them first, build each into a spare --data-dir, without --in-place.")
         self._end()
 
     def end_built(
@@ -215,15 +231,21 @@ class Report:
         for title, texts in (("Next steps:", steps), ("To go back to the old cluster:", way_back)):
             if texts and not self._has_script:
                 lines += ["", title, *(f"{number}. {text}" for number, text in enumerate(texts, 1))]
+        for way in ways_back if self._script else ():
+            if way.facts.cluster_id:
+                lines.append(
+                    f"To go back to {describe(way.facts)}: {self._script} --go-back={way.facts.cluster_id:x}"
+                )
         output.writelines(f"{printable(line)}\n" for line in lines)
 
     def end_gone_back(self, layout: Layout, moved: Moved) -> None:
         assert moved.facts is not None, "going back always restores data"
         self._fields = _moved_fields(layout, moved)
+        self.show_displaced(str(layout.data_dir), moved.displaced)
         if moved.listening:
             self.warnings.append(
                 f"a member is running at {moved.listening}. If it belongs to the other cluster, stop it "
-                "before you start this one, or you have a split brain"
+                "before you start this one, or it fences this one again"
             )
         self._print(
             *self._warning_lines(),
@@ -234,12 +256,14 @@ class Report:
         self._end()
 
     def end_set_aside(self, layout: Layout, moved: Moved) -> None:
-        self._fields = _moved_fields(layout, moved)
+        self._fields = _moved_fields(layout, moved) | {"keys": moved.keys}
         if moved.facts is None:
             self._print(f"{layout.data_dir} has no data to set aside.")
+            self._advise("If the member's volume is not mounted, mount it, and repeat this command.")
         else:
             self._print(
-                f"Set aside {describe(moved.facts)}. Writes that only it has are no longer served.",
+                f"Set aside {describe(moved.facts)}, with {_describe_keys(moved.keys, moved.facts)}.",
+                "Writes that only it has are no longer served.",
                 *_kept_lines(moved.kept),
             )
             self._advise(f"To undo this, run: {in_place_command(layout)} --go-back={moved.kept[0].name}")
@@ -282,21 +306,25 @@ def _next_steps(member: NewMember) -> list[str]:
         flags.append(f"--wal-dir={member.wal_dir}")
     login = " and --join-password-file with the password of root" if member.has_auth else ""
     start = f"Start this member with its usual flags and {shlex.join(flags)}."
+    set_aside = (
+        "For each other member, run `etcdpyutl recover --data-dir=DIR --set-aside` with its --data-dir and "
+        "any --wal-dir. Add --new-disk if its directory is lost."
+    )
+    join = f"Start the other members with --join={member.client_url}{login}."
     if member.fenced is None:
-        first_steps = [
-            "Keep all old members stopped, unless this is a drill. A copy does not fence them.",
-            f"{start} In a drill, give it URLs of its own and no --backup-url, and skip the next step.",
+        steps = [
+            "In a drill, do only the next step. Otherwise keep all old members stopped. A copy does not "
+            f"fence them. {set_aside}",
+            f"{start} In a drill, give it URLs of its own and no --backup-url.",
         ]
     else:
-        first_steps = [
-            "Keep the other old members stopped. If they take a write, they are not fenced: this member "
-            "gives way to them, or reports a split brain if it has written too.",
-            f"{start} Remove --force-new-cluster if it is set. Recover no other member.",
+        steps = [
+            f"Keep all members stopped, and recover no other one. {set_aside}",
+            f"{start} Remove --force-new-cluster if it is set.",
         ]
     return [
-        *first_steps,
-        "For each other member, run `etcdpyutl recover --data-dir=DIR --set-aside` with its --data-dir and "
-        f"any --wal-dir. Then start it with --join={member.client_url}{login}.",
+        *steps,
+        join,
         "Clients can keep running. Their watches end as compacted, so they read all keys again. "
         "Leases and locks stay valid if the chosen source has them. "
         "If it may lack some, first restart the clients that hold locks.",
@@ -328,6 +356,14 @@ def _moved_fields(layout: Layout, moved: Moved) -> dict[str, object]:
         "cluster_id": f"{facts.cluster_id:x}" if facts is not None and facts.cluster_id else None,
         "revision": None if facts is None or facts.revision is None else facts.revision_max,
     }
+
+
+def _describe_keys(keys: int | None, facts: Facts) -> str:
+    if keys is None:
+        return "an unknown number of keys"
+    writes = facts.pending_writes
+    pending = f" and up to {writes} later write{'s' * (writes != 1)} in its log" if writes else ""
+    return f"{keys} key{'s' * (keys != 1)}{pending}"
 
 
 def _kept_lines(kept: Sequence[Path]) -> list[str]:

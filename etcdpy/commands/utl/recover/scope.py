@@ -1,30 +1,32 @@
 """Finds the clusters that `--in-place` replaces, and describes them in the record for `operations.fencing`.
 
 It replaces the clusters whose data it exchanges or has set aside, and those that list the new member's peer
-URL. Towards any other cluster, the result is a copy, which neither fences nor gives way.
+URL. Towards any other cluster, the result is a copy, which neither fences nor is fenced.
 """
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.utl.recover.archive import ArchiveSource
 from etcdpy.commands.utl.recover.old_members import check_stopped, find_listening, lists_any
 from etcdpy.commands.utl.recover.replaced import OldData
 from etcdpy.commands.utl.recover.source import MemberSource
-from etcdpy.operations.fencing.sides import History, Record
+from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, Record
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
     from pathlib import Path
 
     from etcdpy.commands.utl.recover.facts import Facts
     from etcdpy.commands.utl.recover.replaced import Replaced
     from etcdpy.commands.utl.recover.source import Source
+    from etcdpy.operations.fencing.records import History, LogTail
 
-# The record names the uncommitted writes of each log, and this many of its last ones.
-# Only their time protects earlier ones.
-REQUEST_IDS_MAX: Final = 100
+# The record names the uncommitted writes of each log, and this many committed ones. A member that lags
+# further is judged by its terms.
+REQUEST_IDS_MAX: Final = 1000
 
 
 class Scope:
@@ -44,9 +46,11 @@ class Scope:
         *,
         checks_peers: bool,
     ) -> None:
-        listed = [_describe(source, scratch_dir) for source in sources]
-        self.warnings = [warning for old in listed for warning in old.members.warnings]
         known = [*target.all, *target.others]
+        directories = [source.facts for source in sources if isinstance(source, MemberSource)]
+        directories += [source.facts for source in (target.source, *target.other_sources) if source]
+        listed = [_describe(source, directories, scratch_dir) for source in sources]
+        self.warnings = [warning for old in listed for warning in old.members.warnings]
         own = known
         if checks_peers:
             # The host may have left a cluster long ago, which still runs without it.
@@ -56,6 +60,7 @@ class Scope:
         self.replaced_names = _names(self.replaced)
         others = [old for old in (*known, *listed) if old.facts.name not in self.replaced_names]
         self.copied_names = _names(others)
+        self._checks_peers = checks_peers
         self._archives = [source for source in sources if isinstance(source, ArchiveSource)]
         if checks_peers:
             check_stopped(url for old in self.replaced for url in old.members.urls)
@@ -69,54 +74,64 @@ class Scope:
         """The ids that the new cluster lists as removed."""
         return frozenset(member_id for old in self.replaced for member_id in old.members.ids)
 
-    def record(self, chosen: Facts, time: float) -> Record | None:
-        """Return the record, or None if the result is only a copy."""
+    def record(self, chosen: Facts, left_out: Mapping[str, int | None]) -> Record | None:
+        """Return the record, or None if the result is only a copy.
+
+        Args:
+            left_out: for the data that was compared with the result, by name, how many writes it loses.
+        """
         if not self.replaced:
             return None
         earlier = [old.record for old in self.replaced if old.record is not None]
         urls = {url for old in self.replaced for url in old.members.urls}
         urls.update(*(record.peer_urls for record in earlier))
+        histories = frozenset(self._histories()).union(*(record.histories for record in earlier))
+        logs = list(self._logs(left_out))
         return Record(
-            time=time,
             revision=chosen.revision_max,
+            histories=histories,
+            logs=tuple(log for number, log in enumerate(logs) if log not in logs[:number]),
+            peer_urls=tuple(sorted(urls)) if self._checks_peers else (),
+            archived=self._archived({history.cluster_id for history in histories}),
             member_ids=self.member_ids,
-            peer_urls=tuple(sorted(urls)),
-            log_ends=self._log_ends(earlier),
-            request_ids=frozenset(number for old in self.replaced for number in _last_writes(old.facts)),
-            outdated_ids=self._outdated_ids(chosen),
-            archived=self._archived(),
         )
 
-    def _log_ends(self, earlier: Sequence[Record]) -> dict[History, int]:
-        ends = [end for record in earlier for end in record.log_ends.items() if end[0].cluster_id]
-        ends += [(old.facts.history, old.facts.committed) for old in self.replaced]
+    def _histories(self) -> Iterator[History]:
+        named = [old for old in self.replaced if old.facts.cluster_id]
+        yield from (old.facts.history for old in named)
+        if any(old.members.ids and not _belongs_to(old, named) for old in self.replaced):
+            yield UNKNOWN_HISTORY
         for archive in self._archives:
             if archive.facts.name in self.replaced_names:
-                ends += archive.later_log_ends()
-        return dict(sorted(ends, key=lambda end: end[1]))  # the highest index of each history stays
+                yield from archive.later_histories()
 
-    def _outdated_ids(self, chosen: Facts) -> frozenset[int]:
-        """Return the clusters that the chosen one has replaced, if it has writes against them."""
-        outdated: set[int] = set()
-        for old in self.replaced:
-            if old.record is not None and old.facts.cluster_id == chosen.cluster_id:
-                outdated |= old.record.cluster_ids if old.has_written else old.record.outdated_ids
-        return frozenset(outdated)
+    def _logs(self, left_out: Mapping[str, int | None]) -> Iterator[LogTail]:
+        """Yield only logs that this report accounts for, because their members will be fenced."""
+        for old in {old.facts.name: old for old in self.replaced}.values():
+            if old.facts.cluster_id and old.facts.name in left_out:
+                is_kept = left_out[old.facts.name] == 0
+                yield replace(_shortened(old.facts.tail), is_kept=is_kept)
+                for log in old.record.logs if old.record else ():
+                    yield replace(log, is_kept=log.is_kept and is_kept)
 
-    def _archived(self) -> dict[str, int]:
-        """Return the revision of each timeline, or a higher one that its members may still upload."""
+    def _archived(self, cluster_ids: set[int]) -> dict[str, int]:
+        """Return each replaced timeline's revision, or a higher one that its members may still upload."""
         archived = {}
         for timeline in (timeline for archive in self._archives for timeline in archive.timelines):
-            own = [old.facts for old in self.replaced if old.facts.cluster_id == timeline.timeline.cluster_id]
-            archived[timeline.id] = max([timeline.highest_revision(), *(facts.revision_max for facts in own)])
+            cluster_id = timeline.timeline.cluster_id
+            own = [old.facts.revision_max for old in self.replaced if old.facts.cluster_id == cluster_id]
+            if cluster_id in cluster_ids:
+                archived[timeline.id] = max([timeline.highest_revision(), *own])
         return archived
 
 
-def _describe(source: Source, scratch_dir: Path | None) -> OldData:
+def _describe(source: Source, directories: Sequence[Facts], scratch_dir: Path | None) -> OldData:
     members = source.read_members(scratch_dir)
     if isinstance(source, MemberSource):
         return OldData(source.facts, members, None, source.record, source.has_written)
-    return OldData(source.facts, members)
+    return OldData(
+        source.identified(directories) if isinstance(source, ArchiveSource) else source.facts, members
+    )
 
 
 def _belongs_to(old: OldData, clusters: Sequence[OldData]) -> bool:
@@ -136,7 +151,8 @@ def _names(data: Iterable[OldData]) -> list[str]:
     return list(dict.fromkeys(old.facts.name for old in data))
 
 
-def _last_writes(facts: Facts) -> list[int]:
-    writes = facts.tail.writes
-    last = sorted(writes)[-REQUEST_IDS_MAX:]
-    return [request_id for index, request_id in writes.items() if index > facts.committed or index in last]
+def _shortened(tail: LogTail) -> LogTail:
+    dropped = sorted(index for index in tail.writes if index <= tail.committed)[:-REQUEST_IDS_MAX]
+    first_index = dropped[-1] + 1 if dropped else tail.first_index
+    writes = {index: tail.writes[index] for index in sorted(tail.writes) if index >= first_index}
+    return replace(tail, first_index=first_index, writes=writes)

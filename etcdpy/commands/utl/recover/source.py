@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from etcdpy.commands.utl.recover.facts import Facts, Fingerprint
     from etcdpy.commands.utl.recover.old_members import OldMembers
     from etcdpy.operations.backup.archiver.notes import Place
-    from etcdpy.operations.fencing.sides import Record
+    from etcdpy.operations.fencing.records import Record
     from etcdpy.raft.messages import Entry
     from etcdpy.server.core.state import State
     from etcdpy.state.mvcc.key_index import Row

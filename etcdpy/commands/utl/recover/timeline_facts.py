@@ -23,7 +23,7 @@ from etcdpy.state.mvcc.records import main_of
 from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Collection, Iterator, Sequence
     from pathlib import Path
 
     from etcdpy.commands.utl.recover.old_members import OldMembers
@@ -38,6 +38,9 @@ class TimelineChoice:
 
     `choose` sets the attributes.
 
+    Args:
+        rejected: the clusters from which the operator has gone back.
+
     Attributes:
         doubt: why the operator has to choose, or an empty text.
         candidates: the ids to choose from in that case.
@@ -50,11 +53,13 @@ class TimelineChoice:
         catalog: Catalog,
         moment: Moment,
         directories: Sequence[MemberSource],
+        rejected: Collection[int],
         scratch_dir: Path | None,
     ) -> None:
         self._catalog = catalog
         self._moment = moment
         self._directories = directories
+        self._rejected = rejected
         self._scratch_dir = scratch_dir
         self._by_id = {timeline.id: timeline for timeline in catalog.timelines}
         self.doubt = ""
@@ -99,6 +104,15 @@ class TimelineChoice:
                 "several timelines have that moment" if has_moment else f"the latest timeline {doubt}"
             )
             return self.candidates[-1]
+        if self._by_id[chosen].timeline.cluster_id in self._rejected:
+            self.candidates = with_moment or ids
+            self.doubt = f"timeline {chosen} belongs to a cluster that --go-back has set aside"
+            others = [
+                name
+                for name in self.candidates
+                if self._by_id[name].timeline.cluster_id not in self._rejected
+            ]
+            return others[-1] if others else chosen
         if not has_moment:
             later = ids[ids.index(chosen) + 1 :] if wants_latest else []
             self._compare(chosen, [*rivals(chosen, branches), *map(Rival, later)])

@@ -95,7 +95,7 @@ def is_in_place(member: Holdings, cluster: str) -> bool:
         return False
     own = member.current.facts
     return all(
-        old.facts.last_index <= own.last_index and old.facts.history.matches(own.history)
+        old.facts.last_index <= own.last_index and len({old.facts.history_id, own.history_id} - {0}) < 2
         for old in _of_cluster(member.copies, cluster).values()
     )
 
@@ -129,6 +129,12 @@ def find_ways_back(members: Sequence[Holdings]) -> list[WayBack]:
             ways.setdefault(cluster if is_unique or len(members) > 1 else name, old)
     targets = sorted(ways, key=lambda target: _is_attempt(ways[target], data))
     return [WayBack(target, ways[target].facts) for target in targets]
+
+
+def find_rejected(data: Sequence[OldData]) -> set[int]:
+    """Return the recovered clusters that are set aside, while a cluster that they have replaced is in use."""
+    used = {old.facts.cluster_id for old in data if old.in_use and _is_known(old.facts)}
+    return {old.facts.cluster_id for old in data if old.record and old.record.cluster_ids & used} - used
 
 
 def describe(facts: Facts) -> str:

@@ -17,7 +17,7 @@ from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.archiver.archiver import Archiver
 from etcdpy.operations.backup.archiver.environment import Environment
 from etcdpy.operations.backup.archiver.rpc import backup_methods
-from etcdpy.operations.backup.archiver.survey import TimelineEnd, find_data_after, find_ends
+from etcdpy.operations.backup.archiver.survey import find_data_after, find_revisions
 from etcdpy.operations.backup.encryption import Recipients
 from etcdpy.operations.backup.errors import BackupError, SettingError, StoreError
 from etcdpy.operations.backup.location import parse_url
@@ -73,10 +73,10 @@ class Backup:
         """Return the id of a timeline in which a key was written, "" if there is none, or the error."""
         return await _read_in_thread(partial(find_data_after, self._archive, EMPTY_REVISION))
 
-    async def read_ends(self, cluster_ids: Collection[int], earlier_ns: int) -> list[TimelineEnd]:
-        """See `find_ends`. Return nothing if the archive cannot be read."""
-        ends = await _read_in_thread(partial(find_ends, self._archive, cluster_ids, earlier_ns))
-        return [] if isinstance(ends, Exception) else ends
+    async def read_revisions(self, timeline_ids: Collection[str]) -> dict[str, int]:
+        """Return the last revision of each of these timelines, or nothing if the archive cannot be read."""
+        revisions = await _read_in_thread(partial(find_revisions, self._archive, timeline_ids))
+        return {} if isinstance(revisions, Exception) else revisions
 
     def attach(self, runtime: Runtime, platform: Platform) -> None:
         """Create the archiver for a member that has not started yet."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import count
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup import names
 from etcdpy.operations.backup.catalog import TimelineCatalog
@@ -13,7 +13,6 @@ from etcdpy.operations.backup.errors import (
     DamagedError,
     MissingError,
     NewerFormatError,
-    NotRestorableError,
     StoreError,
 )
 from etcdpy.operations.backup.format import Timeline, recorded_retention_s
@@ -150,32 +149,10 @@ def find_data_after(archive: Archive, revision: int, timeline_ids: Iterable[str]
     return ""
 
 
-class TimelineEnd(NamedTuple):
-    """The last revision of a timeline, the time of its last entry, and the revision at an earlier time."""
-
-    timeline_id: str
-    cluster_id: int
-    revision: int
-    time_ns: int
-    earlier_revision: int
-
-
-def find_ends(archive: Archive, cluster_ids: Collection[int], earlier_ns: int) -> list[TimelineEnd]:
-    """Return the end of each timeline of these clusters."""
-    ends = []
-    for timeline_id in archive.timeline_ids():
-        timeline = _read_timeline(archive, timeline_id, lists=False)
-        if not isinstance(timeline, Timeline) or timeline.cluster_id not in cluster_ids:
-            continue
-        catalog = TimelineCatalog(archive, timeline_id)
-        if (last := catalog.newest()) is None:
-            continue
-        revision = timeline.start_revision if timeline.created_ns > earlier_ns else last.revision
-        if timeline.created_ns <= earlier_ns < last.time_ns:
-            with suppress(NotRestorableError):
-                revision = catalog.choose(time_ns=earlier_ns).revision
-        ends.append(TimelineEnd(timeline_id, timeline.cluster_id, last.revision, last.time_ns, revision))
-    return ends
+def find_revisions(archive: Archive, timeline_ids: Collection[str]) -> dict[str, int]:
+    """Return the last revision of each of these timelines that the archive has."""
+    present = (timeline_id for timeline_id in archive.timeline_ids() if timeline_id in timeline_ids)
+    return {timeline_id: TimelineCatalog(archive, timeline_id).highest_revision() for timeline_id in present}
 
 
 def look(archive: Archive, known: Survey, *, lists: bool) -> Survey | None:

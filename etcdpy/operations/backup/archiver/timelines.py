@@ -342,6 +342,7 @@ class Timelines:
             start_term=start.term,
             start_revision=start.revision,
             anchor=start.anchor,
+            history_id=member.history_id.value,
         )
 
 

@@ -1,44 +1,73 @@
-"""Rules about what the members have learned from the cluster that a recovery has replaced."""
+"""Rules about a recovered cluster and the one that it has replaced."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from etcdpy.foundation.advice import SET_ASIDE
 from etcdpy.operations.doctor.report import Finding, Severity
 from etcdpy.operations.doctor.rules.remedies import KEEP_ONE
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from etcdpy.operations.doctor.observations import Observations
+    from etcdpy.operations.doctor.observations import Metrics, Observations
 
 
 def check_split_brain(seen: Observations) -> Iterator[Finding]:
-    """Report another cluster that has written since a recovery, as this one has."""
-    reports = [member.metrics for member in seen.members if member.metrics]
-    places = dict(sorted(other for metrics in reports for other in metrics.split_clusters))
-    for cluster_id, urls in places.items():
-        where = f"at {urls}" if urls else "in the archive"
+    """Report the other side of a recovery if both have a leader."""
+    for cluster_id, urls in _split_clusters(seen).items():
+        where = f"at {urls}" if urls else "in the archive"  # 0.8.0 has also looked there
         yield Finding(
             Severity.FAILING,
             "split-brain",
-            f"This cluster and cluster {cluster_id} {where} have both written since a recovery. Each may "
-            "have writes that the other lacks, so no member was stopped.",
+            f"This cluster and cluster {cluster_id} {where} both serve after a recovery. Each may have "
+            f"writes that the other lacks, so no member was stopped. {_describe_unread(seen)}",
             f"Stop the clients, and save a snapshot of each side that responds. {KEEP_ONE}",
+        )
+
+
+def check_other_clusters(seen: Observations) -> Iterator[Finding]:
+    """Report the other side of a recovery if it runs, and at most one side has a leader."""
+    places = dict(sorted(other for metrics in _reports(seen) for other in metrics.other_clusters))
+    for cluster_id in sorted(places.keys() - _split_clusters(seen).keys()):
+        yield Finding(
+            Severity.WARNING,
+            "other-cluster",
+            f"A member of cluster {cluster_id}, the other side of a recovery, runs at {places[cluster_id]}. "
+            f"If both sides get a quorum, that is a split brain. {_describe_unread(seen)}",
+            f"Stop each member of the side that you do not keep, {SET_ASIDE}. That deletes no data.",
         )
 
 
 def check_left_out_writes(seen: Observations) -> Iterator[Finding]:
     """Report the old members whose logs go beyond all that the recovery has read."""
-    reports = [member.metrics for member in seen.members if member.metrics]
-    counts = dict(sorted(old for metrics in reports for old in metrics.left_out_writes.items()))
-    for name, writes in counts.items():
+    for name, writes in _unread_writes(seen).items():
         yield Finding(
             Severity.WARNING,
             "left-out-writes",
-            f"The old data of {name} may have {writes} write{'s' * (writes != 1)} that this cluster lacks, "
-            "because the recovery has not read it.",
+            f"The old data of {name} may have {writes} write{'s' * (writes != 1)} that the recovered cluster "
+            "lacks, because the recovery has not read it.",
             "Keep that data. To read it, build a copy with `etcdpyutl recover OLD-DATA --data-dir=SPARE`, "
             "and start it with URLs of its own. `etcdpyctl dump ''` saves its keys, and `apply` writes those "
-            "that you leave in the file. This warning ends after a day.",
+            "that you leave in the file. This warning ends when the member has joined, and you have moved or "
+            "deleted its member.before-TIME.",
         )
+
+
+def _reports(seen: Observations) -> list[Metrics]:
+    return [member.metrics for member in seen.members if member.metrics]
+
+
+def _split_clusters(seen: Observations) -> dict[str, str]:
+    return dict(sorted(other for metrics in _reports(seen) for other in metrics.split_clusters))
+
+
+def _unread_writes(seen: Observations) -> dict[str, int]:
+    return dict(sorted(old for metrics in _reports(seen) for old in metrics.left_out_writes.items()))
+
+
+def _describe_unread(seen: Observations) -> str:
+    if writes := max(_unread_writes(seen).values(), default=0):
+        return f"The recovered cluster lacks up to {writes} write{'s' * (writes != 1)} of the old one."
+    return "No old member reports writes that the recovery has not read, but not every one can count them."

@@ -10,8 +10,8 @@ REPLACE: Final = (
     "stop it, move its data away, and start it with --join and the client URLs of the other members"
 )
 START_RESULT: Final = (
-    "Start that member. On each other one, run `etcdpyutl recover --data-dir=DIR --set-aside`, and start it "
-    "with --join."
+    "On each other one, run `etcdpyutl recover --data-dir=DIR --set-aside`. Then start the recovered member, "
+    "and the others with --join."
 )
 RECOVER: Final = (
     "stop all members, or they can become a second cluster. Run `etcdpyutl recover SOURCE... --data-dir=DIR "

@@ -1,0 +1,99 @@
+"""The record of a recovery, and what members report to each other. Nothing here reads a file or a clock."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+# Describing the end of a log decodes its entries.
+DESCRIBED_ENTRIES_MAX: Final = 5000
+# Stands for the request id of an entry that cannot be decoded. It equals no other entry's.
+UNKNOWN_WRITE: Final = -1
+
+
+class History(NamedTuple):
+    """The ids of a cluster, each 0 if it is unknown. Equal flags give an equal cluster id."""
+
+    cluster_id: int
+    history_id: int = 0
+
+    def is_same(self, other: History) -> bool:
+        return all(self) and self == other
+
+
+UNKNOWN_HISTORY: Final = History(0)
+
+
+@dataclass(frozen=True, slots=True)
+class LogTail:
+    """The end of a log.
+
+    Attributes:
+        writes: the request id of each write from `first_index` on, by index. Each earlier entry may be one.
+        terms: the last known index of each known term.
+        members: the ids of the cluster's members at the end of the log. Empty if they are unknown.
+        is_kept: in a record, whether the recovered data has all writes of this log.
+    """
+
+    history: History
+    first_index: int = 0
+    writes: Mapping[int, int] = field(default_factory=dict)
+    committed: int = 0
+    terms: Mapping[int, int] = field(default_factory=dict)
+    members: frozenset[int] = frozenset()
+    is_kept: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    """What `recover --in-place` has replaced. Each member of the new cluster keeps a copy.
+
+    Attributes:
+        revision: that of the recovered data, before the bump.
+        logs: those whose writes the command has kept, or has reported as left out.
+        peer_urls: the old URLs to ask before the first election.
+        archived: for each timeline that the command has read, the highest revision of it and its members.
+        member_ids: those of the replaced clusters. A snapshot names only these, and adds `UNKNOWN_HISTORY`.
+    """
+
+    revision: int
+    histories: frozenset[History]
+    logs: tuple[LogTail, ...] = ()
+    peer_urls: tuple[str, ...] = ()
+    archived: Mapping[str, int] = field(default_factory=dict)
+    member_ids: frozenset[int] = frozenset()
+
+    @property
+    def cluster_ids(self) -> set[int]:
+        return {history.cluster_id for history in self.histories} - {0}
+
+    def names(self, history: History) -> bool:
+        return any(map(history.is_same, self.histories))
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """What a member says about itself. Of etcd and earlier releases, little more than the ids is known.
+
+    Attributes:
+        is_restored: whether its cluster began with a restore or a recovery, and not empty.
+        record: that of the recovery which has begun its cluster.
+        unread: at most this many of its writes are unknown to the receiver's recovery. None if not counted.
+    """
+
+    history: History
+    member_id: int = 0
+    name: str = ""
+    peer_urls: tuple[str, ...] = ()
+    revision: int | None = None
+    has_leader: bool = False
+    is_restored: bool = False
+    record: Record | None = None
+    unread: int | None = None
+
+    @property
+    def cluster_id(self) -> int:
+        return self.history.cluster_id

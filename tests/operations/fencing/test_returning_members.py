@@ -1,0 +1,233 @@
+"""Real old members return after a recovery has replaced their cluster."""
+
+import re
+import shlex
+import shutil
+
+import pytest
+
+from etcdpy.commands.utl.main import main as etcdpyutl
+from tests.operations.fencing.hosts import (
+    NO_BOOTSTRAP,
+    REPLACED,
+    REPORTED,
+    SPLIT_BRAIN,
+    Site,
+    wait_for_archive,
+    with_archive,
+)
+from tests.support.scrape import fetch
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.cluster
+
+
+def recover_and_serve(site, member, *sources):
+    site.kill_all()
+    site.recover(member, *sources)
+    site.serve(member)
+
+
+@pytest.mark.parametrize("site", [False, True], ids=["plain", "tls"], indirect=True)
+@pytest.mark.parametrize("are_together", [False, True], ids=["singly", "together"])
+def test_they_are_fenced_until_the_operator_goes_back(site, are_together):
+    recovered, *old = site.members
+    ids = site.voters(recovered)
+    recover_and_serve(site, recovered)
+    for group in [old] if are_together else [[member] for member in old]:
+        site.boot(*group)
+        for member in group:
+            site.check_fenced(member, REPLACED)
+    site.kill(recovered)
+    for flags in ([site.join(recovered)], ["--force-new-cluster"]):
+        site.boot(old[0], flags=flags)
+        assert site.ends_with(old[0], REPLACED) == 1
+
+    (flag,) = set(re.findall(r"--go-back=\w+", site.log(old[0])))
+    for member in site.members:
+        site.utl(member, "--in-place", flag)
+    site.serve(*site.members)
+    assert site.voters(old[0]) == ids
+
+
+def test_a_member_that_lags_far_or_has_only_a_snapshot_is_fenced(tmp_path):
+    with Site(tmp_path, 5, "--snapshot-count=1", "--snapshot-catchup-entries=1") as site:
+        recovered, lagging, current, *_ = site.members
+        site.begin()
+        site.stop_member(lagging)
+        site.write(recovered, "later", 30)
+        assert site.count(current, "later") == 30
+        site.stop_member(current)
+        recover_and_serve(site, recovered)
+        for member in (lagging, current):
+            site.boot(member)
+            site.check_fenced(member, REPLACED)
+
+
+@pytest.mark.parametrize("flags", [[], ["--revision=2"]], ids=["newest", "moment"])
+def test_an_archive_as_the_only_source_fences_them(tmp_path, flags, capsys):
+    site, url = with_archive(tmp_path)
+    with site:
+        recovered, *old = site.members
+        site.begin()
+        site.write(recovered, "later")
+        wait_for_archive(url, 3)
+        site.kill_all()
+        site.lose_data(recovered)
+        recover_and_serve(site, recovered, url, *flags, site.initial(recovered))
+        assert ("after the requested moment are left out" in capsys.readouterr().out) == bool(flags)
+        site.boot(*old)
+        for member in old:
+            site.check_fenced(member, REPLACED)
+
+
+def test_a_snapshot_as_the_only_source_fences_nobody_but_is_reported(site):
+    recovered, *old = site.members
+    with site.connect(recovered) as client:
+        client.save_snapshot(site.directory / "snapshot")
+    site.kill_all()
+    site.lose_data(recovered)
+    recover_and_serve(site, recovered, site.directory / "snapshot", site.initial(recovered))
+    site.serve(*old)
+    for member in site.members:
+        site.wait_for(member, SPLIT_BRAIN)
+
+
+@pytest.mark.parametrize("site", [False, True], ids=["plain", "tls"], indirect=True)
+def test_with_unread_writes_they_go_on_and_both_sides_report_it(site):
+    recovered, ahead, third = site.members
+    site.stop_member(recovered)
+    site.write(ahead, "unread", 7)
+    assert site.count(third, "unread") == 7
+    recover_and_serve(site, recovered)
+    site.boot(ahead)
+    for member in (recovered, ahead):
+        site.wait_for(member, "up to 7")
+    findings = site.findings(recovered)
+    assert "up to 7 writes" in findings["other-cluster"]
+    assert "split-brain" not in findings
+
+    site.serve(third)
+    for member in (recovered, ahead):
+        site.wait_for(member, SPLIT_BRAIN)
+        assert "up to 7 writes" in site.findings(member)["split-brain"]
+    assert (site.count(recovered, "unread"), site.count(ahead, "unread")) == (0, 7)
+    for member in (ahead, third):
+        site.kill(member)
+    eventually(
+        lambda: not {"split-brain", "other-cluster", "left-out-writes"} & set(site.findings(recovered)), 60
+    )
+
+
+def test_members_that_have_had_a_leader_are_not_stopped(site):
+    recovered, *old = site.members
+    recover_and_serve(site, recovered)
+    site.write(recovered, "new")
+    site.kill(recovered)
+    site.serve(*old)
+    site.serve(recovered)
+    for member in site.members:
+        site.wait_for(member, SPLIT_BRAIN)
+    assert "etcdpy_split_brain{" in fetch(recovered.endpoint, "/metrics").text
+    site.kill(old[1])
+    site.wait_for(old[0], "members of two clusters are running")
+    assert old[0].is_running
+
+
+def test_unread_writes_of_a_member_that_joins_are_reported_until_its_copy_is_gone(site):
+    recovered, ahead, running = site.members
+    site.stop_member(recovered)
+    site.write(ahead, "unread", 7)
+    assert site.count(running, "unread") == 7
+    recover_and_serve(site, recovered)
+    site.boot(running)  # `--initial-cluster` leads the other one to it
+    site.wait_for(running, REPORTED)
+    site.rejoin(ahead, recovered)
+    site.wait_for(ahead, "may have 7 writes that this cluster lacks")
+    assert not (site.data(ahead) / "set-aside").exists()
+    site.kill(running)
+    site.stop_member(ahead)
+    site.serve(ahead)
+    eventually(lambda: "m2 may have 7 writes" in site.findings(ahead)["left-out-writes"], 60)
+    shutil.rmtree(next(site.data(ahead).glob("member.before-*")))
+    eventually(lambda: "left-out-writes" not in site.findings(ahead), 60)
+
+
+def test_a_member_that_has_joined_fences_too(site):
+    recovered, joiner, old = site.members
+    recover_and_serve(site, recovered)
+    site.rejoin(joiner, recovered)
+    assert "left-out-writes" not in site.findings(joiner)
+    with site.connect(joiner) as client:
+        client.member_remove(site.voters(joiner)[recovered.name])
+    site.kill(recovered)
+    site.stop_member(joiner)
+    site.serve(joiner)
+    site.boot(old)
+    site.check_fenced(old, REPLACED)
+
+
+def test_a_leftover_member_does_not_stop_a_restored_majority(site):
+    *restored, leftover = site.members
+    recover_and_serve(site, restored[0])
+    for member in site.members[1:]:
+        site.rejoin(member, restored[0])
+    site.write(leftover, "new")
+    with site.connect(leftover) as client:
+        client.save_snapshot(site.directory / "snapshot")
+    site.kill_all()
+    site.lose_data(*restored)
+    for member in restored:
+        flags = [f"--name={member.name}", f"--initial-advertise-peer-urls={member.peer_url}"]
+        flags += [f"--data-dir={site.data(member)}", site.initial(*site.members)]
+        assert etcdpyutl(["snapshot", "restore", str(site.directory / "snapshot"), *flags]) == 0
+    site.serve(*restored)
+    site.boot(leftover)
+    for member in restored:
+        site.wait_for(member, REPORTED)
+        site.write(member, "after")
+
+
+def test_the_undo_of_setting_aside_changes_nothing_for_the_recovered_member(site, capsys):
+    recovered, old, _ = site.members
+    recover_and_serve(site, recovered)
+    site.utl(old, "--set-aside")
+    undo = capsys.readouterr().out.partition("To undo this, run: etcdpyutl ")[2].partition("\n")[0]
+    assert etcdpyutl(shlex.split(undo)) == 0
+    site.boot(old)
+    site.check_fenced(old, "first stop all members of the new one")
+    site.write(recovered, "new")
+
+
+def test_a_wiped_member_does_not_bootstrap_and_can_join_by_its_error(site):
+    recovered, wiped, _ = site.members
+    recover_and_serve(site, recovered)
+    site.lose_data(wiped)
+    site.boot(wiped)
+    assert site.ends_with(wiped, NO_BOOTSTRAP) == 1
+    site.serve(wiped, flags=re.findall(r"--join=http\S+\d", site.log(wiped)))
+    assert site.count(wiped, "first") == 1
+
+
+def test_members_that_were_set_aside_do_not_bootstrap(site):
+    site.kill_all()
+    for member in site.members:
+        site.utl(member, "--set-aside")
+    site.boot(site.members[0])
+    assert site.ends_with(site.members[0], "Start it with --join") == 1
+    assert "member/snap/db back" not in site.log(site.members[0])
+    site.boot(*site.members, flags=[site.join(*site.members)])
+    for member in site.members:
+        site.wait_for(member, "no member answers at the URLs of --join")
+
+
+def test_a_fenced_member_can_be_recovered_instead(site):
+    recovered, old, _ = site.members
+    recover_and_serve(site, recovered)
+    site.boot(old)
+    site.check_fenced(old, REPLACED)
+    site.kill(recovered)
+    words = ["recover", str(site.data(old)), f"--data-dir={site.data(old)}", "--in-place"]
+    assert etcdpyutl(words) == 1, "the revisions of the new cluster are unknown here"
+    assert etcdpyutl([*words, "--bump-revision=10000000000"]) == 0
+    site.serve(old)
