@@ -4,7 +4,7 @@
 #
 #   sh deploy/compose/restore.sh [--timeline=ID] [--identity=FILE] [--time=TIME] ...
 #   sh deploy/compose/restore.sh --snapshot=FILE [--bump-revision=N] [--skip-hash-check] [--without=archive]
-#   sh deploy/compose/restore.sh --recover [--choose=SOURCE] [--without=MEMBER|archive] [--snapshot=FILE] ...
+#   sh deploy/compose/restore.sh --recover [--choose=MEMBER] [--without=MEMBER|archive] [--snapshot=FILE] ...
 #   sh deploy/compose/restore.sh --go-back[=CLUSTER-ID]
 #
 # It only mounts all volumes in one container. There, `etcdpyutl recover` decides about the data, and moves it.
@@ -33,6 +33,7 @@ for argument; do
         --without-login) checks_login= ;;
         --recover) mode=recover ;;
         --without=?*) without="$without ${argument#*=} " ;;
+        --choose=/mnt/*/member) member=${argument%/member} && set -- "$@" "--choose=${member##*/}" ;; # as up to 0.8.0
         --go-back=?* | --choose=* | --allow-missing-log | --skip-hash-check | --timeline=*) set -- "$@" "$argument" ;;
         --time=* | --revision=* | --index=* | --bump-revision=* | --retry-timeout=*) set -- "$@" "$argument" ;;
         *) fail "cannot use $argument. The first lines of this script show its arguments" ;;
@@ -74,7 +75,7 @@ print_input() {
     [ -z "$snapshot" ] || cat -- "$snapshot"
 }
 
-advice="To choose, give this script --choose or --timeline. To accept data without authentication, add --without-login."
+advice="If it has listed choices, run one of them. To accept data without authentication, add --without-login."
 [ $mode != recover ] || advice="$advice If the private key is lost, --choose a volume."
 [ $mode = archive ] || advice="$advice If the archive is lost, pass --without=archive, and a --bump-revision above every
 revision that clients have seen, such as 10000000000."
@@ -82,15 +83,16 @@ revision that clients have seen, such as 10000000000."
 IFS='
 '
 print_input | docker compose run --rm --no-TTY $mounts --env "MODE=$mode" --env "MEMBERS=$members" \
-    --env "WITHOUT=$without" --env "CHECKS_LOGIN=$checks_login" m1 sh -ec '
+    --env "WITHOUT=$without" --env "CHECKS_LOGIN=$checks_login" --env "SCRIPT=sh $0" m1 sh -ec '
     IFS= read -r keys
+    cd /mnt/ # so that the report names each volume by its member
     for member in $MEMBERS; do
-        set -- "$@" "--other-member=/mnt/$member"
-        data=/mnt/$member/member
+        set -- "$@" "--other-member=$member"
+        data=$member/member
         case $WITHOUT in *" $member "*) continue ;; esac
-        if [ $MODE = recover ] && { [ -e "$data/wal" ] || [ -e "$data/snap/db" ]; }; then set -- "$@" "$data"; fi
+        if [ $MODE = recover ] && { [ -e "$data/wal" ] || [ -e "$data/snap/db" ]; }; then set -- "$@" "$member"; fi
         # After the restore of a snapshot, the archive does not show which timeline is in use. This source does.
-        if [ $MODE = archive ] && [ -e "$data/wal/origin" ] && [ -s "$data/snap/db" ]; then set -- "$@" "$data"; fi
+        if [ $MODE = archive ] && [ -e "$data/wal/origin" ] && [ -s "$data/snap/db" ]; then set -- "$@" "$member"; fi
     done
 
     archive=${ETCD_BACKUP_URL:-none}
@@ -109,10 +111,15 @@ print_input | docker compose run --rm --no-TTY $mounts --env "MODE=$mode" --env 
         set -- "$@" --require-auth
     fi
 
+    # The image may be older than this script.
+    if etcdpyutl recover --help | grep -q -e --script; then set -- "$@" "--script=$SCRIPT"; fi
+
     # The names of stopped containers can resolve to other hosts. The locks of the volumes show who runs.
     exec 4<&0
-    printf "%s\n" "$keys" | tr "\f" "\n" | etcdpyutl recover "$@" --data-dir=/mnt/m1 --in-place --skip-peer-check \
+    printf "%s\n" "$keys" | tr "\f" "\n" | etcdpyutl recover "$@" --data-dir=m1 --in-place --skip-peer-check \
         --name=m1 --initial-advertise-peer-urls="$ETCD_INITIAL_ADVERTISE_PEER_URLS" 3<&0 <&4
 ' restore "$@" "--resume-command=$resume" || fail "it has failed, and nothing was deleted. $advice"
-[ $mode = back ] || echo "Each volume keeps its old data. To return to it, run: sh $0 --go-back"
-echo "Start the cluster: docker compose up --wait"
+case $mode in
+    back) echo "If it has a quorum, start the cluster: docker compose up --wait" ;;
+    *) echo "Each volume keeps its old data. Start the cluster: docker compose up --wait" ;;
+esac

@@ -4,6 +4,7 @@ import itertools
 import json
 import os
 import re
+import shlex
 import shutil
 import signal
 import subprocess
@@ -47,8 +48,8 @@ INTERRUPTER = """
 import itertools, os, sys
 steps = itertools.count(1)
 def interrupt(event, paths):
-    is_move = event == "os.rename" and "/project/" in str(paths[1]) and "etcdpyutl.tmp" not in str(paths[1])
-    if is_move and next(steps) == int(os.environ["AT"]):
+    target = os.path.abspath(paths[1]) if event == "os.rename" else ""
+    if "/project/" in target and "etcdpyutl.tmp" not in target and next(steps) == int(os.environ["AT"]):
         os.killpg(0, int(os.environ["SIGNAL"]))
 sys.addaudithook(interrupt)
 """
@@ -143,6 +144,30 @@ def test_each_restore_can_be_undone(project, lost, source):
     assert clusters(project) == [lost.cluster] * 3
 
 
+def follow(project, done, text, **variables):
+    """Run the first printed command that contains a text."""
+    commands = re.findall(r"sh restore\.sh (--.*)", done.stdout)
+    assert not re.search(rf"etcdpyutl|{project}/m", done.stdout)
+    source, *flags = shlex.split(next(command for command in commands if text in command))
+    return restore(project, *flags, source=source, **variables)
+
+
+@pytest.mark.parametrize("is_repeated", [False, True])
+def test_the_printed_commands_undo_a_wrong_restore_after_two_lost_volumes(project, lost, is_repeated):
+    variables = {"ETCD_BACKUP_URL": lost.archive}
+    fill_volumes(project, None, None, lost.volumes[2])
+    done = restore(project, source=f"--snapshot={lost.snapshot}", **variables)
+    if is_repeated:
+        done = restore(project, "--choose=m1", source="--recover", **variables)
+    done = follow(project, done, f"--go-back={lost.cluster:x}", **variables)
+    assert clusters(project) == [None, None, lost.cluster]
+    done = follow(project, done, "--recover", **variables)
+    assert done.returncode == 1
+    done = follow(project, done, re.search("Recommended: (.*)", done.stdout)[1], **variables)
+    assert done.returncode == 0, done.stderr
+    assert stored_keys(project / "m1" / DATABASE) == lost.keys
+
+
 def test_data_that_the_script_of_0_7_0_has_set_aside_can_be_gone_back_to(project, lost):
     fill_volumes(project, *lost.volumes)
     assert restore(project, ETCD_BACKUP_URL=lost.archive).returncode == 0
@@ -229,12 +254,12 @@ def test_recovery_takes_the_newest_volume(own_stage, project):
     append(project / "m2", [put(b"newest", b"write")])
     before = listing(project)
     for flags, chosen in (
-        ([SNAPSHOT], "m2/member"),
-        (["--without=m2", "--without=archive"], "m3/member: it is the only source"),
-        ([f"--choose={project}/m3/member"], "m3/member"),
+        ([SNAPSHOT], "m2:"),
+        (["--without=m2", "--without=archive"], "m3: it is the only source"),
+        ([f"--choose={project}/m3/member"], "m3: --choose"),
     ):
         refused = restore(project, *flags, source="--recover", ETCD_ROOT_PASSWORD_FILE="secret")
-        assert f"The choice is {project}/{chosen}" in refused.stdout, refused.stderr
+        assert f"The choice is {chosen}" in refused.stdout, refused.stderr
         assert "authentication" in refused.stderr
         assert listing(project) == before
 

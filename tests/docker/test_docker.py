@@ -458,6 +458,47 @@ def test_each_recovery_can_be_undone_as_far_as_volumes_are_left(project: Clone) 
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("has_backup", [False, True])
+def test_printed_commands_undo_a_wrong_restore_after_two_lost_volumes(
+    project: Clone, has_backup: bool
+) -> None:
+    def follow(output: str, text: str) -> str:
+        """Run the first printed command that contains a text, and return its output."""
+        commands = re.findall(r"(?:sh deploy/compose/restore\.sh|docker compose) .*", output)
+        assert "/mnt/" not in output
+        done = project.attempt(next(command for command in commands if text in command))
+        return done.stdout + done.stderr
+
+    if has_backup:
+        start_with_backup(project)
+    else:
+        project.run(START)
+    project.put("first")
+    project.run(f"{ETCDPYCTL} --endpoints={URL} snapshot save backup.db")
+    with project.writing() as writer:
+        project.put("second")
+        writer.wait_for_write()
+        original = project.ctl("get first")["header"]["cluster_id"]
+        # m3 stops last, so that it has each acknowledged write.
+        project.run("docker compose stop m1; docker compose stop m2; docker compose down")
+        project.run("docker compose down --volumes m1 m2")
+        output = project.run("sh deploy/compose/restore.sh --snapshot=backup.db")
+        assert "m3 is ahead of the choice" in output or "m3 may be ahead of the choice" in output
+        follow(output, "up --wait")
+        project.check_members(1)
+        writer.wait_for_write()
+        writer.kept_until[project.ctl("get first")["header"]["cluster_id"]] = 0
+
+        follow(follow(output, f"--go-back={original:x}"), "compose stop")
+        output = follow(output, f"--go-back={original:x}")
+        assert "The writes that only it has are left out" in output
+        output = follow(output, "--recover")
+        output = follow(output, re.search("Recommended: (.*)", output)[1])
+        follow(output, "up --wait")
+        project.check_members(2)
+
+
+@pytest.mark.slow
 @pytest.mark.timeout(4000)
 def test_members_that_start_after_a_killed_restore_form_one_cluster_at_most(project: Clone) -> None:
     start_with_backup(project)("kept")
