@@ -18,7 +18,7 @@ from tests.support.pki import Authority
 from tests.support.programs import clean_environment
 
 pytestmark = [pytest.mark.external, pytest.mark.slow, pytest.mark.timeout(1200)]
-STOP, SOURCES, RECOVER, JOIN, CHECK = blocks("deploy/kubeadm/README.md", "Disaster recovery")
+STOP, SOURCES, RECOVER, JOIN, START, CHECK = blocks("deploy/kubeadm/README.md", "Disaster recovery")
 # With a version, a socket and an address, kubeadm looks nothing up.
 INIT = """kubernetesVersion: {version}
 ---
@@ -115,6 +115,8 @@ def recover(node, others, sources):
     join = JOIN.replace("https://10.0.0.1:2379", node.url)
     for one in others:
         one.paste(join)
+    for stopped in (node, *others):
+        stopped.paste(START)
     patiently(lambda: [one.is_learner for one in node.client.member_list()] == [False] * 3)
     patiently(lambda: node.paste(CHECK).count("is healthy") == 3)
     # Pasted again, the steps take no data from a running member.

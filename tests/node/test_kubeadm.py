@@ -52,7 +52,7 @@ def test_member_is_upgraded_to_another_tag(node):
 def test_control_plane_returns_from_its_backup(node):
     tools = with_registry(*blocks(PAGE, "Get the tools"))
     patch, check_backup = blocks(PAGE, "Turn on the backup")
-    stop, sources, recover, _, check = blocks(PAGE, "Disaster recovery")
+    stop, sources, recover, _, start, check = blocks(PAGE, "Disaster recovery")
     node.paste("mkdir -p /mnt/etcd-backup && cp -r deploy/kubeadm/patches /etc/kubernetes")
     node.paste(tools + patch)
     node.repeat(tools + check_backup)
@@ -61,7 +61,7 @@ def test_control_plane_returns_from_its_backup(node):
 
     node.repeat(tools + stop)
     node.paste("flock /var/lib/etcd/member/lock rm -r /var/lib/etcd/member")
-    node.paste(tools + sources.replace("/var/lib/etcd ", "") + recover)
+    node.paste(tools + sources.replace("/var/lib/etcd ", "") + recover + start)
     node.repeat(tools + check)
     node.paste("kubectl -n etcd get configmap archived && kubectl -n etcd delete serviceaccount default")
     node.repeat("kubectl -n etcd get serviceaccount default")  # the controllers see new changes

@@ -182,7 +182,7 @@ groups:
     annotations:
       runbook_url: docs/operate/alerts.md#etcdsplitbrain
       description: >-
-        The cluster of {{ $labels.instance }} and cluster {{ $labels.cluster_id }} have both written since a recovery.
+        The cluster of {{ $labels.instance }} and cluster {{ $labels.cluster_id }} both have a leader after a recovery.
 
   - alert: EtcdMemberOutvoted
     # A member that has found damage of its own is being repaired, or else causes EtcdDatabaseDamaged.
