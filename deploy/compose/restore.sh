@@ -121,5 +121,5 @@ print_input | docker compose run --rm --no-TTY $mounts --env "MODE=$mode" --env 
 ' restore "$@" "--resume-command=$resume" || fail "it has failed, and nothing was deleted. $advice"
 case $mode in
     back) echo "If it has a quorum, start the cluster: docker compose up --wait" ;;
-    *) echo "Each volume keeps its old data. Start the cluster: docker compose up --wait" ;;
+    *) echo "Each volume keeps its old data, for --go-back. Start the cluster: docker compose up --wait" ;;
 esac

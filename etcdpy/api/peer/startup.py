@@ -39,9 +39,7 @@ class Startup:
         self._published: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._advancer: asyncio.Task[None] | None = None
 
-    async def prepare_raft(
-        self,
-    ) -> None:
+    async def prepare_raft(self) -> None:
         """Check the data and open the peer port."""
         await self._maybe_defragment()
         if self._had_data and self._config.features["InitialCorruptCheck"]:

@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 from etcdpy.operations.fencing import codec
+from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, LogTail
 from etcdpy.server.startup.fence import RECORD_NAME
 from etcdpy.server.startup.unfinished_recovery import RESUME_NAME
 from etcdpy.storage import wal
@@ -20,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from pathlib import Path
 
-    from etcdpy.operations.fencing.records import LogTail, Record
+    from etcdpy.operations.fencing.records import Record
     from etcdpy.server.startup.bootstrap import Layout
 
 T = TypeVar("T")
@@ -34,6 +35,13 @@ class Notes(NamedTuple):
 
     record: Record
     unread: Mapping[str, int] = {}
+
+
+class SetAside(NamedTuple):
+    """The end of the log that was set aside, and the name of that copy. Both may be empty."""
+
+    tail: LogTail
+    kept_name: str
 
 
 def read_notes(wal_dir: Path, cluster_id: int) -> Notes | None:
@@ -55,13 +63,11 @@ def is_set_aside(layout: Layout) -> bool:
     return os.path.exists(layout.data_dir / SET_ASIDE_NAME)
 
 
-def read_set_aside(layout: Layout) -> LogTail | None:
-    return _read(layout.data_dir / SET_ASIDE_NAME, codec.decode_tail)
+def read_set_aside(layout: Layout) -> SetAside:
+    def decode(fields: codec.Fields) -> SetAside:
+        return SetAside(codec.decode_tail(fields), str(fields["kept"]))
 
-
-def read_kept_name(layout: Layout) -> str:
-    """Return the name of the copy that `recover --set-aside` has made, or an empty text."""
-    return _read(layout.data_dir / SET_ASIDE_NAME, lambda fields: str(fields["kept"])) or ""
+    return _read(layout.data_dir / SET_ASIDE_NAME, decode) or SetAside(LogTail(UNKNOWN_HISTORY), "")
 
 
 def write_set_aside(layout: Layout, tail: LogTail, kept_name: str) -> Path:

@@ -98,14 +98,14 @@ def _describe(other: Report, record: Record) -> str:
     place = f"at {other.peer_urls[0]}"
     if other.revision is None:
         return f"etcd or an earlier etcdpy {place} belongs to the old cluster {other.cluster_id:x}"
-    has_other_history = any(map(all, record.histories)) and (other.history.history_id or other.revision == 1)
-    if record.names(other.history):
-        data = "has data that the recovery has replaced"
-    elif other.record is not None:
-        data = "comes from another recovery"
-    elif other.is_restored:
-        data = "comes from a restore"
+    rivals = [
+        old for old in record.histories - {other.history} if old.cluster_id == other.cluster_id and all(old)
+    ]
+    if other.is_restored and not record.names(other.history):
+        data = "comes from another recovery or restore"
+    elif rivals and (other.revision < record.revision or not record.names(other.history)):
+        data = "began empty, with a bootstrap"
     else:
-        data = "began empty, with a bootstrap" if has_other_history else "has the old cluster's id"
+        data = "belongs to the old cluster"
     leader = "a leader" if other.has_leader else "no leader"
     return f"{other.name} {place} {data}, is at revision {other.revision}, and has {leader}"

@@ -31,7 +31,9 @@ if TYPE_CHECKING:
     from etcdpy.server.runtime import Runtime
     from etcdpy.storage import wal
 
-ASKING_PAUSE_S: Final = 0.5
+# Each question decodes the end of the log. A member that has had a leader asks only for the report.
+PAUSE_S: Final = 0.5
+SERVING_PAUSE_S: Final = 2.0
 
 
 class Guard:
@@ -44,8 +46,8 @@ class Guard:
         self._client = client
         self._layout = layout(self._member.config)
         self._notes = files.read_notes(self._layout.wal_dir, self._member.cluster_id)
-        self._old_tail = files.read_set_aside(self._layout)
-        self._kept_name = files.read_kept_name(self._layout)
+        self._set_aside = files.read_set_aside(self._layout)
+        self._unread: int | None = None  # see `Report`
         self._contacts = Contacts(self._member)
         self._asking: dict[str, asyncio.Task[None]] = {}
 
@@ -93,9 +95,8 @@ class Guard:
         return None if self.record is None else self.record.cluster_ids
 
     def answer(self, body: bytes) -> bytes:
-        own = self._report()
-        self._note(own, codec.load_report(body))
-        return codec.dump_report(own)
+        self._note(codec.load_report(body))
+        return codec.dump_report(self._report())
 
     def called_by(self, cluster_id: int, member_id: int, peer_urls: str, *, is_leader: bool) -> None:
         if rule.replaces(self.record, Report(History(cluster_id), member_id)):
@@ -113,40 +114,39 @@ class Guard:
         if other is not None and other.record is not None and not self._member.is_stopped:
             if other.cluster_id == self._member.cluster_id:
                 self._inherit(other.record)
-            elif (unread := self._judge(other, other.record)) is not None:
-                await exchange(self._client, url, self._report(unread))
-        await asyncio.sleep(ASKING_PAUSE_S)
+            else:
+                self._judge(other, other.record)
+        await asyncio.sleep(SERVING_PAUSE_S if self._has_had_leader else PAUSE_S)
 
-    def _judge(self, other: Report, record: Record) -> int | None:
-        """Fence this member, or note the contact. Return its unread writes, if the record can show them."""
+    @property
+    def _has_had_leader(self) -> bool:
+        return bool(self._member.leader_id or self._member.metrics.leader_changes)
+
+    def _judge(self, other: Report, record: Record) -> None:
+        """Fence this member, or count its unread writes and note the contact."""
         member = self._member
-        own = self._report()
-        if own.cluster_id in record.cluster_ids:
-            tail = read_tail(member.node, own.history)
-            has_had_leader = bool(member.leader_id or member.metrics.leader_changes)
-            if rule.check_old_member(tail, other, has_had_leader=has_had_leader) is rule.Verdict.FENCE:
+        if member.cluster_id in record.cluster_ids:
+            tail = read_tail(member.node, self._report().history)
+            if rule.check_old_member(tail, other, has_had_leader=self._has_had_leader) is rule.Verdict.FENCE:
                 evidence = f"{other.name} at {other.peer_urls[0]} serves cluster {other.cluster_id:x}"
                 member.fail("fenced after a recovery", self._fence.mark(member.log, Cause(evidence=evidence)))
-                return None
-            if record.logs:
-                own = self._report(rule.count_unread(tail, record.logs))
-        self._note(own, other)
-        return own.unread
+                return
+            self._unread = rule.count_unread(tail, record.logs) if record.logs else None
+        self._note(other)
 
     def _inherit(self, record: Record) -> None:
         """Store the record of the cluster that this member has joined, and compare its old log with it."""
         if self._notes is not None:
             return
         member = self._member
-        writes = 0
-        if self._old_tail is not None and self._old_tail.history.cluster_id != member.cluster_id:
-            writes = rule.count_unread(self._old_tail, record.logs)
+        tail, kept_name = self._set_aside
+        writes = 0 if tail.history.cluster_id == member.cluster_id else rule.count_unread(tail, record.logs)
         if writes:
             member.log.warn(
                 f"the old data of {member.config.name} may have {writes} writes that this cluster lacks",
                 remedy="run `etcdpyctl doctor`",
             )
-        notes = files.Notes(record, {self._kept_name: writes} if writes else {})
+        notes = files.Notes(record, {kept_name: writes} if writes else {})
         self._notes = notes
         wal_dir = self._layout.wal_dir
         self._store(lambda: files.write_notes(self._file_system, wal_dir, member.cluster_id, notes))
@@ -158,7 +158,7 @@ class Guard:
         except OSError as error:
             self._member.log.warn("failed to update the files of a recovery", error=error)
 
-    def _report(self, unread: int | None = None) -> Report:
+    def _report(self) -> Report:
         member = self._member
         return Report(
             history=History(member.cluster_id, member.history_id.value),
@@ -169,10 +169,11 @@ class Guard:
             has_leader=member.node.has_recent_leader,
             is_restored=bool(member.history_id.lineage.origin),
             record=self.record,
-            unread=unread,
+            unread=self._unread,
         )
 
-    def _note(self, own: Report, other: Report) -> None:
+    def _note(self, other: Report) -> None:
+        own = self._report()
         if rule.are_rivals(own, other):
             old = other if own.unread is None else own
             urls = ",".join(other.peer_urls)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.operations.backup.format import request_id
@@ -31,7 +32,9 @@ def write_id(entry: Entry) -> int:
         is_write = request.Method in _V2_WRITES and not request.Path.startswith(old_requests.MEMBERSHIP)
     else:
         is_write = kind_of(entry.data) not in _NO_WRITES
-    return (request_id(entry.data) or UNKNOWN_WRITE) if is_write else 0
+    with suppress(IndexError, ValueError):
+        return (request_id(entry.data) or UNKNOWN_WRITE) if is_write else 0
+    return UNKNOWN_WRITE
 
 
 def read_tail(node: RawNode, history: History) -> LogTail:

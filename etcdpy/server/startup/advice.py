@@ -79,7 +79,10 @@ def replaced_by_recovery(data_dir: Path, wal_dir: Path, marker: Path, cluster: s
     go_back = f"{_RECOVER} {in_place_flags(data_dir.absolute(), wal_dir.absolute())} --go-back={cluster}"
     kept = _what_is_kept(cause.left_out, "the new cluster")
     if cause.evidence:
-        kept = f"{cause.evidence}, and the recovery has read all writes of this member. Nothing was deleted"
+        kept = (
+            f"{cause.evidence}, which has each write of this member unless `recover` has reported it as left "
+            "out. Nothing was deleted"
+        )
     return (
         f"a recovery has replaced this member's cluster, so this member is fenced ({marker.absolute()}). "
         f"{kept}. To join the new cluster, {_join_steps(data_dir, wal_dir)}. To go back to the old cluster, "
@@ -106,7 +109,8 @@ def still_running(evidence: str, revision: int) -> str:
         f"this member was recovered from data at revision {revision}, but other members are running: "
         f"{evidence}. Nothing was changed. Stop them, and run `{_RECOVER} --data-dir=DIR --set-aside` for "
         "each. Then start this member again, and the others with --join. If they have writes that you need, "
-        f"recover again with their data among the sources. {SEE_RECOVERY}"
+        "recover again with their data among the sources. If they are an unrelated cluster, recover again "
+        f"with --skip-peer-check. {SEE_RECOVERY}"
     )
 
 

@@ -28,12 +28,14 @@ from etcdpy.operations.fencing.files import (
     write_set_aside,
 )
 from etcdpy.operations.fencing.records import History, LogTail
+from etcdpy.proto.etcdserver_pb2 import Metadata
 from etcdpy.proto.rpc_pb2 import PutRequest
 from etcdpy.server.apply.requests import encode_request
 from etcdpy.server.core.stored_id import encode_id
 from etcdpy.server.startup.bootstrap import DataDirectoryError, check_is_usable, lock_data_directory
 from etcdpy.server.startup.crash_note import CrashNote
-from etcdpy.storage.backend import Bucket
+from etcdpy.storage import wal
+from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.testing.ports import free_ports
 from tests.commands.utl import salvaging
 from tests.commands.utl.conftest import Utl, our_environment
@@ -263,14 +265,14 @@ def test_a_crash_while_setting_aside_leaves_the_data_or_the_mark(tmp_path, origi
         check_is_usable(volumes.layout)
         assert volumes.files() == {}
         assert files_of(*tmp_path.rglob("member.before-*/*")) == volumes.old_files
-        assert read_set_aside(volumes.layout).writes
+        assert read_set_aside(volumes.layout).tail.writes
 
 
 def test_setting_aside_replaces_the_mark_of_earlier_data(utl, data):
     layout = resolve_layout(str(data), "")
     write_set_aside(layout, LogTail(History(0)), "member.before-0")
     utl.run_ok("recover", "--data-dir=data", "--set-aside")
-    assert read_set_aside(layout).writes
+    assert read_set_aside(layout).tail.writes
 
 
 def test_setting_aside_says_what_it_has_set_aside(utl, data):
@@ -287,10 +289,11 @@ def test_setting_aside_says_what_it_has_set_aside(utl, data):
     "words",
     [
         ["--data-dir={}", "--set-aside"],
+        ["--data-dir={}", "--wal-dir=data/member/wal", "--set-aside"],
         ["--data-dir={}", "--dry-run"],
         ["data", *IN_PLACE, "--other-member={}"],
     ],
-    ids=["set-aside", "description", "other-member"],
+    ids=["set-aside", "with the real log", "description", "other-member"],
 )
 @pytest.mark.parametrize("path", ["dtaa", "unrelated"])
 def test_a_mistyped_directory_is_an_error_unless_the_disk_is_new(utl, data, words, path):
@@ -339,6 +342,57 @@ def test_a_source_that_an_earlier_recovery_has_kept_is_neither_a_question_nor_a_
     in_place(utl, "data")
     result = in_place(utl, "data", "other")
     assert (result["chosen"], result["warnings"]) == ("data", [])
+
+
+def begin_to_join(data, recovered):
+    """Leave the files of a member that has the record of a recovery, and has received nothing else."""
+    identity = read_member(resolve_layout(str(recovered), "")).identity
+    metadata = Metadata(NodeID=identity.member_id + 1, ClusterID=identity.cluster_id).SerializeToString()
+    shutil.rmtree(data / "member", ignore_errors=True)
+    (data / "member/snap").mkdir(parents=True)
+    wal.Log.create(data / "member/wal", metadata, [], None, segment_bytes=1 << 12).close()
+    Backend.open(data / DATABASE).close()
+    shutil.copy(recovered / "member/wal/recovery", data / "member/wal")
+
+
+def test_a_member_that_has_only_begun_to_join_supersedes_nothing(utl, data):
+    copy(data, utl.directory / "old")
+    in_place(utl, "data")
+    begin_to_join(utl.directory / "joiner", data)
+    result = json.loads(utl.run_ok("recover", "joiner", "old", "--data-dir=new", *NEW_MEMBER, "-w", "json"))
+    assert result["chosen"] == "old"
+
+
+@pytest.mark.parametrize("is_set_aside_again", [False, True])
+def test_a_failed_join_does_not_hide_the_data_that_was_set_aside(utl, data, is_set_aside_again):
+    copy(data, utl.directory / "recovered")
+    utl.run_ok("recover", "recovered", "--data-dir=recovered", "--in-place")
+    utl.run_ok("recover", "--data-dir=data", "--set-aside")
+    begin_to_join(data, utl.directory / "recovered")
+    if is_set_aside_again:
+        utl.run_ok("recover", "--data-dir=data", "--set-aside")
+    assert "may be ahead" in in_place(utl, "file", "--dry-run")["warnings"][0]
+    in_place(utl, "data")
+    assert b"last" in stored_keys(data / DATABASE)
+
+
+def test_a_snapshot_is_not_dismissed_because_of_the_bump_of_an_earlier_recovery(utl, data):
+    later = copy(data, utl.directory / "later")
+    append(later, [put(b"later", b"later")] * 3)
+    salvaging.serve(later, snapshot=utl.directory / "later.db", force_new_cluster=True)
+    for _ in range(2):
+        in_place(utl, "data")
+        assert in_place(utl, "data", "later.db", "--dry-run")["left_out_writes"] == {"later.db": None}
+
+
+def test_going_back_to_two_histories_with_one_cluster_id_says_so(utl, data):
+    other = copy(data, utl.directory / "other")
+    for history_id, directory in enumerate((data, other), 1):
+        (directory / "member/wal/history").write_bytes(encode_id(history_id))
+    original = cluster_of(data)
+    in_place(utl, "file", "--other-member=other")
+    warnings = in_place(utl, f"--go-back={original}", "--other-member=other")["warnings"]
+    assert any("different histories" in warning for warning in warnings)
 
 
 def test_the_directory_of_etcd_is_named_although_its_revision_is_lower(utl, data):

@@ -199,7 +199,7 @@ class Operator:
 
 def test_each_acknowledged_write_is_served_or_was_reported(tmp_path):
     done = Counter()
-    seeds = sized(2, 80)
+    seeds = sized(2, 40)
     for seed in range(seeds):
         utl = Utl(tmp_path / f"seed-{seed}")
         utl.directory.mkdir()

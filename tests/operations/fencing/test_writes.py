@@ -45,7 +45,8 @@ def test_elections_publishing_and_monitoring_are_no_writes():
 
 
 def test_an_entry_that_cannot_be_judged_is_a_write():
-    assert write_id(Entry(2, 1, EntryType.NORMAL, b"\xff\xff\xff")) == UNKNOWN_WRITE
+    for data in (b"\xff\xff\xff", b"\x08", b"\x08\xff"):
+        assert write_id(Entry(2, 1, EntryType.NORMAL, data)) == UNKNOWN_WRITE
 
 
 def test_the_tail_has_uncommitted_writes_and_the_term_of_the_snapshot():

@@ -18,7 +18,7 @@ from etcdpy.commands.utl.data_directory import (
     resolve_layout,
 )
 from etcdpy.commands.utl.database import require_exists
-from etcdpy.commands.utl.recover.exchange import earlier_copies, find_own_data
+from etcdpy.commands.utl.recover.exchange import earlier_copies, find_own_data, is_empty_joiner
 from etcdpy.commands.utl.recover.replaced import Replaced, is_same_place
 from etcdpy.commands.utl.salvage.command import check_apart, check_bump, check_source
 from etcdpy.commands.utl.snapshot import read_member_flags
@@ -92,11 +92,11 @@ def check_is_data_directory(layout: Layout, options: Options) -> None:
     Released scripts also name the directories of lost volumes. They have their paths from the deployment.
     """
     path = layout.data_dir
-    is_scripted = options.text("resume-command") or os.environ.get("ETCD_DATA_DIR") == str(path)
+    is_scripted = options.text("resume-command") or Path(os.environ.get("ETCD_DATA_DIR", os.devnull)) == path
     if options.is_set("new-disk") or is_scripted or is_set_aside(layout) or earlier_copies(layout):
         return
     names = {entry.name for entry in path.iterdir()} - set(VOLUME_NAMES) if path.is_dir() else None
-    if names is None or (names and MEMBER_DIRECTORY not in names and not wal.exists(layout.wal_dir)):
+    if names is None or (names and MEMBER_DIRECTORY not in names):
         problem = "does not exist" if names is None else "is not a member's data directory"
         raise _bad(f"{path} {problem}. Check the path. If the member has lost its data, add --new-disk")
 
@@ -270,7 +270,7 @@ def _find_layout(name: str, wal_dir: str, options: Options) -> Layout:
     is_target = options.is_set("in-place") and path.resolve() == Path(options.text("data-dir")).resolve()
     if (
         (is_set_aside(member) or is_target)
-        and not has_member_data(layout)
+        and (not has_member_data(layout) or is_empty_joiner(replace(member, wal_dir=layout.wal_dir)))
         and not unfinished_exchange(member)
     ):
         layout = find_own_data(replace(member, wal_dir=layout.wal_dir)) or layout

@@ -134,15 +134,17 @@ def _go_back(members: Sequence[StoppedMember], target: str, report: Report) -> N
         cluster = (
             find_cluster({member.name: member.read_holdings()}, target) if target == PREVIOUS else target
         )
-        report.end_gone_back(member.layout, member.go_back(cluster))
+        report.end_gone_back(member.layout, member.go_back(cluster, report.show_displaced))
         return
-    plan = plan_going_back({member.name: member.read_holdings() for member in members}, target)
+    holdings = {member.name: member.read_holdings() for member in members}
+    plan = plan_going_back(holdings, target)
     for member in members:
         if member.name in plan.set_aside:
-            report.show_displaced(member.name, member.set_aside().facts)
+            report.show_displaced(member.name, holdings[member.name].current)
+            member.set_aside()
     for member in members:
         if member.name in plan.go_back:
-            member.go_back(plan.go_back[member.name])
+            member.go_back(plan.go_back[member.name], report.show_displaced)
     report.end_planned(plan, is_done=True)
 
 

@@ -45,7 +45,7 @@ def describe_member(layout: Layout, options: Options) -> tuple[Facts | None, dic
 
 def describe_source(source: DirectorySource, options: Options) -> dict[str, Any]:
     """Return the description of the only source of a dry run."""
-    return describe_data(summarize(source), source, read_copies(source.layout, options), in_use=True)
+    return describe_data(summarize(source), source, read_copies(source.layout, options), in_use=source.in_use)
 
 
 def _open(layout: Layout, options: Options, stack: ExitStack) -> DirectorySource:

@@ -113,6 +113,9 @@ class DirectorySource(MemberSource):
         self.is_fenced = (layout.wal_dir / FENCED_NAME).exists() and not gave_way
         notes = read_notes(layout.wal_dir, cluster_id)
         self.record = None if notes is None else notes.record
+        if self.record is not None and not tail.snapshot_index:
+            # A member that joins gets the record before the data. Until then, it vouches for no old write.
+            self.record = replace(self.record, logs=())
         self.is_restored = (layout.wal_dir / ORIGIN_NAME).exists()
         self.own_record = next((member for member in tail.members if member.id == member_id), None)
         self.own_record = self.own_record or _stored_record(head)

@@ -28,6 +28,8 @@ from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from google.protobuf.message import DecodeError
+
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.utl.data_directory import (
     MEMBER_DIRECTORY,
@@ -41,9 +43,10 @@ from etcdpy.commands.utl.data_directory import (
 )
 from etcdpy.commands.utl.lock import lock_for_reading
 from etcdpy.commands.utl.ownership import hand_over, hand_over_tree
+from etcdpy.commands.utl.stopped_member import read_member_quickly
 from etcdpy.foundation.fsync import sync_path
 from etcdpy.foundation.interruption import DeferredSignals
-from etcdpy.operations.fencing.files import SET_ASIDE_NAME, read_kept_name
+from etcdpy.operations.fencing.files import SET_ASIDE_NAME, is_set_aside, read_set_aside
 from etcdpy.server.startup import crash_note
 from etcdpy.server.startup.bootstrap import STAGING_NAME, Layout, make_directories
 from etcdpy.server.startup.unfinished_recovery import (
@@ -327,11 +330,20 @@ def earlier_copies(layout: Layout) -> list[Layout]:
 
 def find_own_data(layout: Layout) -> Layout | None:
     """Return a member's data. If it has none, return the copy that waits for a recovery to end, if any."""
-    if _may_have_data(layout):
+    if _may_have_data(layout) and not is_empty_joiner(layout):
         return layout
-    names = [read_kept_name(layout), *(path.name for path in _copies_beside(layout))]
+    names = [read_set_aside(layout).kept_name, *(path.name for path in _copies_beside(layout))]
     copies = {copy.data_dir.name: copy for copy in earlier_copies(layout)}
     return next((copies[name] for name in names if name in copies), None)
+
+
+def is_empty_joiner(layout: Layout) -> bool:
+    """Return whether a member that was set aside has begun to join, and has received nothing."""
+    if is_set_aside(layout):
+        with suppress(CommandError, OSError, DecodeError, wal.WalError):
+            member = read_member_quickly(layout)
+            return member.snapshot is None and not member.entries
+    return False
 
 
 def _copies_beside(layout: Layout) -> list[Path]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
+from etcdpy.commands.utl.backup.outcome import REVISION_MARGIN
 from etcdpy.commands.utl.recover.decision import Code, belong_together, covers, is_superseded, shared_index
 from etcdpy.commands.utl.recover.facts import Kind
 
@@ -39,16 +40,26 @@ def count_left_out(result: Result, other: Facts) -> int | None:
     # A salvage or an earlier moment lacks writes although its log has their entries.
     if has_moment or (chosen.damage and decision.base is None):
         return None
-    is_covered = other.name == chosen.name or (other.name in listed and decision.code is not Code.REQUESTED)
+    if other.name == chosen.name:
+        return 0
+    if other.kind is Kind.SNAPSHOT:
+        return 0 if _is_older(other, chosen, record) else None
+    is_covered = other.name in listed and decision.code is not Code.REQUESTED
     if is_covered or (record is not None and is_superseded(other, chosen, record)):
         return 0
     return _count_missing(chosen, other)
 
 
+def _is_older(snapshot: Facts, chosen: Facts, record: Record | None) -> bool:
+    """Return whether the choice has passed a snapshot's revision by writes, and not by a recovery's bump."""
+    revision = chosen.revision_max
+    if chosen.kind is Kind.DIRECTORY and not belong_together(chosen, snapshot):
+        revision = record.revision if record is not None and snapshot.members <= record.member_ids else 0
+    return 0 <= revision - snapshot.revision_max < REVISION_MARGIN // 2
+
+
 def _count_missing(chosen: Facts, other: Facts) -> int | None:
     is_ahead = other.revision is not None and other.revision > chosen.revision_max
-    if other.kind is Kind.SNAPSHOT:
-        return None if is_ahead else 0
     if not other.entries or other.is_end_unknown or other.has_disagreement or chosen.has_disagreement:
         return None
     if not belong_together(chosen, other):

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from etcdpy.commands.utl.data_directory import future_owner
 from etcdpy.commands.utl.ownership import hand_over
 from etcdpy.commands.utl.recover.directory import count_keys
-from etcdpy.commands.utl.recover.exchange import Exchange, locked_exchange
+from etcdpy.commands.utl.recover.exchange import Exchange, is_empty_joiner, locked_exchange
 from etcdpy.commands.utl.recover.old_members import check_stopped, find_listening
 from etcdpy.commands.utl.recover.replaced import read_copies, read_current
 from etcdpy.commands.utl.recover.way_back import Holdings, find_copy, is_in_place
@@ -19,11 +19,12 @@ from etcdpy.server.startup.unfinished_recovery import RESUME_NAME, unfinished_re
 from etcdpy.storage import wal
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Callable, Iterator, Sequence
     from pathlib import Path
 
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.utl.recover.facts import Facts
+    from etcdpy.commands.utl.recover.replaced import OldData
     from etcdpy.server.startup.bootstrap import Layout
 
 
@@ -34,14 +35,12 @@ class Moved(NamedTuple):
         facts: of the data that was set aside or put back. None if the member had no data.
         kept: where the member's previous data is now. Empty if nothing was moved.
         listening: the peer URLs at which the cluster that has fenced the member may still run.
-        displaced: of the data that going back has set aside.
         keys: the number of keys in the database that was set aside. None if it cannot be read.
     """
 
     facts: Facts | None
     kept: Sequence[Path]
     listening: str = ""
-    displaced: Facts | None = None
     keys: int | None = None
 
 
@@ -69,7 +68,7 @@ class StoppedMember:
 
     def set_aside(self) -> Moved:
         """Keep the member's data as a copy, and forbid it to bootstrap."""
-        current = read_current(self.layout, self._options)
+        current = None if is_empty_joiner(self.layout) else read_current(self.layout, self._options)
         keys = count_keys(self.layout.backend)
         kept_name = self.exchange.new_kept_name()
         if current is not None or not files.is_set_aside(self.layout):
@@ -79,8 +78,12 @@ class StoppedMember:
         self.exchange.set_aside(kept_name, self._command)
         return Moved(None if current is None else current.facts, self._places_of(kept_name), keys=keys)
 
-    def go_back(self, target: str) -> Moved:
-        """Put back the copy that has a name or a cluster id, and remove its fence."""
+    def go_back(self, target: str, announce: Callable[[str, OldData | None], None]) -> Moved:
+        """Put back the copy that has a name or a cluster id, and remove its fence.
+
+        Args:
+            announce: receives the data that this displaces, before a crash could leave it unmentioned.
+        """
         holdings = self.read_holdings()
         current = holdings.current
         checks = not self._options.is_set("skip-peer-check")
@@ -93,12 +96,12 @@ class StoppedMember:
         if current is not None and checks:
             check_stopped(current.members.urls)  # they would lose their quorum, or become a second cluster
         name = find_copy(self.name, holdings, target)
+        announce(self.name, current)
         wal.remove_file(wal.RealFiles(), self.exchange.log_of(name) / FENCED_NAME)
         kept_name = self.exchange.new_kept_name()
         self.exchange.go_back(name, kept_name, self._command)
         files.remove_set_aside(wal.RealFiles(), self.layout)
-        displaced = None if current is None else current.facts
-        return Moved(holdings.copies[name].facts, self._places_of(kept_name), displaced=displaced)
+        return Moved(holdings.copies[name].facts, self._places_of(kept_name))
 
     def note_resume_command(self, command: str) -> None:
         """Store what the member names if it cannot start, or remove that for an empty text."""

@@ -89,7 +89,8 @@ class Replaced:
             self.current = summarize(self.source)
         self.all = [] if self.current is None else [self.current]
         self.all += read_copies(layout, options).values()
-        self._waiting = None if self.current is not None else find_own_data(layout)
+        self._own = find_own_data(layout)
+        self._is_in_use = self._own == layout
         self.others: list[OldData] = []
         self.other_data: list[OldData] = []
         self.other_sources: list[MemberSource] = []
@@ -126,9 +127,9 @@ class Replaced:
 
         A member without data was set aside, by the command or by hand. Then that is among its copies.
         """
-        if self.current is not None:
+        if self.current is not None and self._is_in_use:
             return [self.current.facts if self.source is None else self.source.facts]
-        waiting = "" if self._waiting is None else str(self._waiting.data_dir)
+        waiting = "" if self._own is None else str(self._own.data_dir)
         return [
             facts
             for facts in (old.facts for old in self.all)

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from etcdpy.commands.utl.recover.decision import Decision
     from etcdpy.commands.utl.recover.facts import Facts
     from etcdpy.commands.utl.recover.moves import Moved
+    from etcdpy.commands.utl.recover.replaced import OldData
     from etcdpy.commands.utl.recover.way_back import Plan, WayBack
     from etcdpy.operations.backup.catalog import TimelineCatalog
     from etcdpy.server.startup.bootstrap import Layout
@@ -100,10 +101,14 @@ class Report:
     def show_left_out_writes(self, writes: Mapping[str, int | None]) -> None:
         self._fields["left_out_writes"] = writes
 
-    def show_displaced(self, name: str, facts: Facts | None) -> None:
-        """Warn about the data that going back has set aside."""
-        if facts is not None and facts.has_data:
-            self.warnings.append(f"{name} had {describe(facts)}. The writes that only it has are left out")
+    def show_displaced(self, name: str, data: OldData | None) -> None:
+        """Warn at once about the data that going back is about to set aside."""
+        if data is None or not data.facts.has_data:
+            return
+        warning = f"{name} had {describe(data.facts)}. The writes that only it has are left out"
+        warning += " (their number is unknown)"
+        self._print(f"Warning: {warning}.")
+        self.warnings += [warning] * self.is_json
 
     def show_choice(self, decision: Decision) -> None:
         self._note(decision)
@@ -148,6 +153,11 @@ class Report:
             f"Cluster {plan.cluster} {verb} in place in {', '.join(plan.go_back)}.",
             *(f"{name} has no data of it, and has to join." for name in empty),
         )
+        if plan.rivals:
+            self.warnings.append(
+                f"these members have the same cluster id, but different histories: {'; '.join(plan.rivals)}. "
+                "They refuse each other, and only a majority serves. To keep another, recover from it"
+            )
         if not plan.has_quorum:
             self.warnings.append("these are too few members for a quorum, so the cluster will not serve")
         self._print(*self._warning_lines())
@@ -241,7 +251,6 @@ class Report:
     def end_gone_back(self, layout: Layout, moved: Moved) -> None:
         assert moved.facts is not None, "going back always restores data"
         self._fields = _moved_fields(layout, moved)
-        self.show_displaced(str(layout.data_dir), moved.displaced)
         if moved.listening:
             self.warnings.append(
                 f"a member is running at {moved.listening}. If it belongs to the other cluster, stop it "

@@ -41,12 +41,14 @@ class Plan(NamedTuple):
         set_aside: the members that use other data, or have none of the cluster.
         go_back: the value of `--go-back` for each member that has data of the cluster.
         has_quorum: whether those are more than half of its members.
+        rivals: describes their data if it is of several histories, as after an empty bootstrap.
     """
 
     cluster: str
     set_aside: Sequence[str]
     go_back: Mapping[str, str]
     has_quorum: bool
+    rivals: Sequence[str]
 
 
 def plan_going_back(members: Mapping[str, Holdings], target: str) -> Plan:
@@ -66,7 +68,10 @@ def plan_going_back(members: Mapping[str, Holdings], target: str) -> Plan:
         sizes += [len(old.facts.members) for old in member.all if _has_id(old.facts, cluster)][:1]
     if not go_back:
         raise CommandError(_with_list(f"no member has data of cluster {cluster} to go back to", members))
-    return Plan(cluster, set_aside, go_back, 2 * len(go_back) > max(sizes))
+    data = {name: members[name].copies.get(copy) or members[name].all[0] for name, copy in go_back.items()}
+    is_mixed = len({old.facts.history_id for old in data.values()} - {0}) > 1
+    rivals = [f"{name} has {describe(old.facts)}" for name, old in data.items()] if is_mixed else []
+    return Plan(cluster, set_aside, go_back, 2 * len(go_back) > max(sizes), rivals)
 
 
 def find_cluster(members: Mapping[str, Holdings], target: str) -> str:
