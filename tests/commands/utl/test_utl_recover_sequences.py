@@ -55,9 +55,10 @@ class Operator:
         self.said = set()
         self.waiting = {}
         self.done = Counter()
-        self.cluster_ids = set()
+        self.cluster_ids = []
         self.snapshots = []
         self._write_to(site.members)
+        self.cluster_ids.append(self._describe(site.members[0].name)["cluster_id"])
 
     def write(self):
         """Write to a cluster that has a quorum. Some of its members may miss that."""
@@ -89,9 +90,7 @@ class Operator:
         target = self.rng.choice(names)
         others = [f"--other-member={name}" for name in names] if self.rng.random() < 0.6 else []
         before = {name: self._used_keys(name) for name in names}
-        result = self._run(
-            target, "--in-place", f"--go-back={self.rng.choice(sorted(self.cluster_ids))}", *others
-        )
+        result = self._run(target, "--in-place", f"--go-back={self.rng.choice(self.cluster_ids)}", *others)
         if result is not None:
             self.done["go back"] += 1
             for name in names:
@@ -129,12 +128,12 @@ class Operator:
         result = self._run(target, *sources, "--in-place", *flags)
         if result is not None and result["chosen"] is None:
             self.done["question"] += 1
-            command = result["commands"][self.rng.choice(sorted(result["commands"]))]
+            command = self.rng.choice(list(result["commands"].values()))
             result = self._run(target, *shlex.split(command)[2:])
         if result is None:
             return False
         self.done["recover"] += 1
-        self.cluster_ids.add(result["cluster_id"])
+        self.cluster_ids.append(result["cluster_id"])
         for name, keys in before.items():
             if missing := keys - self._used_keys(target):
                 counts = [count for data, count in result["left_out_writes"].items() if data.startswith(name)]
@@ -166,7 +165,6 @@ class Operator:
                     self.acknowledged.add(key)
                 self.snapshots.append(f"snapshot-{len(self.snapshots)}")
                 client.save_snapshot(site.directory / self.snapshots[-1])
-            self.cluster_ids.add(site.cluster_id(members[0]))
             self.done["write"] += 1
         else:
             assert GAVE_WAY in site.log(members[0])  # the archive has grown since its recovery

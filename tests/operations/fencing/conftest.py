@@ -1,3 +1,5 @@
+"""The running cluster with which most of these tests begin."""
+
 import pytest
 
 from tests.operations.fencing.hosts import Site

@@ -15,7 +15,7 @@ from tests.support.server import READY_LINE
 from tests.support.waiting import eventually
 
 REPLACED = "a recovery has replaced this member's cluster, so this member is fenced"
-GAVE_WAY = "this member was recovered, but cluster"
+GAVE_WAY = "this member was recovered, but "
 REFUSED = "but other members are running"
 NO_BOOTSTRAP = "refusing to bootstrap the empty cluster"
 REPORTED = "after a recovery, "
