@@ -32,7 +32,7 @@ from etcdpy.api.peer.headers import (
     parse_id,
 )
 from etcdpy.api.peer.metrics import UNKNOWN_PEER
-from etcdpy.api.peer.recovery import REPORT_PATH
+from etcdpy.api.peer.recovery import REPORT_PATH, REPORT_PATH_OF_0_8
 from etcdpy.api.peer.remote_member import STREAM_KINDS
 from etcdpy.net.http1.http1_request import Http1Request
 from etcdpy.net.http1.limits import HttpLimits
@@ -96,6 +96,7 @@ class PeerListener:
             COMPARE_PATH: ("POST", self._compare),
             FOUNDING_PATH: ("GET", self._founding),
             REPORT_PATH: ("GET", self._recovery),
+            REPORT_PATH_OF_0_8: ("GET", self._recovery_of_0_8),
             "/downgrade/enabled": ("GET", self._downgrade_enabled),
             "/version": ("GET", self._version),
         }
@@ -282,6 +283,13 @@ class PeerListener:
             return Response(200, guard.answer(body), JSON)
         except ValueError as error:
             raise Refused(400, "error unmarshalling request") from error
+
+    async def _recovery_of_0_8(self, request: Request) -> Response | None:
+        """Decline, because 0.8.0 stops running members for a report.
+
+        After this status, and no other, it treats us like etcd: it gives way to our leader while it starts.
+        """
+        raise Refused(404, f"this release exchanges reports only at {REPORT_PATH}")
 
     def _check_cluster(self, request: Request) -> None:
         if request.headers.get(CLUSTER_ID, "").lower() != f"{self._local_member.cluster_id:x}":

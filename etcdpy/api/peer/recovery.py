@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final, Protocol
 
-# 0.8.0 has exchanged other reports at /etcdpy/recovery, and would stop because of them.
 REPORT_PATH: Final = "/etcdpy/report"
+REPORT_PATH_OF_0_8: Final = "/etcdpy/recovery"
 
 
 class RecoveryGuard(Protocol):

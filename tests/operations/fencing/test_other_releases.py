@@ -5,7 +5,7 @@ import subprocess
 import pytest
 
 from tests.damage.test_earlier_releases import extracted
-from tests.operations.fencing.hosts import REPORTED, SPLIT_BRAIN, Site
+from tests.operations.fencing.hosts import GAVE_WAY, REPORTED, SPLIT_BRAIN, Site
 from tests.support.programs import built_kind
 from tests.support.waiting import eventually
 
@@ -70,22 +70,32 @@ def test_an_earlier_release_opens_the_recovered_directory(site, tmp_path, releas
     assert site.count(recovered, "first") == 1
 
 
+def recover_with(server, site, member, *words):
+    etcdpyutl = [*server[:-1], "etcdpy.commands.utl.main"]
+    subprocess.run([*etcdpyutl, "recover", f"--data-dir={site.data(member)}", *words], check=True)
+
+
+def test_a_recovered_member_of_0_8_0_still_gives_way_to_a_leader(site, tmp_path):
+    earlier = command_of(V0_8_0, tmp_path)
+    recovered, *old = site.members
+    site.kill_all()
+    recover_with(earlier, site, recovered, site.data(recovered), "--in-place")
+    site.serve(*old)
+    site.boot(recovered, command=earlier)
+    assert site.ends_with(recovered, GAVE_WAY) == 1
+
+
 def test_a_cluster_that_0_8_0_has_recovered_upgrades_downgrades_and_goes_back(tmp_path):
     earlier = command_of(V0_8_0, tmp_path)
-    etcdpyutl = [*earlier[:-1], "etcdpy.commands.utl.main"]
     with Site(tmp_path) as site:
         recovered, *others = site.members
-
-        def run_earlier(member, *words):
-            subprocess.run([*etcdpyutl, "recover", f"--data-dir={site.data(member)}", *words], check=True)
-
         site.begin(command=earlier)
         old_id = site.cluster_id(recovered)
         site.kill_all()
-        run_earlier(recovered, site.data(recovered), "--in-place")
+        recover_with(earlier, site, recovered, site.data(recovered), "--in-place")
         site.serve(recovered, command=earlier)
         for member in others:
-            run_earlier(member, "--set-aside")
+            recover_with(earlier, site, member, "--set-aside")
             site.serve(member, flags=[site.join(recovered)], command=earlier)
             eventually(lambda member=member: not (site.data(member) / "set-aside").exists())
         with site.under_writes():
