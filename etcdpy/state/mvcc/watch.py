@@ -646,19 +646,20 @@ class WatchHub:
         hold = watcher.hold
         return watcher.next_revision >= self._store.compact_revision or not (hold is None or hold.is_broken)
 
-    def _deliver_history(self, watcher: Watcher, events: EncodedEvents | None, last: int) -> None:
-        """Deliver the events that an unsynced watcher has missed, up to the revision `last`."""
+    def _deliver_history(self, watcher: Watcher, events: EncodedEvents | None, last: int) -> bool:
+        """Deliver an unsynced watcher's events up to the revision `last`. Return whether more may follow."""
         accepted = events is None or watcher.sink.deliver(watcher, self._revision, events)
         if accepted and events is not None:
             watcher.is_quiet = False
             self.delivered_events += len(events)
             self.delivered_responses += 1
         if watcher.state is not WatcherState.UNSYNCED:
-            return  # cancelled by the sink
+            return False  # cancelled by the sink
         if not accepted:
             self._move(watcher, Cause.REFUSED, watcher.next_revision)
         else:
             self._move(watcher, Cause.CAUGHT_UP if last == self._revision else Cause.READ_SOME, last + 1)
+        return accepted
 
     def _end_unreadable(self, watcher: Watcher, error: Exception) -> None:
         if watcher.state is WatcherState.UNSYNCED:  # unless a sink has just cancelled it

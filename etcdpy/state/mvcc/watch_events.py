@@ -26,6 +26,9 @@ _PREV_KV_TAG: Final = b"\x1a"
 
 # The events of a large revision are joined into parts of this size, far below the size of a watch fragment.
 PART_BYTES_MAX: Final = 64 * 1024
+# Many clients keep gRPC's limit of 4 MiB for a message, and JSON is a third larger. So a response with
+# several revisions has at most this many bytes of events.
+RESPONSE_BYTES_MAX: Final = 512 * 1024
 # Sending this many bytes costs about as much as one small response, so it counts as one row of work.
 _ROW_BYTES: Final = 16 * 1024
 
@@ -98,6 +101,32 @@ def join_fields(fields: list[bytes]) -> list[bytes]:
         size += len(field)
     parts.append(b"".join(fields[start:]))
     return parts
+
+
+def split_responses(fields: list[bytes], revisions: list[int]) -> list[tuple[int, int]]:
+    """Divide encoded events into responses, and return the start and end position of each.
+
+    `revisions` has the revision of each event. A revision above `RESPONSE_BYTES_MAX` gets its own response.
+    """
+    if sum(map(len, fields)) <= RESPONSE_BYTES_MAX:
+        return [(0, len(fields))]
+    responses: list[tuple[int, int]] = []
+    start = 0
+    size = 0
+    revision_start = 0
+    revision_size = 0
+    for position, field in enumerate(fields):
+        if revisions[position] != revisions[revision_start]:
+            revision_start = position
+            revision_size = 0
+        size += len(field)
+        revision_size += len(field)
+        if size > RESPONSE_BYTES_MAX and start < revision_start:
+            responses.append((start, revision_start))
+            start = revision_start
+            size = revision_size
+    responses.append((start, len(fields)))
+    return responses
 
 
 def encode_event(event: Event, previous: bytes | None) -> bytes:

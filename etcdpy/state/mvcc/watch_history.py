@@ -3,6 +3,8 @@
 A *pass* starts at one revision, and serves the watchers whose next revision is the same or slightly later. It
 usually reads, encodes and delivers several revisions in one step. A revision that is too large for one step
 gets its own pass, which reads all of the revision's rows and then delivers them to every waiting watcher.
+
+A watcher can receive several responses from one pass, because clients limit the size of a message.
 """
 
 from __future__ import annotations
@@ -11,7 +13,7 @@ from bisect import bisect_left
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.state.mvcc.watch_events import EncodedEvents, EventEncoder, join_fields
+from etcdpy.state.mvcc.watch_events import EncodedEvents, EventEncoder, join_fields, split_responses
 from etcdpy.state.mvcc.watcher import WatcherState
 from etcdpy.state.mvcc.watcher_index import WatcherGroup, WatcherIndex
 from etcdpy.storage.backend import READ_ERRORS
@@ -24,7 +26,7 @@ if TYPE_CHECKING:
     from etcdpy.state.mvcc.records import Event
     from etcdpy.state.mvcc.watcher import WatchableStore, Watcher
 
-    Deliver = Callable[[Watcher, EncodedEvents | None, int], None]
+    Deliver = Callable[[Watcher, EncodedEvents | None, int], bool]
     Fail = Callable[[Watcher, Exception], None]
 
 # Maximum bytes of key-values read per step.
@@ -93,7 +95,7 @@ class HistoryPass:
         self._steps: Iterator[bool] = iter(())
 
     def start(self, watchers: list[Watcher], deliver: Deliver, fail: Fail) -> None:
-        """Serve `watchers`. For each, call `deliver(watcher, missed events or None, last)` or `fail`."""
+        """Serve `watchers`. Call `deliver(watcher, events or None, last)` for each response, or `fail`."""
         self.revisions = list({watcher.next_revision for watcher in watchers})
         self._steps = self._run(watchers, deliver, fail)
 
@@ -206,7 +208,7 @@ class HistoryPass:
         rows = 0
         for group in self._readers.groups():
             # Watchers at the same revision share the same bytes.
-            batches: dict[int, EncodedEvents | None] = {}
+            batches: dict[int, list[tuple[EncodedEvents | None, int]]] = {}
             for watcher in list(group.watchers):
                 if rows >= self._rows_max:
                     rows = 0
@@ -219,15 +221,25 @@ class HistoryPass:
                     fail(watcher, self._unreadable[group][1])
                     continue
                 if revision not in batches:
-                    batches[revision] = self._events_from(group, revision)
-                events = batches[revision]
-                rows += WATCHER_ROWS if events is None else max(events.rows, WATCHER_ROWS)
-                deliver(watcher, events, self.last)
+                    batches[revision] = self._responses_from(group, revision)
+                # Another pass could take over the watcher in a later step, so all responses go out in this.
+                for events, last in batches[revision]:
+                    rows += WATCHER_ROWS if events is None else max(events.rows, WATCHER_ROWS)
+                    if not deliver(watcher, events, last):
+                        break
 
-    def _events_from(self, group: WatcherGroup, revision: int) -> EncodedEvents | None:
+    def _responses_from(self, group: WatcherGroup, revision: int) -> list[tuple[EncodedEvents | None, int]]:
+        """Return a group's responses from `revision` on, each with the last revision that it covers."""
         if group in self._parts:
-            return EncodedEvents(self._parts.pop(group), self._counts[group])
+            return [(EncodedEvents(self._parts.pop(group), self._counts[group]), self.last)]
         history = self._histories.get(group)
         if history is None or history.revisions[-1] < revision:
-            return None
-        return EncodedEvents(history.fields[bisect_left(history.revisions, revision) :])
+            return [(None, self.last)]
+        first = bisect_left(history.revisions, revision)
+        fields = history.fields[first:]
+        revisions = history.revisions[first:]
+        responses: list[tuple[EncodedEvents | None, int]] = []
+        for start, end in split_responses(fields, revisions):
+            last = revisions[end] - 1 if end < len(revisions) else self.last
+            responses.append((EncodedEvents(fields[start:end]), last))
+        return responses

@@ -11,6 +11,7 @@ from etcdpy.commands.proxy.grpc.namespace import Namespace
 from etcdpy.commands.proxy.grpc.watch_events import EncodedEvents
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.state.mvcc.watch_events import RESPONSE_BYTES_MAX
 
 
 def at(revision):
@@ -102,3 +103,17 @@ def test_progress_is_not_behind_an_event_that_the_client_has():
         assert stream.progress_revisions() == [11]
 
     asyncio.run(scenario())
+
+
+def test_a_large_response_of_the_cluster_is_split_between_revisions():
+    stream = Stream()
+    watcher = stream.create(3)
+    watcher.created(at(10))
+    value = bytes(RESPONSE_BYTES_MAX // 3)
+    revisions = [2, 3, 4, 5, 6, 6, 6, 6, 7, 9]
+    events = [kv.Event(kv={"key": b"k", "value": value, "mod_revision": revision}) for revision in revisions]
+    assert watcher.deliver(at(9), EncodedEvents(events, Namespace(b"")))
+    responses = stream.sent[1:]
+    assert [event for response in responses for event in response.events] == events[1:]
+    found = [(response.header.revision, len(response.events), response.fragment) for response in responses]
+    assert found == [(4, 2, False), (5, 1, False), (6, 4, False), (9, 2, False)]

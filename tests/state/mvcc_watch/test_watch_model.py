@@ -15,7 +15,7 @@ import pytest
 
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import WatchResponse
-from etcdpy.state.mvcc import Event, EventType, watch
+from etcdpy.state.mvcc import Event, EventType, watch, watch_events
 from etcdpy.state.mvcc.watch import Watcher, WatchHub
 from etcdpy.state.mvcc.watcher import WatchConnection, WatcherState
 from tests.state.mvcc_watch.conftest import FakeStore
@@ -44,6 +44,14 @@ def test_watchers_against_the_model(seed: int, request: pytest.FixtureRequest) -
 def test_filled_writes_against_the_model(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     # Filling begins above 128 connections, and the model has two.
     monkeypatch.setattr(watch, "RESPONSES_PER_WRITE", watch.STEP_ROWS_MAX + 8)
+    play(seed)
+
+
+@pytest.mark.patches
+@pytest.mark.sized
+@pytest.mark.parametrize("seed", range(sized(12, 300)))
+def test_split_responses_against_the_model(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(watch_events, "RESPONSE_BYTES_MAX", 50)
     play(seed)
 
 

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.commands.proxy.grpc.cluster import ClusterClient
     from etcdpy.commands.proxy.grpc.cluster_stream import ClusterStream
-    from etcdpy.commands.proxy.grpc.watch_events import EncodedEvents
+    from etcdpy.commands.proxy.grpc.watch_events import EncodedEvents, Response
     from etcdpy.commands.proxy.grpc.watches import JoinedWatches
 
 # Larger responses are fragmented if the client requests it. The size matches a member's default limit.
@@ -240,10 +240,11 @@ class ClientWatches:
         """Pause a watch until the client has read its pending responses."""
         self._slow.append(watcher)
 
-    def has_memory(self, fields: list[bytes]) -> bool:
+    def has_memory(self, responses: list[Response]) -> bool:
         """Return whether the events fit in the memory budget. If they don't, retry when memory frees up."""
         call = self.call
-        size = call.memory_of(sum(map(len, fields)), max(fields, key=len))
+        blocks = [block for response in responses for block in response.blocks]
+        size = call.memory_of(sum(map(len, blocks)), max(blocks, key=len))
         has_waited, self._has_waited = self._has_waited, False
         if call.client.has_room(Need.MESSAGE, size, has_waited):
             return True
@@ -332,15 +333,17 @@ class ClientWatch:
         if not self._watches.accepts(header):
             self._watches.pause(self)
             return False
-        wanted = events.blocks(self.next_revision)
+        wanted = events.responses(self.next_revision)
         if wanted and call.client.shared.is_short and not self._watches.has_memory(wanted):
             self._watches.pause(self)
             return False
         self.header = header
-        if wanted:
-            prefix = pb.WatchResponse(header=header, watch_id=self.watch_id).SerializeToString()
-            bytes_max = FRAGMENT_BYTES if self._request.fragment else sys.maxsize
-            for parts in fragments(prefix, wanted, bytes_max):
+        bytes_max = FRAGMENT_BYTES if self._request.fragment else sys.maxsize
+        for revision, blocks in wanted:
+            envelope = pb.WatchResponse(header=header, watch_id=self.watch_id)
+            if revision != header.revision:  # some clients resume after the header's revision
+                envelope.header.revision = revision
+            for parts in fragments(envelope.SerializeToString(), blocks, bytes_max):
                 call.send_parts(parts)
         return True
 
