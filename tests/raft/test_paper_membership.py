@@ -295,6 +295,21 @@ def test_a_removed_leader_keeps_leading_but_drops_proposals() -> None:
     assert network.members[2].applied_data == []
 
 
+def test_a_removed_leader_does_not_confirm_reads_for_the_one_remaining_voter() -> None:
+    network = Network((1, 2))
+    network.elect(1)
+    change(network, 1, ConfChange(REMOVE, 1))
+    network.isolate(1)
+    network.elect(2)
+    network.propose(2, b"new")
+    assert (network[1].role, network[1].conf_state.voters) == (Role.LEADER, [2])
+    assert network[1].commit < network[2].commit
+    assert network[1].read_index_alone() == 0
+    network[1].read_index(b"stale")
+    network.settle()
+    assert network.members[1].reads == []
+
+
 def test_entries_proposed_before_its_removal_are_committed_without_the_leader_itself() -> None:
     network = cluster()
     network[1].propose_conf_change(ConfChange(REMOVE, 1))

@@ -1,9 +1,11 @@
 """How the hub divides its work into steps, and what happens to a watcher between two of them."""
 
+from itertools import product
+
 import pytest
 
 from etcdpy.state.mvcc import WatchHub
-from etcdpy.state.mvcc.watch import LARGE_PASSES_MAX, UNSENT_STEPS_MAX
+from etcdpy.state.mvcc.watch import LARGE_PASSES_MAX, STEP_ROWS_MAX, UNSENT_STEPS_MAX
 from etcdpy.state.mvcc.watcher import WatchConnection, WatcherState
 from etcdpy.state.mvcc.watcher_index import WatcherIndex
 from tests.state.mvcc_watch.test_watch_endings import finish, held_revisions, put
@@ -205,3 +207,18 @@ def test_watchers_of_nearby_revisions_share_all_passes(store, hub, sink):
     for start in (2, 3):
         watch(hub, sink, start=start)
     assert responses_of_steps(hub) == [2, 2, 2]
+
+
+def test_a_batch_that_fills_the_writes_of_a_step_reaches_all_its_watchers(store, sink):
+    """The batch has more watchers than fit in one step, so filling needs several rounds."""
+    hub = WatchHub(store)
+    connections = [WatchConnection() for _ in range(600)]
+    keys = [b"a", b"b", b"b", b"b"]
+    watchers = list(product(keys, connections))
+    for watch_id, (key, connection) in enumerate(watchers):
+        hub.watch(key, watch_id=watch_id, sink=sink, connection=connection)
+    collect(store, hub, b"a", b"b")
+    hub.flush()
+    assert not hub.has_unsynced, "the step has not filled its writes"
+    assert hub.delivered_responses == len(watchers) > 2 * STEP_ROWS_MAX
+    assert all(sink.keys(watch_id) == [(2, [key])] for watch_id, (key, _) in enumerate(watchers))
