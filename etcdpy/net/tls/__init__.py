@@ -2,6 +2,7 @@
 
 settings, setups     versions and cipher suites; the settings that a member's flags produce
 contexts             SSL contexts that reload their files and call the verifier (read this first)
+sessions             the limit on the TLS 1.2 sessions that OpenSSL caches
 files, member_files  reading of PEM files, with their error messages; the check of a member's files
 verifier             the verdict on a remote certificate, from `chains`, `identity` and `flaws`
 chains               path building, with `signatures`, `name_constraints`, `policies` and `syntax`

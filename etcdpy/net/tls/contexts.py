@@ -26,6 +26,7 @@ from etcdpy.net.tls.certificates import BadCertificate
 from etcdpy.net.tls.chains import complete_chain
 from etcdpy.net.tls.files import READ_BYTES_MAX, read_authorities, read_key_pair, refuse_flaw
 from etcdpy.net.tls.identity import RevocationLists
+from etcdpy.net.tls.sessions import SessionLimit, peek_session_id
 from etcdpy.net.tls.settings import BadTls, configure_protocol
 from etcdpy.net.tls.verifier import Verifier, now
 from etcdpy.net.tls.watched_files import WatchedFiles
@@ -122,6 +123,8 @@ class ReloadingContext(ssl.SSLContext):
         connection = generation.first.wrap_bio(incoming, outgoing, server_side, sent_name, session)
         assert isinstance(connection, Connection), connection
         connection.attach(self, generation, remote_address.get() if server_side else given, host)
+        if server_side:
+            connection.expect_server_hello(outgoing)
         return connection
 
     def get_ciphers(self) -> list[Any]:
@@ -161,6 +164,7 @@ class _Generation:
         first: the context in which handshakes start.
         last: the context for use after the handshake; it has neither the message callback nor the CAs.
         verifier: None if the remote end is not verified.
+        sessions: limits the session cache of `first`, which connections keep using after a switch.
     """
 
     def __init__(
@@ -179,14 +183,18 @@ class _Generation:
         self.verifier: Verifier | None = None
         self.first = self._create()
         self.last = self.first
-        if not setup.verifies:
-            return
-        use = der.CLIENT_AUTH if setup.is_server else der.SERVER_AUTH
-        trusted = system_cas if setup.ca is None else read_authorities(setup.ca, on_flaw, use)
-        self.verifier = Verifier(setup, trusted, revocations, warn)
+        if setup.verifies:
+            use = der.CLIENT_AUTH if setup.is_server else der.SERVER_AUTH
+            trusted = system_cas if setup.ca is None else read_authorities(setup.ca, on_flaw, use)
+            self.verifier = Verifier(setup, trusted, revocations, warn)
+            self._start_handshakes_with(trusted)
+        self.sessions = SessionLimit(self.first)
+
+    def _start_handshakes_with(self, trusted: tuple[der.Certificate, ...]) -> None:
+        """Replace `first` with a context that has the CAs and the message callback."""
         self.first = self._create()
         openssl.load_authorities(self.first, trusted)
-        if not setup.is_server and self._pair is not None and len(self._pair.certificates) == 1:
+        if not self._setup.is_server and self._pair is not None and len(self._pair.certificates) == 1:
             # OpenSSL completes our chain from the CAs of the current context. A client sends its certificate
             # after switching to an anchor context, which lacks those CAs.
             chain = complete_chain(self._pair.certificates[0], trusted, now())
@@ -242,17 +250,27 @@ class Connection(ssl.SSLObject):
         self._chain_refusal = ""
         self._identity_refusal = ""
         self._failure: ssl.SSLError | None = None
+        self._hello_buffer: ssl.MemoryBIO | None = None
+        self._session_id = b""
         self.is_address_checked = False
         openssl.skip_wrappers(self)
+
+    def expect_server_hello(self, outgoing: ssl.MemoryBIO) -> None:
+        """Read the session id from the first data that this server writes to `outgoing`."""
+        self._hello_buffer = outgoing
 
     def do_handshake(self) -> None:
         """Continue the handshake."""
         if self._failure is None:
             try:
                 super().do_handshake()
+                self._count_session()  # OpenSSL has cached it even if our verifier refuses the client
                 self._finish()
                 return
             except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+                if self._hello_buffer is not None and self._hello_buffer.pending:
+                    self._session_id = peek_session_id(self._hello_buffer)
+                    self._hello_buffer = None
                 raise
             except BadCertificate as error:
                 self._fail(ssl.SSLCertVerificationError(1, f"tls: {error}"))
@@ -269,6 +287,11 @@ class Connection(ssl.SSLObject):
                 self._fail(ssl.SSLError(1, f"tls: cannot verify the certificate: {error!r}"))
         assert self._failure is not None
         raise type(self._failure)(*self._failure.args)
+
+    def _count_session(self) -> None:
+        if self._session_id and self.version() == "TLSv1.2" and not self.session_reused:
+            self._generation.sessions.add(self._session_id)
+        self._session_id = b""
 
     def _fail(self, error: ssl.SSLError) -> None:
         self._failure = error

@@ -133,7 +133,7 @@ def path_or_none(text: str) -> Path | None:
 
 def configure_protocol(context: ssl.SSLContext, setup: Setup) -> None:
     """Set TLS versions, cipher suites and application protocols. Raises `BadTls`."""
-    # Disable session tickets: connections are few and long-lived.
+    # Disable session tickets: they omit the client's chain, which a revocation check needs.
     context.options |= ssl.OP_NO_TICKET | ssl.OP_NO_COMPRESSION | ssl.OP_NO_RENEGOTIATION
     if ssl.OPENSSL_VERSION_INFO >= (3, 2):  # our message callback cannot read a compressed chain
         context.options |= OP_NO_RX_CERTIFICATE_COMPRESSION
