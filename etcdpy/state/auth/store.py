@@ -470,13 +470,15 @@ class AuthStore:
 
     def _save_user(self, user: User) -> None:
         name = decode_name(user.name)
-        self._users[name] = user
+        row = user.SerializeToString(deterministic=True)
+        # An edited message keeps every old value in its arena, so store a new one.
+        self._users[name] = User.FromString(row)
         self._permitted.pop(name, None)
         if _ROOT in user.roles:
             self._admins.add(name)
         else:
             self._admins.discard(name)
-        self._put_row(Bucket.AUTH_USERS, user.name, user.SerializeToString(deterministic=True))
+        self._put_row(Bucket.AUTH_USERS, user.name, row)
 
     def _save_role(self, role: Role) -> None:
         self._roles[decode_name(role.name)] = role
