@@ -185,9 +185,9 @@ class PeerListener:
             raise Refused(404, "error sender not found")
         if parse_id(headers.get(RAFT_TO, "")) != self._local_member.member_id:
             raise Refused(412, "to field mismatch")
-        assert isinstance(request, Http1Request), "streams need HTTP/1.1"
+        assert isinstance(request, Http1Request), "streams need HTTP/1"
         await request.start_response({**self._cluster_header(), SERVER_VERSION: ETCD_VERSION})
-        writer = remote.attach(kind, request.take_transport())
+        writer = remote.attach(kind, request.take_transport(), is_chunked=not request.is_http10)
         request.on_half_close = writer.abort  # the peer has stopped reading
         remote.check_history_id(self._lineage_of(request))
         try:

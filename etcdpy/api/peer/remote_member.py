@@ -145,11 +145,11 @@ class RemoteMember:
         self._metrics.sent_failures += 1
         self._local_member.report_unreachable(self.member_id)
 
-    def attach(self, kind: str, transport: asyncio.Transport) -> StreamWriter:
+    def attach(self, kind: str, transport: asyncio.Transport, *, is_chunked: bool = True) -> StreamWriter:
         """Start writing to a stream that the peer has opened, replacing any stream of the same kind."""
         self.detach(kind)
         encoder = AppEncoder() if kind == APP_STREAM else MessageEncoder()
-        writer = StreamWriter(transport, encoder, self._metrics)
+        writer = StreamWriter(transport, encoder, self._metrics, is_chunked)
         self.writers[kind] = writer
         self._activate()
         self._log_stream("stream-writer-type", kind)

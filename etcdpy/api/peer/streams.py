@@ -30,11 +30,20 @@ CHUNK_BYTES: Final = 64 * 1024
 
 
 class StreamWriter:
-    """Writes messages to a stream that the peer has opened. A stream is an endless chunked HTTP response."""
+    """Writes messages to a stream that the peer has opened. A stream is an endless HTTP response.
+
+    Args:
+        is_chunked: False for a response to HTTP/1.0, which has no chunks. It is nginx's default.
+    """
 
     def __init__(
-        self, transport: asyncio.Transport, encoder: MessageEncoder | AppEncoder, metrics: PeerMetrics
+        self,
+        transport: asyncio.Transport,
+        encoder: MessageEncoder | AppEncoder,
+        metrics: PeerMetrics,
+        is_chunked: bool = True,
     ) -> None:
+        self._is_chunked = is_chunked
         self._metrics = metrics
         self._transport = transport
         self._encoder = encoder
@@ -86,7 +95,7 @@ class StreamWriter:
         self._write_chunk([self._encoder.heartbeat], len(self._encoder.heartbeat))
 
     def _write_chunk(self, frames: list[bytes], size: int) -> None:
-        chunk = b"".join([f"{size:x}\r\n".encode(), *frames, b"\r\n"])
+        chunk = b"".join([f"{size:x}\r\n".encode(), *frames, b"\r\n"] if self._is_chunked else frames)
         self._written += len(chunk)
         self._metrics.sent_bytes += size
         self._transport.write(chunk)

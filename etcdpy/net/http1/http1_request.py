@@ -74,9 +74,9 @@ class Http1Request(Request):
         self._connection.write(data)
 
     def take_transport(self) -> asyncio.Transport:
-        """Hand the transport over to a handler that writes the chunks of a long stream itself.
+        """Hand the transport over to a handler that writes a long stream itself.
 
-        The handler becomes responsible for detecting a client that stops reading.
+        The handler must frame its data as chunks unless `is_http10`, and detect a client that stops reading.
         """
         self._connection.checks_stalls = False
         return self._connection.transport

@@ -728,6 +728,27 @@ def test_unreachable_member_is_logged_with_the_text_of_etcd(monkeypatch: pytest.
     run(scenario)
 
 
+def test_stream_to_http10_has_no_chunks() -> None:
+    async def scenario() -> None:
+        async with pair() as (sender, _):
+            sender.transport.add(2, [CLOSED_URL])
+            proxy = await RawPeer.connect(sender.url)
+            fields = map(": ".join, {**HEADERS, "X-Raft-To": "1"}.items())
+            proxy.write("\r\n".join(["GET /raft/stream/message/2 HTTP/1.0", *fields, "", ""]).encode())
+            assert b"chunked" not in await proxy.reader.readuntil(b"\r\n\r\n")
+            writer = sender.transport.find(2).writers[MESSAGE_STREAM]
+            writer.write_heartbeat()
+            sender.transport.send([heartbeat(2, 1)])
+            writer.close()
+            body = await proxy.read_to_end()
+            proxy.close()
+            RawPeer.open.remove(proxy)
+        encoder = MessageEncoder()
+        assert body.replace(encoder.heartbeat, b"") == encoder.encode(heartbeat(2, 1))
+
+    run(scenario)
+
+
 def test_peer_that_disconnects_during_a_response_is_not_logged_as_an_error() -> None:
     async def scenario() -> None:
         log = LogRecorder()
