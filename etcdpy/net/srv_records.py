@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import io
 import socket
+import struct
+import sys
 from dataclasses import dataclass
+from pathlib import Path
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
 if TYPE_CHECKING:
@@ -13,6 +17,10 @@ if TYPE_CHECKING:
 Resolver = TypeVar("Resolver", bound="dns.resolver.BaseResolver")
 
 CLIENT_SERVICES = (("https", "etcd-client-ssl"), ("http", "etcd-client"))
+RESOLV_CONF = Path("/etc/resolv.conf")
+# The name servers if that file lists none, as in Go. See resolv.conf(5).
+DEFAULT_SERVERS = ("127.0.0.1", "::1")
+TIMEOUT_S_MIN = 1
 
 Address = tuple[str, int]
 
@@ -79,10 +87,11 @@ class DnsResolver:
         return await self._configure(dns.asyncresolver.Resolver).resolve(name, "SRV", search=True)
 
     def _configure(self, kind: type[Resolver]) -> Resolver:
-        resolver = kind(configure=self._server is None)
-        if self._server is not None:
-            resolver.nameservers = [self._server[0]]
-            resolver.port = self._server[1]
+        if self._server is None:
+            return system_resolver(kind)
+        resolver = kind(configure=False)
+        resolver.nameservers = [self._server[0]]
+        resolver.port = self._server[1]
         return resolver
 
 
@@ -93,6 +102,50 @@ class BlockingResolver(DnsResolver):
         import dns.resolver
 
         return self._configure(dns.resolver.Resolver).resolve(name, "SRV", search=True)
+
+
+def system_resolver(kind: type[Resolver]) -> Resolver:
+    """Return a resolver with the system's settings.
+
+    dnspython refuses a resolv.conf that is missing, has no name server or has an invalid value. Go and the C
+    library use the rest of it, so dnspython gets only that rest.
+    """
+    if sys.platform == "win32":
+        return kind()
+    try:
+        text = RESOLV_CONF.read_text("utf-8", "replace")
+    except OSError:
+        text = ""
+    lines = [_valid_words(line.split()) for line in text.splitlines() if line.strip()]
+    if not any(words[0] == "nameserver" and len(words) > 1 for words in lines):
+        lines += [["nameserver", address] for address in DEFAULT_SERVERS]
+    resolver = kind(configure=False)
+    resolver.read_resolv_conf(io.StringIO("\n".join(map(" ".join, lines))))
+    resolver.timeout = max(resolver.timeout, TIMEOUT_S_MIN)
+    return resolver
+
+
+def _valid_words(words: list[str]) -> list[str]:
+    """Return the words of a line of resolv.conf without its invalid addresses and domains."""
+    import dns.inet
+
+    keyword, *values = words
+    if keyword == "nameserver":
+        return [keyword, *filter(dns.inet.is_address, values[:1])]
+    if keyword in ("domain", "search"):
+        return [keyword, *filter(_is_domain, values)]
+    return words
+
+
+def _is_domain(text: str) -> bool:
+    import dns.exception
+    import dns.name
+
+    try:
+        dns.name.from_text(text)
+    except (dns.exception.DNSException, ValueError, struct.error):  # the last is for an escape above \255
+        return False
+    return True
 
 
 async def find_client_endpoints(
