@@ -74,6 +74,7 @@ class HistoryPass:
         explain: Callable[[Exception], Exception],
     ) -> None:
         self._explain = explain
+        self._origin = object()  # not the pass itself, because sinks keep it and the pass has all its rows
         self._store = store
         self._first = first
         self._oldest = oldest
@@ -231,7 +232,8 @@ class HistoryPass:
     def _responses_from(self, group: WatcherGroup, revision: int) -> list[tuple[EncodedEvents | None, int]]:
         """Return a group's responses from `revision` on, each with the last revision that it covers."""
         if group in self._parts:
-            return [(EncodedEvents(self._parts.pop(group), self._counts[group]), self.last)]
+            events = EncodedEvents(self._parts.pop(group), self._counts[group], origin=self._origin)
+            return [(events, self.last)]
         history = self._histories.get(group)
         if history is None or history.revisions[-1] < revision:
             return [(None, self.last)]
@@ -241,5 +243,5 @@ class HistoryPass:
         responses: list[tuple[EncodedEvents | None, int]] = []
         for start, end in split_responses(fields, revisions):
             last = revisions[end] - 1 if end < len(revisions) else self.last
-            responses.append((EncodedEvents(fields[start:end]), last))
+            responses.append((EncodedEvents(fields[start:end], origin=self._origin), last))
         return responses

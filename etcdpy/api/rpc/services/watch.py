@@ -7,6 +7,9 @@ Events are not queued for slow clients. While a stream has too many unsent bytes
 memory, `deliver` refuses events and the hub remembers each watcher's position. When the stream can send
 again, it resumes delivery from the hub. The responses to a client's requests cannot be deferred in this way,
 so a backed-up stream stops reading requests.
+
+The hub has to read refused events from the store again. So a stream that has accepted one response of a
+catch-up pass also accepts the others, as far as memory allows.
 """
 
 from __future__ import annotations
@@ -100,6 +103,7 @@ class WatchStream:
         if PROXY_METADATA in call.metadata:
             call.client.watches.is_proxy = True
         self._has_refused = False
+        self._origin: object = None  # that of the last accepted response of a catch-up pass
         self._awaits_memory = False
         self._has_waited = False
         self._is_open = False
@@ -252,18 +256,33 @@ class WatchStream:
     def deliver(self, watcher: Watcher, revision: int, events: EncodedEvents) -> bool:
         """Send events in one response, or return False while the client is slow or memory is short."""
         call = self._call
-        if call.pending_bytes > PENDING_BYTES_MAX and call.pending_bytes > self._pending_bytes_max():
+        if call.pending_bytes > PENDING_BYTES_MAX and not self._may_queue(events):
             self._has_refused = True
             return False
         shared = self._shared
         if shared.memory.used >= shared.short_bytes and not self._has_memory(events):
             return False
+        if events.origin is not None:
+            self._origin = events.origin
         prefix = self._prefix(watcher.watch_id, revision)
         if events.size > COPIED_BYTES_MAX:
             self._send_large(watcher, prefix, events)
         else:
             call.send(prefix + events.data)
         return True
+
+    def _may_queue(self, events: EncodedEvents) -> bool:
+        """Return whether a stream with many unsent bytes takes another response."""
+        call = self._call
+        if call.pending_bytes <= self._pending_bytes_max():
+            return True
+        if events.origin is None or events.origin is not self._origin:
+            return False
+        # `pending_bytes` counts shared events once for each watch, so the memory in use is the limit here.
+        shared = self._shared
+        if shared.memory.used + events.size <= shared.short_bytes // 2:
+            return True
+        return call.memory_of(events.size, events.largest_part) == 0
 
     def _pending_bytes_max(self) -> int:
         """Return the stream's limit. It takes at most half of the memory that is left before any pressure."""
