@@ -248,11 +248,15 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         watch.watch_id = self._last_id
         request = pb.WatchCreateRequest()
         request.CopyFrom(watch.request)
-        request.start_revision = watch.next_revision
+        request.start_revision = self._choose_start(watch)
         request.watch_id = watch.watch_id
         request.fragment = watch.needs_fragments
         self._creating.append(watch)
         self.send(pb.WatchRequest(create_request=request))
+
+    def _choose_start(self, watch: WatchState) -> int:
+        """Return the start revision for a watch's create request."""
+        return watch.next_revision
 
     def _match_creation(self, response: pb.WatchResponse) -> WatchState | None:
         """Return the watch that this `created` response belongs to, and record its server-side id."""

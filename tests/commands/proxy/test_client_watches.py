@@ -30,8 +30,8 @@ class Stream:
         self._call.send_parts = lambda parts: self._call.send(b"".join(parts))
         ClientWatches(self._call, Mock(header=at(10)), self.joined)
 
-    def create(self, start_revision):
-        request = pb.WatchRequest(create_request={"key": b"k", "start_revision": start_revision})
+    def create(self, start_revision, **fields):
+        request = pb.WatchRequest(create_request={"key": b"k", "start_revision": start_revision, **fields})
         self._call.on_message(request.SerializeToString())
         return self.joined.add.call_args.args[0]
 
@@ -53,7 +53,7 @@ def deliver(watcher, revision):
 
 def answer_progress(watcher, revision):
     watcher.progress_requested()
-    watcher.progress(at(revision))
+    watcher.progress(at(revision), is_periodic=False)
 
 
 def test_nothing_of_a_watch_overtakes_the_creation_of_an_earlier_one():
@@ -117,3 +117,51 @@ def test_a_large_response_of_the_cluster_is_split_between_revisions():
     assert [event for response in responses for event in response.events] == events[1:]
     found = [(response.header.revision, len(response.events), response.fragment) for response in responses]
     assert found == [(4, 2, False), (5, 1, False), (6, 4, False), (9, 2, False)]
+
+
+def test_progress_does_not_fall_for_a_watch_that_is_catching_up():
+    async def scenario():
+        stream = Stream()
+        idle = stream.create(11)
+        idle.created(at(10))
+        await stream.request_progress()
+        answer_progress(idle, 100)
+        await stream.request_progress()
+        old = stream.create(5)
+        old.created(at(100))
+        assert deliver(old, 50)
+        answer_progress(idle, 100)
+        assert stream.progress_revisions() == [100]
+        answer_progress(old, 100)
+        assert stream.progress_revisions() == [100, 100]
+
+    asyncio.run(scenario())
+
+
+def test_a_progress_request_gets_one_revision_although_its_watches_report_several():
+    async def scenario():
+        stream = Stream()
+        watchers = [stream.create(11, progress_notify=True) for _ in range(2)]
+        for watcher in watchers:
+            watcher.created(at(10))
+        await stream.request_progress()
+        answer_progress(watchers[0], 30)
+        answer_progress(watchers[1], 20)
+        assert [(response.watch_id, response.header.revision) for response in stream.sent[2:]] == [(-1, 20)]
+
+    asyncio.run(scenario())
+
+
+def test_no_progress_lets_a_client_resume_before_the_start_of_its_watch():
+    async def scenario():
+        stream = Stream()
+        watcher = stream.create(20, progress_notify=True)
+        watcher.created(at(10))
+        for revision in (18, 19):
+            watcher.progress(at(revision), is_periodic=True)
+            await stream.request_progress()
+            answer_progress(watcher, revision)
+        found = [(response.watch_id, response.header.revision) for response in stream.sent[1:]]
+        assert found == [(0, 19), (-1, 19)]
+
+    asyncio.run(scenario())

@@ -29,6 +29,7 @@ class Proxy:
         self.joined = JoinedWatches(Namespace(b""))
         self.progress_requests = asyncio.Queue()
         self.watches = {}
+        self.start_revisions = []
         monkeypatch.setattr(cluster_stream, "PROGRESS_WAIT_S", 0)
         monkeypatch.setattr(cluster_stream, "REPEAT_PAUSE_S", 0)
         monkeypatch.setattr(ClusterStream, "ensure_running", lambda _: None)
@@ -40,6 +41,7 @@ class Proxy:
         elif request.HasField("create_request"):
             creation = request.create_request
             self.watches[creation.key] = (stream, creation.watch_id)
+            self.start_revisions.append(creation.start_revision)
             is_refused = creation.range_end == EMPTY_WATCH.range_end
             asyncio.get_running_loop().call_soon(
                 lambda: respond(stream, creation.watch_id, created=True, canceled=is_refused)
@@ -118,6 +120,29 @@ def test_new_watches_avoid_a_stream_with_many_dropped_requests(run):
             stream = await proxy.progress_requests.get()
         await proxy.watch(b"new")
         assert proxy.watches[b"new"][0] is not stream
+
+    run(scenario)
+
+
+def test_a_watch_from_the_next_revision_has_no_start_revision_on_a_new_stream_either(run):
+    async def scenario(proxy):
+        await proxy.watch(b"k", REVISION + 1)
+        proxy.watches[b"k"][0].on_open()
+        assert proxy.start_revisions[0] == 0
+        assert not any(proxy.start_revisions)
+
+    run(scenario)
+
+
+def test_a_future_watch_survives_a_compaction_before_its_start(run):
+    async def scenario(proxy):
+        start = REVISION + 50
+        responses = await proxy.watch(b"k", start)
+        respond(*proxy.watches[b"k"], canceled=True, compact_revision=start)
+        await asyncio.sleep(0)
+        events = [{"kv": {"key": b"k", "mod_revision": revision}} for revision in (start - 1, start)]
+        respond(*proxy.watches[b"k"], events=events)
+        assert [event.kv.mod_revision for event in (await responses.get()).events] == [start]
 
     run(scenario)
 

@@ -111,7 +111,7 @@ def test_creations_are_pipelined_up_to_a_limit(member):
 def test_pipelined_requests_get_the_responses_of_a_member(member):
     def play(stream):
         stream.create(key=b"b", range_end=b"a")  # refused, so it uses no ID
-        stream.create(key=b"future", start_revision=1000)  # has its own stream to the member
+        stream.create(key=b"future", start_revision=1000)
         stream.create(key=b"chosen", watch_id=2)
         stream.create(key=b"duplicate", watch_id=2)
         stream.create(key=b"one")
@@ -144,18 +144,6 @@ def test_progress_is_not_answered_by_the_response_to_an_earlier_request(member):
     assert late.wait(
         lambda: any(one.watch_id == -1 and one.header.revision == revision for one in late.responses)
     )
-
-
-def test_progress_is_answered_after_the_member_has_dropped_a_request(member):
-    stream = member.watch_stream()
-    revision = member.through.revision()
-    stream.create(key=b"k", start_revision=revision + 1)  # lags until the next write
-    assert stream.wait(lambda: stream.responses)
-    stream.progress()
-    eventually(lambda: member.received("Watch") >= 2)
-    member.direct.put(b"other")
-    stream.progress()
-    assert stream.wait(lambda: stream.responses[-1].header.revision == revision + 1)
 
 
 # Reads.

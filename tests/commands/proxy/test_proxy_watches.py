@@ -69,7 +69,7 @@ def test_a_member_sends_no_previous_values_or_events_that_no_client_wants(member
 
 
 def test_pipelined_watches_get_each_event_once_and_after_their_creation(member):
-    """The watches that start in the future use other streams, so the member answers out of order."""
+    """The watches from revisions that the proxy has not seen are created twice, and so out of order."""
     stream, count = member.watch_stream(), 60
     create(stream, key=b"first")
     last = [member.direct.put(b"k").header.revision for _ in range(30)][-1]

@@ -66,6 +66,8 @@ class ClientWatches:
         self._has_progress_request = False
         """Whether a progress request has arrived since `_unreported` was filled."""
         self._is_progress_scheduled = False
+        self._reported_revision = 0
+        """The revision of the last progress response."""
         call.on_message = self._on_message
         call.on_cancel = self._close
         call.on_writable = self._on_writable
@@ -95,7 +97,7 @@ class ClientWatches:
             self.call.pause_reading()
 
     def _is_full(self) -> bool:
-        # Without the cluster's revision, every start revision looks like a future one and needs a stream.
+        # Without the cluster's revision, every start revision looks like a future one and is requested twice.
         limit = QUEUED_REQUESTS_MAX if self.cluster.has_header else 1
         return len(self._queue) >= limit or self.call.pending_bytes > PENDING_BYTES_MAX
 
@@ -169,7 +171,7 @@ class ClientWatches:
 
     def _on_progress_request(self) -> None:
         if not self._watchers:
-            self.send(pb.WatchResponse(header=self.cluster.header, watch_id=INVALID_WATCH_ID))
+            self._send_progress(self.cluster.header)
             return
         self._has_progress_request = True
         if not self._is_progress_scheduled:  # a burst of requests needs only one pass over the watches
@@ -204,19 +206,26 @@ class ClientWatches:
     def _answer_progress(self) -> None:
         """Send a revision that every watch has reached and none has passed.
 
-        Clients resume all their watches after that revision, so any other would lose or repeat events.
+        Clients resume all their watches after that revision, so any other would lose or repeat events. The
+        revision never falls. Like a member, the proxy does not answer a client whose watch starts later.
         """
         watchers = [watcher for watcher in self._watchers.values() if watcher.is_open]
         newest = max(
             (min(watcher.next_revision - 1, watcher.header.revision) for watcher in watchers), default=0
         )
+        newest = max(newest, self._reported_revision)
         if lagging := {watcher for watcher in watchers if watcher.header.revision < newest}:
             self._await_progress(lagging)
             return
         headers = (watcher.header for watcher in watchers)
         header = min(headers, key=lambda candidate: candidate.revision, default=self.cluster.header)
-        self.send(pb.WatchResponse(header=header, watch_id=INVALID_WATCH_ID))
+        if all(watcher.may_report(header.revision) for watcher in watchers):
+            self._send_progress(header)
         self._start_progress()
+
+    def _send_progress(self, header: pb.ResponseHeader) -> None:
+        self._reported_revision = header.revision
+        self.send(pb.WatchResponse(header=header, watch_id=INVALID_WATCH_ID))
 
     # Responses.
 
@@ -305,7 +314,7 @@ class ClientWatch:
 
     def choose_stream(self) -> ClusterStream:
         """Return the stream for a new cluster watch with the client's token."""
-        return self._watches.cluster.watch_stream_for(self._watches.call, self.next_revision)
+        return self._watches.cluster.watch_stream_for(self._watches.call)
 
     def created(self, header: pb.ResponseHeader) -> None:
         """Queue the `created` response, unless this is an existing watch resuming on a new cluster watch."""
@@ -351,12 +360,17 @@ class ClientWatch:
         """Let the next progress notification answer the client's request."""
         self.is_progress_due = self.awaits_progress
 
-    def progress(self, header: pb.ResponseHeader) -> None:
-        """Record the watch's progress, and send a progress notification if the client requested one."""
+    def may_report(self, revision: int) -> bool:
+        """Return whether a client that resumes after `revision` gets no events from before its start."""
+        return revision + 1 >= self._request.start_revision
+
+    def progress(self, header: pb.ResponseHeader, *, is_periodic: bool) -> None:
+        """Record the watch's progress, and pass on a periodic notification if the client wants those."""
         if not self.is_open or header.revision < self.header.revision:
             return  # the client does not know the watch yet, or the shared cluster watch lags behind it
         self.header = header
-        if self._request.progress_notify:
+        # The answer to a request can be ahead of the one for the whole stream, which would then seem to fall.
+        if is_periodic and self._request.progress_notify and self.may_report(header.revision):
             self._send()
         if self.is_progress_due:
             self._watches.report(self)

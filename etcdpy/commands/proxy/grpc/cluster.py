@@ -62,22 +62,17 @@ class ClusterClient(AsyncClient):
             self.note(header)
         return response
 
-    def watch_stream_for(self, call: Call, start_revision: int) -> ClusterStream:
-        """Return the watch stream for a client's token. The stream closes when its last watch ends.
-
-        A watch that starts at a future revision gets a separate stream, because etcd reports no progress on
-        the whole stream until that revision is reached.
-        """
+    def watch_stream_for(self, call: Call) -> ClusterStream:
+        """Return the watch stream for a client's token. The stream closes when its last watch ends."""
         tokens = _select(call, TOKENS)
-        kind = (tokens, start_revision if start_revision > self.header.revision + 1 else 0)
-        stream = self._watch_streams.get(kind)
+        stream = self._watch_streams.get(tokens)
         if stream is not None and not stream.takes_watches:
             self._watch_streams[object()] = stream  # for `has_lost_leader`
             stream = None
         if stream is None:
             caller = self._caller.with_metadata((*tokens, (PROXY_METADATA, "true")))
-            stream = ClusterStream(caller, self.note)
-            self._watch_streams[kind] = stream
+            stream = ClusterStream(caller, self.note, lambda: self.header.revision)
+            self._watch_streams[tokens] = stream
         return stream
 
     def note(self, header: pb.ResponseHeader) -> None:

@@ -38,15 +38,29 @@ class ClusterStream(WatchStream):
     a late response be told from a dropped request. But the nth response answers the nth request or a later
     one. So a watch that was created after n requests ignores the first n responses.
 
+    A member answers no progress request on a stream until the start revisions of all its watches exist. One
+    client's watch from the next revision would block all others. So a watch whose start may be in the future
+    is created without one, and `WatchStream` drops its earlier events. If the member turns out to have that
+    revision already, the watch is created again from there.
+
     Args:
         note_header: is called with the header of each response.
+        newest_revision: returns the highest revision of all headers from the cluster.
     """
 
-    def __init__(self, caller: Caller, note_header: Callable[[pb.ResponseHeader], None]) -> None:
+    def __init__(
+        self,
+        caller: Caller,
+        note_header: Callable[[pb.ResponseHeader], None],
+        newest_revision: Callable[[], int],
+    ) -> None:
         # Batches never pile up here, because a slow client leaves its cluster watch. Pausing after one large
         # revision would only create the watch again, with a token that may have expired.
         super().__init__(caller, buffered_events_max=sys.maxsize)
         self._note_header = note_header
+        self._newest_revision = newest_revision
+        self._started_early: set[WatchState] = set()
+        """The watches that were created without their start revision."""
         self._askers: dict[Callable[[], bool], None] = {}
         self._is_requesting = False
         self._asked = asyncio.Event()
@@ -110,7 +124,31 @@ class ClusterStream(WatchStream):
         self._earlier_requests[watch] = self._requests
         super()._send_creation(watch)
 
+    def _choose_start(self, watch: WatchState) -> int:
+        if watch.next_revision > self._newest_revision():
+            self._started_early.add(watch)
+            return 0
+        self._started_early.discard(watch)
+        return watch.next_revision
+
+    def _handle_created(self, watch: WatchState, header: pb.ResponseHeader) -> None:
+        if watch in self._started_early and header.revision >= watch.next_revision:
+            self._create_again(watch)
+        else:
+            super()._handle_created(watch, header)
+
+    def _handle_cancelled(self, watch: WatchState, response: pb.WatchResponse) -> None:
+        if watch in self._started_early and 0 < response.compact_revision <= watch.next_revision:
+            self._create_again(watch)  # it has lost only events that no client wants
+        else:
+            super()._handle_cancelled(watch, response)
+
+    def _create_again(self, watch: WatchState) -> None:
+        self._send_cancel(watch)
+        self._send_create(watch)
+
     def _end_watch(self, watch: WatchState, error: EtcdError | None) -> None:
+        self._started_early.discard(watch)
         self._earlier_requests.pop(watch, None)
         super()._end_watch(watch, error)
 

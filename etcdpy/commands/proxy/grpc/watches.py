@@ -68,8 +68,11 @@ class Watcher(Protocol):
     def progress_requested(self) -> None:
         """Called when the progress request for this watch is sent to the cluster."""
 
-    def progress(self, header: pb.ResponseHeader) -> None:
-        """Called when all events up to the header's revision have been delivered."""
+    def progress(self, header: pb.ResponseHeader, *, is_periodic: bool) -> None:
+        """Called when all events up to the header's revision have been delivered.
+
+        `is_periodic` is false for the answer to a progress request.
+        """
 
     def ended(self, error: EtcdError) -> None:
         """Called when the cluster has rejected or ended the watch."""
@@ -150,7 +153,7 @@ class ClusterWatch:
                     watcher.next_revision = max(watcher.next_revision, batch.revision + 1)
                 # The answer to another client's earlier request would be too old.
                 if batch.is_in_order or watcher.is_progress_due:
-                    watcher.progress(header)
+                    watcher.progress(header, is_periodic=batch.is_in_order)
             return
         self.next_revision = batch.revision + 1
         events = EncodedEvents(batch.events, self._watches.namespace)
