@@ -1,8 +1,10 @@
-"""Probe a peer to measure the round-trip time, and log warnings while it is unhealthy."""
+"""Probe a peer to measure the round-trip time, and log warnings about its health and its clock."""
 
 from __future__ import annotations
 
 import asyncio
+import json
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from etcdpy.foundation.durations import duration_text
@@ -22,6 +24,9 @@ STEADY_INTERVAL_S = 30.0
 STEADY_PROBES_MIN = 3
 PROBE_TIMEOUT_S = 5.0
 WARNING_INTERVAL_S = 5.0
+# As in etcd, a peer whose clock is this far behind ours is logged. One that is ahead logs us.
+DRIFT_S_MAX = 1.0
+DRIFT_WARNING_INTERVAL_S = 30.0
 # Weight of a new measurement in the smoothed round-trip time.
 SMOOTHING = 0.125
 
@@ -33,6 +38,7 @@ class Prober:
         next_url: returns the URL to probe.
         headers: the headers to send with each request.
         on_response: called with the headers of each response.
+        wall_clock: returns the time to compare with the member's.
     """
 
     def __init__(
@@ -44,7 +50,9 @@ class Prober:
         metrics: PeerMetrics,
         headers: Mapping[str, str],
         on_response: Callable[[Mapping[str, str]], object],
+        wall_clock: Callable[[], datetime] = lambda: datetime.now(UTC),
     ) -> None:
+        self._wall_clock = wall_clock
         self._headers = headers
         self._on_response = on_response
         self._member_id = member_id
@@ -58,6 +66,8 @@ class Prober:
         self._loop = asyncio.get_running_loop()
         self._probed_at = self._loop.time()
         self._warn_at = self._probed_at + WARNING_INTERVAL_S
+        self._drift_s = 0.0  # the minimum by which the peer's clock was behind at the last probe
+        self._warn_of_drift_at = self._probed_at
         self._running = 0
         self._connected_at: float | None = None
         self._successes = 0  # consecutive ones, since the streams were connected
@@ -71,7 +81,10 @@ class Prober:
         if now >= self._warn_at:
             self._warn_at = now + WARNING_INTERVAL_S
             if not self._is_healthy:
-                self._warn()
+                self._warn("prober detected unhealthy status")
+        if self._drift_s > DRIFT_S_MAX and now >= self._warn_of_drift_at:
+            self._warn_of_drift_at = now + DRIFT_WARNING_INTERVAL_S
+            self._warn("prober found high clock drift", clock_drift=duration_text(self._drift_s))
         if connected_at is None or connected_at != self._connected_at:
             self._connected_at = connected_at
             self._successes = 0
@@ -96,6 +109,9 @@ class Prober:
 
     async def _request(self, url: str) -> bool:
         """Send one probe, and return whether the member is healthy."""
+        # A slow response or a pause of this process would look like drift, so use the time of sending.
+        sent_at = self._wall_clock().timestamp()
+        peer_time: float | None = None
         try:
             answer = await self._client.request(
                 "GET", url, "/raft/probing", headers=self._headers, seconds=PROBE_TIMEOUT_S
@@ -106,6 +122,8 @@ class Prober:
             self._on_response(answer.headers)
             unexpected = f"got unexpected HTTP status code {answer.status} from {url}/raft/probing"
             self._error = "" if answer.status == 200 else unexpected
+            peer_time = None if self._error else _time_of(answer.body)
+        self._drift_s = 0.0 if peer_time is None else sent_at - peer_time
         self._is_healthy = not self._error
         if self._error:
             self._successes = 0
@@ -119,13 +137,22 @@ class Prober:
             self._round_trip_s = measured_s
         self._metrics.round_trips_s.observe(measured_s)
 
-    def _warn(self) -> None:
-        """Log etcd's warning about a member that does not respond."""
+    def _warn(self, message: str, **details: str) -> None:
+        """Log a warning about the member, with etcd's fields."""
         fields = {
             "round-tripper-name": "ROUND_TRIPPER_RAFT_MESSAGE",
             "remote-peer-id": f"{self._member_id:x}",
+            **details,
             "rtt": duration_text(self._round_trip_s),
         }
         if self._error:
             fields["error"] = self._error
-        self._log.warn("prober detected unhealthy status", **fields)
+        self._log.warn(message, **fields)
+
+
+def _time_of(body: bytes) -> float | None:
+    """Return the Unix time in the response to a probe, or None if it has none."""
+    try:
+        return datetime.fromisoformat(json.loads(body)["Now"]).timestamp()
+    except (ValueError, LookupError, TypeError, OverflowError, RecursionError):
+        return None

@@ -686,7 +686,8 @@ async def test_garbage_instead_of_a_handshake_is_refused(
             await peer.read_to_end()
         for _ in range(2 * REJECTIONS_LOGGED_PER_S):
             peer = await Peer.connect(f"http://127.0.0.1:{number}")
-            peer.abort()
+            peer.write(bytes(100))
+            await peer.read_to_end()
         assert await grpc_status(listeners.urls[0], authority.trust(alpn=["h2"])) == 0
         await wait_until(lambda: not listeners.port.connections)
         assert 3 <= len(log.find(REJECTED)) <= 2 * REJECTIONS_LOGGED_PER_S + 4

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.port.connection import ServedProtocols
+from etcdpy.net.http1.listening import join_host_port
 from etcdpy.net.tls.certificates import BadCertificate
 from etcdpy.net.tls.contexts import ReloadingContext
 from etcdpy.net.tls.identity import common_name
@@ -25,6 +26,7 @@ ALPN_PROTOCOLS = {
 }
 # Maximum rejections logged per second. Anyone can cause a rejection, and must not be able to flood the log.
 REJECTIONS_LOGGED_PER_S = 10
+REJECTED = "rejected connection on client endpoint"
 
 
 class ClientRejected(Exception):
@@ -40,15 +42,25 @@ class RejectionLog:
         self._second = 0
         self._count = 0
 
+    def add_probe(self, peer: object, reason: str) -> None:
+        """Log a disconnect at the level debug, because load balancers check a port that way."""
+        self._log.debug(REJECTED, remote_addr=_address_text(peer), error=reason)
+
     def add(self, peer: object, reason: str) -> None:
+        """Log a warning. `peer` is the socket's `peername`."""
         second = int(self._clock())
         if second != self._second:
             self._second = second
             self._count = 0
         self._count += 1
         if self._count <= REJECTIONS_LOGGED_PER_S:
-            remote = f"{peer[0]}:{peer[1]}" if isinstance(peer, tuple) else str(peer)
-            self._log.warn("rejected connection on client endpoint", remote_addr=remote, error=reason)
+            self._log.warn(REJECTED, remote_addr=_address_text(peer), error=reason)
+
+
+def _address_text(peer: object) -> str:
+    if peer is None:  # uvloop has no address for a connection that was reset before it was accepted
+        return "unknown"
+    return join_host_port(peer[0], peer[1]) if isinstance(peer, tuple) else str(peer or "unix")
 
 
 class ServerTls:

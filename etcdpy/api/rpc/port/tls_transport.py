@@ -347,12 +347,20 @@ class TlsTransport(asyncio.Protocol):
             self._protocol.connection_lost(error)
         else:
             if self._closed_at is None:
-                self._listener.rejections.add(self._raw.get_extra_info("peername"), str(error or "EOF"))
+                self._log_disconnect(error)
             self._listener.waiting.discard(self)
             self._listener.running.discard(self)
             self._listener.port.remove(self)
         self._closed_at = self._opened_at
         self._protocol = None  # break the reference cycle to free OpenSSL's buffers now
+
+    def _log_disconnect(self, error: Exception | None) -> None:
+        """Log a lost handshake. As in etcd, EOF is no warning. Nor is a reset that follows no data."""
+        peer = self._raw.get_extra_info("peername")
+        if error is None or not (self._encrypted or self._handshake_bytes):
+            self._listener.rejections.add_probe(peer, str(error or "EOF"))
+        else:
+            self._listener.rejections.add(peer, str(error))
 
     # Memory. The protocol counts its own.
 
