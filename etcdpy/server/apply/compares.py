@@ -2,13 +2,14 @@
 
 A range compare must hold for every key in its range. A Txn may have many range compares over the same hundred
 thousand keys, so `RangeCompares` evaluates them together. Each key is read once. Each compare is checked
-against a summary of a page of keys: the minimum, the maximum and the set of values. For example, all versions
-are above 3 if the minimum is. A failed compare is dropped, and reading stops when none are left.
+against a summary of each page of keys that its range touches: the minimum, the maximum and the set of values.
+For example, all versions are above 3 if the minimum is. A compare is dropped when it fails or its range ends,
+and reading stops when none are left.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
@@ -37,8 +38,10 @@ _LESS: Final[int] = Compare.LESS
 _NOT_EQUAL: Final[int] = Compare.NOT_EQUAL
 _OPEN_END: Final = b"\0"
 
-# Pages are smaller than a step's row limit, because every compare is checked against every page.
+# Pages are smaller than a step's row limit, because a compare may need a summary of its own part of a page.
 _PAGE_KEYS: Final = 256
+# Any number of compares may cover the same page, so one step checks only this many.
+_STEP_COMPARES: Final = 256
 
 # Identifies a compare by its fields, so that duplicates are evaluated only once.
 _Fields = tuple[bytes, bytes, int, int, int, bytes]
@@ -108,58 +111,81 @@ def number_holds(compare: DecodedCompare, meta: KeyMeta | None) -> bool:
 
 
 class RangeCompares:
-    """Evaluates all range compares in `compares` together and stores the results. Ignores other compares."""
+    """Evaluates all range compares in `compares` together and stores the results. Ignores other compares.
+
+    Attributes:
+        has_failed: whether any compare has failed.
+    """
 
     def __init__(self, compares: Iterable[DecodedCompare]) -> None:
         self._compares = {
             _fields(compare): _RangeCompare(compare) for compare in compares if compare.range_end
         }
-        self._failed: set[_Fields] = set()
-
-    @property
-    def has_failed(self) -> bool:
-        """Whether any compare has failed."""
-        return bool(self._failed)
+        self.has_failed = False
 
     def holds(self, compare: DecodedCompare) -> bool:
         """Whether a compare holds. Valid only after `steps` has finished."""
-        return _fields(compare) not in self._failed
+        return self._compares[_fields(compare)].holds
 
     def steps(self, source: TxnReader) -> Steps[None]:
         """Evaluate the compares on the source's current state, in steps of about a millisecond."""
         for with_values in (False, True):
-            compares = {
-                name: compare
-                for name, compare in self._compares.items()
-                if compare.with_values == with_values
-            }
-            for start, end, remaining in _joined_ranges(compares):
+            compares = [compare for compare in self._compares.values() if compare.with_values == with_values]
+            for start, end, members in _joined_ranges(compares):
                 reader = source.open_range(
                     RangeRequest(key=start, range_end=end or _OPEN_END, keys_only=not with_values)
                 )
-                keys_max = min(_PAGE_KEYS, reader.rows_max)
                 try:
-                    while remaining and not reader.at_end:
-                        rows = (
-                            _decode_kvs(reader.read(keys_max)) if with_values else reader.read_metas(keys_max)
-                        )
-                        page = _Page(rows)
-                        failed = {name for name, compare in remaining.items() if not page.satisfies(compare)}
-                        self._failed |= failed
-                        for name in failed:
-                            del remaining[name]
-                        # Values may be large, so end the step after each page of values except the last.
-                        is_full = with_values and not reader.at_end
-                        yield reader.rows_max if is_full else max(reader.rows, len(rows))
+                    yield from self._check_range(reader, members, with_values)
                 finally:
                     reader.close()
-        for name, finished in self._compares.items():
+        for finished in self._compares.values():
             if not finished.has_keys and not finished.holds_if_empty:
-                self._failed.add(name)
+                self._fail(finished)
+
+    def _check_range(
+        self, reader: RangeReader, compares: list[_RangeCompare], with_values: bool
+    ) -> Steps[None]:
+        """Check compares, which are sorted by their start, against the pages of their joined range."""
+        keys_max = min(_PAGE_KEYS, reader.rows_max)
+        starts = [compare.start for compare in compares]
+        begun = 0
+        active: list[_RangeCompare] = []
+        while (active or begun < len(compares)) and not reader.at_end:
+            rows = _decode_kvs(reader.read(keys_max)) if with_values else reader.read_metas(keys_max)
+            if rows:
+                reached = bisect_right(starts, rows[-1][0], begun)
+                active += compares[begun:reached]
+                begun = reached
+                active = yield from self._check_page(_Page(rows), active)
+            # Values may be large, so end the step after each page of values except the last.
+            is_full = with_values and not reader.at_end
+            yield reader.rows_max if is_full else max(reader.rows, len(rows))
+
+    def _check_page(self, page: _Page, compares: list[_RangeCompare]) -> Steps[list[_RangeCompare]]:
+        """Check compares against a page. Return those that hold so far, and extend beyond it."""
+        undecided: list[_RangeCompare] = []
+        for place, compare in enumerate(compares):
+            if place and not place % _STEP_COMPARES:
+                yield _STEP_COMPARES
+            if not page.satisfies(compare):
+                self._fail(compare)
+            elif compare.end is None or compare.end > page.last_key:
+                undecided.append(compare)
+        return undecided
+
+    def _fail(self, compare: _RangeCompare) -> None:
+        compare.holds = False
+        self.has_failed = True
 
 
 class _RangeCompare:
-    """The fields of a range compare. `has_keys` records whether any key was found in the range."""
+    """The fields of a range compare.
+
+    Attributes:
+        has_keys: whether any key was found in the range.
+        holds: False once the compare has failed.
+    """
 
     def __init__(self, compare: DecodedCompare) -> None:
         self.start = compare.key
@@ -171,25 +197,24 @@ class _RangeCompare:
         self.operand: Any = compare.value if self.with_values else compare.number
         self.holds_if_empty = not self.with_values and number_holds(compare, None)
         self.has_keys = False
+        self.holds = True
 
 
 def _fields(compare: DecodedCompare) -> _Fields:
     return compare.key, compare.range_end, compare.target, compare.result, compare.number, compare.value
 
 
-def _joined_ranges(
-    compares: dict[_Fields, _RangeCompare],
-) -> list[tuple[bytes, bytes | None, dict[_Fields, _RangeCompare]]]:
+def _joined_ranges(compares: list[_RangeCompare]) -> list[tuple[bytes, bytes | None, list[_RangeCompare]]]:
     """Merge overlapping ranges so that no key is read twice. Return (start, end, compares) tuples."""
-    joined: list[tuple[bytes, bytes | None, dict[_Fields, _RangeCompare]]] = []
-    for name, compare in sorted(compares.items(), key=lambda item: item[1].start):
+    joined: list[tuple[bytes, bytes | None, list[_RangeCompare]]] = []
+    for compare in sorted(compares, key=attrgetter("start")):
         if joined and (joined[-1][1] is None or compare.start < joined[-1][1]):
             start, end, members = joined[-1]
-            members[name] = compare
+            members.append(compare)
             end = None if end is None or compare.end is None else max(end, compare.end)
             joined[-1] = (start, end, members)
         elif compare.end != compare.start:
-            joined.append((compare.start, compare.end, {name: compare}))
+            joined.append((compare.start, compare.end, [compare]))
     return joined
 
 
@@ -202,6 +227,7 @@ class _Page:
 
     def __init__(self, rows: Sequence[tuple[bytes, object]]) -> None:
         self._keys = [key for key, _ in rows]
+        self.last_key = self._keys[-1]
         self._found = [found for _, found in rows]
         self._columns: dict[int, list[Any]] = {}
         self._summaries: dict[tuple[int, int, int], tuple[Any, Any, frozenset[Any]]] = {}

@@ -204,7 +204,7 @@ class _Validation:
         self._reader = reader
         self._lessor = lessor
         self._plan = plan
-        self._deleted_from: list[bytes] = []
+        self._deleted_from: bytes | None = None  # the lowest start of a delete without an end
 
     def steps(self) -> Steps[None]:
         """Validate each operation and fill in the plan. Raises the first error found."""
@@ -230,8 +230,11 @@ class _Validation:
                 self._check_revision(operation.message.revision)
         elif isinstance(operation, DecodedDelete):
             self._plan.deletes.append(operation)
-            if operation.range_end == b"\0":
-                self._deleted_from.append(operation.key)
+            if operation.range_end == b"\0" and not self._is_deleted(operation.key):
+                self._deleted_from = operation.key
+
+    def _is_deleted(self, key: bytes) -> bool:
+        return self._deleted_from is not None and self._deleted_from <= key
 
     def _check_put(self, request: DecodedPut) -> None:
         assert self._lessor is not None, "a put in a read-only Txn"
@@ -240,8 +243,7 @@ class _Validation:
             # The duplicate check ignores deletes that extend to the end of the key space, so such a delete
             # may precede this put in the same Txn. Detect that now, because a failure during execution would
             # leave the Txn partly applied.
-            deleted = any(start <= request.key for start in self._deleted_from)
-            current = None if deleted else self._reader.current(request.key)
+            current = None if self._is_deleted(request.key) else self._reader.current(request.key)
             if current is None:
                 raise KeyNotFound
             if request.ignore_lease:

@@ -432,6 +432,8 @@ class Compactor:
         self._waiting: list[Compaction] = []
         self.hashes = CompactionHashes()
         self._holds: set[ReadHold] = set()
+        # A Txn may have thousands of holds, so no step searches them again: none is older than this.
+        self._unheld_revision = NOTHING_COMPACTED
         self.findings: list[Finding] = []
         self.pauses = 0
         self.is_pending = self.revision > self.finished_revision
@@ -453,6 +455,8 @@ class Compactor:
 
     def hold(self, revision: int) -> ReadHold:
         """Return a hold that preserves all records needed by reads at `revision` or later."""
+        if revision < self._unheld_revision:
+            self._unheld_revision = revision
         return ReadHold(self._holds, revision)
 
     @property
@@ -461,7 +465,11 @@ class Compactor:
         if not self._holds or not self._waiting:
             return False
         revision = self._waiting[0].revision
-        return any(hold.revision < revision for hold in self._holds)
+        if revision > self._unheld_revision:
+            if any(hold.revision < revision for hold in self._holds):
+                return True
+            self._unheld_revision = revision
+        return False
 
     def responses(self, *, only_holding: bool = False) -> list[HeldResponse]:
         """Return the responses that have a hold, or only those that hold up the next compaction."""

@@ -116,6 +116,7 @@ class RangeReader:
         # The part of the result that has been selected but not yet returned.
         self._keys: list[bytes] = []
         self._entries: list[bytes] = []
+        self._single_entry: bytes | None = None  # the result of a single-key request, for `rewind`
         self._scanned = 0
         self._first_ranked: list[bytes] = []  # the first entries that `_ranking` has received
         self._selected = 0
@@ -290,7 +291,9 @@ class RangeReader:
             keeps_order: whether to reuse a sorted result that is in memory, instead of sorting again.
         """
         assert self.at_end, "a rewind before the end"
-        if self._selected:
+        if self._single_entry is not None:
+            self._select_entry(self._single_entry)
+        elif self._selected:
             self._selected = 0
             self._state = _SELECTING_AGAIN
             if self._ranking is None:
@@ -337,9 +340,13 @@ class RangeReader:
         if entry is not None and len(entry) != TOMBSTONE_BYTES:
             self.count = 1
             if not count_only:
-                self._keys = [self._start]
-                self._entries = [entry]
-                self._selected = 1
+                self._select_entry(entry)
+
+    def _select_entry(self, entry: bytes) -> None:
+        self._single_entry = entry
+        self._keys = [self._start]
+        self._entries = [entry]
+        self._selected = 1
 
     def _select(self, keys_max: int) -> list[bytes]:
         """Run one step of index work. Return the next chunk's entries, or [] if it is not ready yet."""

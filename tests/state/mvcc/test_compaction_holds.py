@@ -70,3 +70,28 @@ def test_a_bulk_compaction_leaves_the_records_of_a_usual_one(disk: Disk, revisio
     remove_replaced_records(disk.backend, revision, lambda: flushes.append(disk.backend.flush_sync()))
     assert dict(disk.backend.items(Bucket.KEY)) == model.records()
     assert (disk.backend.entries(Bucket.LINKS), len(flushes)) == (model.revision - revision, 2)
+
+
+class CountedHolds(set):
+    searches = 0
+
+    def __iter__(self):
+        self.searches += 1
+        return super().__iter__()
+
+
+@pytest.mark.patches
+def test_the_steps_of_a_compaction_search_the_holds_again_only_after_an_older_one(disk: Disk) -> None:
+    store, compactor = disk.store, disk.store.compactor
+    holds = compactor._holds = CountedHolds()
+    for _ in range(30):
+        disk.put(b"a")
+    store.compact(30)
+    for _ in range(10):
+        store.hold(30)
+        assert compactor.step(1)
+    assert holds.searches == 1
+    older = store.hold(29)
+    assert [compactor.is_held, compactor.is_held] == [True, True]
+    older.release()
+    assert not compactor.is_held

@@ -32,6 +32,8 @@ from etcdpy.proto.wire.responses import (
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse
 from etcdpy.server.base.errors import Stopped
 from etcdpy.state.mvcc import Compacted
+from etcdpy.state.mvcc.values import STEP_BYTES
+from etcdpy.storage.backend.budget import StepBudget
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -55,6 +57,8 @@ LEAN_ROWS: Final = 128
 ROW_BYTES: Final = 200
 # The bytes of a response that take about as long as one row that a step visits.
 VISITED_ROW_BYTES: Final = 16
+# Besides its rows, each range of a step takes about as long as this many rows.
+RANGE_ROWS: Final = 16
 # Under memory pressure, only one read at a time may sort more than this many bytes.
 SORTED_BYTES_MAX: Final = 128 * 1024
 
@@ -64,6 +68,9 @@ _EMPTY_HEADER: Final = b"\x0a\x00"
 
 class PagedRead:
     """Base class for RPCs that read ranges in steps. It schedules the steps and closes the readers.
+
+    A Txn may have thousands of readers, so no step visits them all. Only the *active* reader may be read. It
+    is the first one, until `_activate` selects another.
 
     Args:
         on_read: called with True once everything has been read, or with False if the RPC ends earlier.
@@ -93,13 +100,21 @@ class PagedRead:
         self._is_sorting = False
         self._store = member.state.store
         self._readers = readers
+        self._active: RangeReader | None = None
+        # The memory of all readers but the active one.
+        self._idle_sorted_bytes = 0
+        self._idle_rows = 0
         for reader in readers:
             reader.may_put_off = may_wait
             reader.serve(self)
+            self._idle_sorted_bytes += reader.sorted_bytes
+            self._idle_rows += reader.rows_in_memory
         self._on_read = on_read
         self._is_scheduled = False
         self._steps_done = 0
         self._is_closed = False
+        if readers:
+            self._activate(readers[0])
         call.on_cancel = self._close
 
     def progress(self) -> object:
@@ -126,16 +141,32 @@ class PagedRead:
         for reader in self._readers:
             reader.close()
         self._readers = ()
+        self._active = None
+        self._idle_sorted_bytes = 0
+        self._idle_rows = 0
         if self._client.shared.sorter is self:
             self._client.shared.sorter = None
             self._client.shared.wake()
         self._reserve_readers()
         self._report_read(success=False)
 
+    def _activate(self, reader: RangeReader) -> None:
+        """Select the reader that is read next. If it `is_put_off`, its fetch precedes the next step."""
+        previous = self._active
+        if reader is previous or self._is_closed:
+            return
+        if previous is not None:
+            self._idle_sorted_bytes += previous.sorted_bytes
+            self._idle_rows += previous.rows_in_memory
+        self._idle_sorted_bytes -= reader.sorted_bytes
+        self._idle_rows -= reader.rows_in_memory
+        self._active = reader
+
     def _reserve_readers(self) -> None:
-        sorted_bytes = 0
-        rows = 0
-        for reader in self._readers:
+        sorted_bytes = self._idle_sorted_bytes
+        rows = self._idle_rows
+        reader = self._active
+        if reader is not None:
             sorted_bytes += reader.sorted_bytes
             rows += reader.rows_in_memory
         self._is_sorting = sorted_bytes > max(self._sorted_bytes, SORTED_BYTES_MAX)
@@ -184,9 +215,9 @@ class PagedRead:
             self._wait(Need.CHUNK, 0, step)
 
     def _run(self, step: Callable[[], None]) -> None:
-        for reader in self._readers:
-            if reader.fetch(partial(self._enqueue, step)):
-                return
+        reader = self._active
+        if reader is not None and reader.fetch(partial(self._enqueue, step)):
+            return
         self._is_scheduled = False
         self._client.running_reads -= 1
         self._client.shared.wake()
@@ -368,14 +399,30 @@ class LargeResponse(PagedRead):
         is_list = len(self._measured) == 1 and not self._applied
         return is_list and self._bytes_max > 0 and not self._is_buffered_whole
 
-    def _measure_next(self) -> None:
-        measured = self._unmeasured[0]
-        self._add(measured, measured.reader.read())
-        if measured.reader.at_end:
+    def _measure_ranges(self) -> None:
+        """Read the next chunk of a long range, or as many short ranges as fit into one step."""
+        unmeasured = self._unmeasured
+        budget = StepBudget(self._store.rows_max, STEP_BYTES)
+        while True:
+            measured = unmeasured[0]
+            reader = measured.reader
+            size_before = measured.size
+            self._add(measured, reader.read(0, budget.bytes_left))
+            if not reader.at_end:
+                return
             # Keep the sorted results only if this is the only range and it will not wait for memory. A Txn
             # may have many sorted ranges, and only one of them should be in memory at a time.
-            measured.reader.rewind(len(self._measured) == 1 and not self._is_buffered_whole)
-            self._unmeasured.popleft()
+            reader.rewind(len(self._measured) == 1 and not self._is_buffered_whole)
+            unmeasured.popleft()
+            if not unmeasured:
+                return
+            following = unmeasured[0].reader
+            self._activate(following)
+            if following.is_put_off or budget.spend(reader.rows + RANGE_ROWS, measured.size - size_before):
+                return
+
+    def _measure_next(self) -> None:
+        self._measure_ranges()
         if self._unmeasured:
             self._schedule(self._measure_next)
             return
@@ -418,7 +465,19 @@ class LargeResponse(PagedRead):
         self._schedule(self._send)
 
     def _send(self) -> None:
-        """Send the pending parts, up to and including the next chunk of key-values."""
+        """Send the pending parts, with up to one chunk of key-values."""
+        self._send_parts()
+        if not self._parts:
+            self._finish()
+        else:
+            self._schedule_chunk(self._send)
+
+    def _send_parts(self) -> None:
+        client = self._client
+        has_room = client.held_bytes < PENDING_BYTES_MAX and client.has_room(Need.MESSAGE, CHUNK_BYTES)
+        is_lean = not (has_room or client.may_buffer or self._is_buffered_whole)
+        rows_max = min(self._store.rows_max, LEAN_ROWS) if is_lean else self._store.rows_max
+        budget = StepBudget(rows_max, LEAN_CHUNK_BYTES if is_lean else CHUNK_BYTES)
         parts = self._parts
         while parts:
             part = parts[0]
@@ -426,26 +485,21 @@ class LargeResponse(PagedRead):
                 self._call.continue_long_reply([part])
                 parts.popleft()
                 continue
+            reader = part.reader
+            self._activate(reader)
+            if is_lean:
+                reader.rows_max = min(reader.rows_max, LEAN_ROWS)
             buffer = part.buffer
-            chunk = encode_kvs(self._read_chunk(part.reader)) if buffer is None else [buffer.take()]
-            part.sent_bytes += total_size(chunk)
+            chunk = encode_kvs(reader.read(0, budget.bytes_left)) if buffer is None else [buffer.take()]
+            size = total_size(chunk)
+            part.sent_bytes += size
             self._call.continue_long_reply(chunk)
-            if part.reader.at_end if buffer is None else part.sent_bytes == part.size:
-                part.reader.close()
-                parts.popleft()
-            break
-        if not parts:
-            self._finish()
-        else:
-            self._schedule_chunk(self._send)
-
-    def _read_chunk(self, reader: RangeReader) -> list[bytes]:
-        client = self._client
-        has_room = client.held_bytes < PENDING_BYTES_MAX and client.has_room(Need.MESSAGE, CHUNK_BYTES)
-        if has_room or client.may_buffer or self._is_buffered_whole:
-            return reader.read(0, CHUNK_BYTES)
-        reader.rows_max = min(reader.rows_max, LEAN_ROWS)
-        return reader.read(0, LEAN_CHUNK_BYTES)
+            if not (reader.at_end if buffer is None else part.sent_bytes == part.size):
+                return
+            reader.close()
+            parts.popleft()
+            if budget.spend(reader.rows + RANGE_ROWS, size):
+                return
 
 
 def send_txn_response(

@@ -102,6 +102,7 @@ class RangeStream(PagedRead):
                 return []
             if reader.at_end and reader.count <= FIRST_CHUNK_KEYS:
                 self._reader = self._sorted
+                self._activate(self._sorted)
                 self._is_sorted = True
                 return []
         if kvs or reader.at_end:
