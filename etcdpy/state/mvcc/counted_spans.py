@@ -1,8 +1,10 @@
-"""Cache of the number of live keys in short spans of the index that a count has scanned.
+"""Cache of the number of live keys in short spans of the index that have been scanned.
 
 The two ends of a range can have 4,000 rows (see `key_counts`). Scanning them takes many times as long as
 reading a page of 100 keys, and all pages of a list scan mostly the same rows. A span stays cached until one
 of its keys is created or deleted. Updates and compactions change no count.
+
+Lists use the spans without live keys, to skip their tombstones (see `index_scan`).
 """
 
 from bisect import bisect_right
@@ -10,7 +12,7 @@ from typing import Final
 
 # A count that finds all its spans cached still scans up to this many rows at each end.
 SPAN_ROWS: Final = 128
-# The cache starts over when it is full. It then covers up to 260,000 keys, and takes at most 3 MB.
+# The cache starts over when it is full. The spans of counts then cover 260,000 keys. It takes at most 3 MB.
 SPANS_MAX: Final = 2048
 SPAN_KEY_BYTES_MAX: Final = 1024
 
@@ -30,6 +32,8 @@ class CountedSpans:
             return end, None
         first = self._starts[place]
         bound = first if start < first else self._ends[place]
+        if start >= first and not self._counts[place]:  # each part of an empty span is empty
+            return bound if end is None else min(bound, end), 0
         if end is not None and end < bound:
             return end, None
         return bound, self._counts[place] if start == first else None

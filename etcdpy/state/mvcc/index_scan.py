@@ -1,14 +1,21 @@
 """Scan the key index at a fixed revision, in pages, while the store keeps changing.
 
 INDEX has one row per key, in key order. Each page is read from the current store, so no transaction or cursor
-stays open between pages. If an entry is newer than the scan's revision, the scan follows its links back.
+stays open between pages. If an entry is newer than the scan's revision, the scan follows its links back. A
+count needs no link for a key that is live, and was created before that revision.
+
+The tombstones of deleted keys stay in INDEX until a compaction, and a queue has thousands of them before its
+first live key. A scan of the current state therefore caches its pages without live keys, and skips them.
 """
 
 from collections.abc import Iterator
 from functools import partial
+from operator import itemgetter
 from typing import Final
 
+from etcdpy.state.mvcc.counted_spans import SPAN_ROWS, CountedSpans
 from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES, follow_links
+from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage.backend import Backend, Bucket, Reader
 from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.fetching import Lookups
@@ -23,6 +30,9 @@ OPEN_END: Final = b"\x00"
 SMALL_PAGES: Final = 4
 # One fetch covers several small pages.
 FETCHED_ROWS_MIN: Final = 1024
+# An encoded revision starts with its main revision. In a live entry, create_revision follows in that form.
+_MAIN_BYTES: Final = 8
+_create_revision: Final = itemgetter(slice(REVISION_BYTES, REVISION_BYTES + _MAIN_BYTES))
 
 
 def range_bound(key: bytes, range_end: bytes) -> bytes | None:
@@ -38,6 +48,7 @@ class IndexScan:
     Args:
         with_keys: whether to return the keys as well as their index entries, which takes twice as long.
         first_rows: the size of the first page. Pages start small and grow, because most ranges are short.
+        spans: the cache for pages without live keys, if they are to be skipped.
 
     Attributes:
         position: the start of the next page, or None after the last page.
@@ -49,9 +60,11 @@ class IndexScan:
         "_backend",
         "_before",
         "_entries",
+        "_is_among_tombstones",
         "_keys",
         "_page_rows",
         "_small_pages",
+        "_spans",
         "_with_keys",
         "end",
         "fetched_rows",
@@ -67,6 +80,7 @@ class IndexScan:
         end: bytes | None,
         with_keys: bool = False,
         first_rows: int = 0,
+        spans: CountedSpans | None = None,
     ) -> None:
         self._backend = backend
         self._before = before
@@ -74,6 +88,8 @@ class IndexScan:
         self._with_keys = with_keys
         self._page_rows = first_rows or PIECE_ROWS_MIN
         self._small_pages = 0 if first_rows else SMALL_PAGES
+        self._spans = spans
+        self._is_among_tombstones = False  # whether the last page had no live key
         # The remaining rows of the current page. Their links have not been followed yet.
         self._keys: list[bytes] = []
         self._entries: list[bytes] = []
@@ -98,15 +114,38 @@ class IndexScan:
         """
         self.rows = 0
         if not self._entries:
-            keys, entries = self._read_page(min(self._page_rows, rows_max))
-            self._small_pages -= 1
-            if self._small_pages <= 0:
-                self._page_rows = min(4 * self._page_rows, max(self._page_rows, rows_max))
+            if self._is_among_tombstones and now == self._before and self._skips_empty_spans(rows_max):
+                return [], []
+            start = self.position
+            keys, entries = self._read_page(rows_max)
             if now == self._before or not entries or max(entries) < self._before:
-                return _without_tombstones(keys, entries)
+                keys, entries = _without_tombstones(keys, entries)
+                self._is_among_tombstones = not entries
+                if not entries and start is not None:
+                    self._cache_empty_page(start)
+                return keys, entries
             self._keys = keys
             self._entries = entries
         return self._follow_links(rows_max)
+
+    def count(self, rows_max: int) -> int:
+        """Like `read`, but return only the number of live keys. The scan must be without keys."""
+        self.rows = 0
+        if self._entries:
+            return len(self._follow_links(rows_max)[1])
+        before = self._before
+        main = before[:_MAIN_BYTES]
+        entries = self._read_page(rows_max)[1]
+        # A tombstone has its mark in the place of create_revision, and that sorts after every revision.
+        if not entries or max(map(_create_revision, entries)) < main:
+            return len(entries)
+        count = 0
+        for entry in entries:
+            if len(entry) != TOMBSTONE_BYTES and (entry < before or _create_revision(entry) < main):
+                count += 1
+            elif entry >= before:
+                self._entries.append(entry)
+        return count + len(self._follow_links(rows_max)[1]) if self._entries else count
 
     def take_lookups(self, rows_max: int) -> Lookups | None:
         """Return what is worth a fetch before the next `read`, if anything. It then counts as fetched."""
@@ -116,7 +155,31 @@ class IndexScan:
         self.fetched_rows = max(size, FETCHED_ROWS_MIN)
         return partial(_fetch_rows, self.position, self.end, self.fetched_rows, self._before)
 
-    def _read_page(self, size: int) -> tuple[list[bytes], list[bytes]]:
+    def _skips_empty_spans(self, rows_max: int) -> bool:
+        """Move past up to `rows_max` cached spans without live keys. Return whether there were any."""
+        spans = self._spans
+        # The pages of a file larger than memory are fetched for a scan that skips nothing.
+        if spans is None or self._backend.is_cold:
+            return False
+        while self.position is not None and self.rows < rows_max:
+            end, count = spans.next_span(self.position, self.end)
+            if count != 0:
+                break
+            self.position = None if end == self.end else end
+            self.rows += 1
+        return self.rows > 0
+
+    def _cache_empty_page(self, start: bytes) -> None:
+        """Cache that the last page had no live key, as far as no other span covers it."""
+        spans = self._spans
+        if spans is not None and self.position is not None and self.rows >= SPAN_ROWS:
+            spans.add(start, spans.next_span(start, self.position)[0] or self.position, 0)
+
+    def _read_page(self, rows_max: int) -> tuple[list[bytes], list[bytes]]:
+        size = min(self._page_rows, rows_max)
+        self._small_pages -= 1
+        if self._small_pages <= 0:
+            self._page_rows = min(4 * self._page_rows, max(self._page_rows, rows_max))
         start = self.position
         end = self.end
         if start is None:

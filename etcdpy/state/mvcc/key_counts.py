@@ -10,6 +10,9 @@ up the segments inside a range and scans only the two partial segments at its en
 large is split, and an empty one is merged into its predecessor. Memory also holds the sum of each *group* of
 consecutive segments, so that a range of 100,000 segments needs only a few hundred additions.
 
+Memory also holds the last revision that has created or deleted a key in each segment. Updates change no
+count, so the segment's count is right for every revision since then.
+
 A segment may contain any number of tombstones, so the search for its midpoint is spread over the puts that
 create keys in it. Because members compact at different times, their segment boundaries differ, but their
 totals do not.
@@ -52,14 +55,18 @@ class _Search:
 
 
 class KeyCounts:
-    """The number of live keys in each segment of the key space."""
+    """The number of live keys in each segment of the key space.
 
-    def __init__(self, backend: Backend, segment_keys_max: int = SEGMENT_KEYS_MAX) -> None:
+    Args:
+        revision: the store's current revision. The counts at earlier ones are unknown.
+    """
+
+    def __init__(self, backend: Backend, segment_keys_max: int = SEGMENT_KEYS_MAX, revision: int = 0) -> None:
         self._backend = backend
         self._segment_keys_max = segment_keys_max
         self._starts: list[bytes] = []
         self._counts: list[int] = []
-        self._other_view: tuple[list[bytes], list[int], list[int]] = [], [], []
+        self._other_view: tuple[list[bytes], list[int], list[int], list[int]] = [], [], [], []
         self._searches: dict[bytes, _Search] = {}  # keyed by segment start
         self.spans = CountedSpans()
         for row, data in backend.items(_COUNTS):
@@ -69,6 +76,7 @@ class KeyCounts:
             self._counts.append(int.from_bytes(data, "big"))
         if not self._starts:
             self._build()
+        self._changed_at = [revision] * self.segments
         size = max(segment_keys_max // GROUP_DIVISOR, 2)
         self._group_segments = size
         self._sums = [sum(self._counts[first : first + size]) for first in range(0, self.segments, size)]
@@ -83,20 +91,21 @@ class KeyCounts:
 
     def begin_staging(self) -> None:
         """Copy the current counts into a second view (see `Store.begin_staging`)."""
-        self._other_view = list(self._starts), list(self._counts), list(self._sums)
+        self._other_view = list(self._starts), list(self._counts), list(self._sums), list(self._changed_at)
 
     def switch_view(self) -> None:
         """Switch between the staged and the public counts."""
-        current = self._starts, self._counts, self._sums
-        self._starts, self._counts, self._sums = self._other_view
+        current = self._starts, self._counts, self._sums, self._changed_at
+        self._starts, self._counts, self._sums, self._changed_at = self._other_view
         self._other_view = current
         self.spans.clear()
 
-    def add(self, key: bytes) -> None:
-        """Count a newly created key, which must already be in the index."""
+    def add(self, key: bytes, revision: int = 0) -> None:
+        """Count a newly created key, which must already be in the index. `next_segment` needs `revision`."""
         self.spans.invalidate(key)
         segment = bisect_right(self._starts, key) - 1
         self._counts[segment] += 1
+        self._changed_at[segment] = revision
         self._sums[segment // self._group_segments] += 1
         self._store(segment)
         if self._searches:
@@ -104,11 +113,12 @@ class KeyCounts:
         if self._counts[segment] > self._segment_keys_max:
             self._continue_split(segment)
 
-    def remove(self, key: bytes) -> None:
+    def remove(self, key: bytes, revision: int = 0) -> None:
         """Subtract a deleted key from its segment's count."""
         self.spans.invalidate(key)
         segment = bisect_right(self._starts, key) - 1
         self._counts[segment] -= 1
+        self._changed_at[segment] = revision
         self._sums[segment // self._group_segments] -= 1
         assert self._counts[segment] >= 0, (
             f"segment {segment} of {self.segments} has {self._counts[segment]} keys"
@@ -118,7 +128,8 @@ class KeyCounts:
         if self._counts[segment] == 0 and segment > 0:
             self._searches.pop(self._starts[segment], None)
             self._backend.delete(_COUNTS, _PREFIX + self._starts[segment])
-            del self._starts[segment], self._counts[segment]
+            del self._starts[segment], self._counts[segment], self._changed_at[segment]
+            self._changed_at[segment - 1] = revision
             size = self._group_segments
             for group in range(segment // size + 1, self.segments // size + 1):
                 self._move_to(group, -self._counts[group * size - 1])
@@ -136,6 +147,18 @@ class KeyCounts:
         if first >= after:
             return 0, start, start
         return self._keys_before(after) - self._keys_before(first), starts[first], self._end(after - 1)
+
+    def next_segment(self, start: bytes, end: bytes | None, before: int) -> tuple[bytes | None, int | None]:
+        """Cut [start, end) at the next bound of a segment. Return that part's end, and its count if known.
+
+        It is known for a whole segment in which no key was created or deleted from revision `before` on.
+        """
+        segment = bisect_right(self._starts, start) - 1
+        bound = self._end(segment)
+        if end is not None and (bound is None or end < bound):
+            return end, None
+        is_known = start == self._starts[segment] and self._changed_at[segment] < before
+        return bound, self._counts[segment] if is_known else None
 
     def _keys_before(self, segment: int) -> int:
         group = segment // self._group_segments
@@ -181,6 +204,7 @@ class KeyCounts:
         keys = self._counts[segment]
         assert 0 < keys_before < keys, f"{keys_before} of the {keys} keys of a segment are before its middle"
         self._starts.insert(segment + 1, key)
+        self._changed_at.insert(segment + 1, self._changed_at[segment])
         self._counts[segment : segment + 1] = [keys_before, keys - keys_before]
         size = self._group_segments
         for group in range(segment // size + 1, (self.segments - 1) // size + 1):

@@ -3,7 +3,11 @@
 `KeyCounts` supplies the current counts of the segments that lie entirely inside the range. The records
 written after the revision are used to correct that sum: keys created since then are subtracted, and keys
 deleted since then are added. The two ends of the range are scanned. If there are many later records, the
-whole range is scanned instead. A scan of the current state skips what `CountedSpans` has cached.
+whole range is scanned instead. One revision may have any number of records, so their links are counted first,
+which is much faster than checking them.
+
+A scan of the current state skips what `CountedSpans` has cached. A scan at an older revision skips the
+segments in which keys were only updated since.
 """
 
 from typing import Final
@@ -18,9 +22,12 @@ from etcdpy.storage.backend.fetching import Lookups
 from etcdpy.storage.backend.reader import AFTER
 
 _KEY: Final = Bucket.KEY.value
+_LINKS: Final = Bucket.LINKS.value
 
 # Checking one newer record costs about as much as scanning this many keys.
-CHANGE_COST: Final = 4
+CHANGE_COST: Final = 16
+# Skipping a segment takes about as long as scanning this many keys.
+_SEGMENT_ROWS: Final = 4
 # Records include their values, so they are read in short pages, and each 4 KiB counts as an extra row.
 RECORDS_MAX: Final = 32
 _ROW_BYTES_SHIFT: Final = 12
@@ -46,10 +53,13 @@ class RangeCount:
         self._backend = backend
         self._before = before
         self._now = now
+        self._counts = counts
         self._spans = counts.spans
         self._inside, self._low, self._high = counts.whole_segments(start, end)
         self._records_left = self._inside // CHANGE_COST
         self._record_position: bytes | None = None
+        self._link_position: bytes | None = None
+        self._links_left = self._records_left
         self.total = 0
         self._changes = main_of(now) - main_of(before)
         if self._low == self._high or self._changes > self._records_left:
@@ -74,22 +84,44 @@ class RangeCount:
 
     def step(self, rows_max: int, now: bytes) -> int:
         """Visit up to about `rows_max` rows and return the count. `now` is as in `IndexScan.read`."""
+        if self._link_position is not None:
+            return self._count_links(self._link_position, rows_max)
         if self._record_position is not None:
             return self._check_records(self._record_position, rows_max)
         scan = self._scans[-1]
         # The pages of a file larger than memory are fetched for a scan that skips nothing.
-        if now == self._before and scan.is_between_pages and not self._backend.is_cold:
+        if self._backend.is_cold or not scan.is_between_pages:
+            rows = self._count_page(scan, rows_max)
+        elif now == self._before:
             rows = self._count_span(scan, rows_max)
         else:
-            self.total += len(scan.read(rows_max, now)[1])
-            rows = scan.rows
-        if scan.at_end:
+            rows = self._count_segment(scan, rows_max)
+        while self._scans and self._scans[-1].at_end:
             self._scans.pop()
         return rows
 
     def take_lookups(self, rows_max: int) -> Lookups | None:
         """Like `IndexScan.take_lookups`. The records that a count reads are recent, and need no fetch."""
         return self._scans[-1].take_lookups(rows_max) if self._record_position is None else None
+
+    def _count_page(self, scan: IndexScan, rows_max: int) -> int:
+        self.total += scan.count(rows_max)
+        return scan.rows
+
+    def _count_segment(self, scan: IndexScan, rows_max: int) -> int:
+        """Move a scan at an older revision past its next segment, or continue in its last one."""
+        start = scan.position
+        if start is None:
+            return 0
+        end, count = self._counts.next_segment(start, scan.end, main_of(self._before))
+        if count is not None:
+            self.total += count
+        elif end == scan.end:
+            return self._count_page(scan, rows_max)
+        else:
+            self._scans.append(IndexScan(self._backend, self._before, start, end, False, rows_max))
+        scan.position = None if end == scan.end else end
+        return _SEGMENT_ROWS
 
     def _count_span(self, scan: IndexScan, rows_max: int) -> int:
         """Move a scan of the current state past its next span. Return the number of rows visited."""
@@ -100,7 +132,7 @@ class RangeCount:
         end, count = self._spans.next_span(start, scan.end)
         if count is None:
             span = IndexScan(self._backend, self._before, start, end, False, SPAN_ROWS)
-            count = len(span.read(rows_max, self._before)[1])
+            count = span.count(rows_max)
             end = span.position or end
             rows = span.rows
             if end is not None:
@@ -127,10 +159,26 @@ class RangeCount:
         self._records_left -= len(records)
         if self._record_position is None:
             self.total += self._inside
-        elif self._records_left < 0:  # too many newer records, so scan instead
-            self._record_position = None
-            self._scans.append(IndexScan(self._backend, self._before, low, high))
+        elif self._records_left < 0:
+            self._scan_instead()
+        elif position == self._before and len(records) >= RECORDS_MAX:
+            self._link_position = position
         return len(records) + (size >> _ROW_BYTES_SHIFT)
+
+    def _count_links(self, position: bytes, rows_max: int) -> int:
+        """Count a page of the later records that have replaced another."""
+        size = min(rows_max, self._links_left + 1)
+        links, self._link_position = self._backend.value_page(_LINKS, position, self._now, size)
+        self._links_left -= len(links)
+        if self._links_left < 0:
+            self._scan_instead()
+        return len(links)
+
+    def _scan_instead(self) -> None:
+        """Give up checking the later records, because there are too many."""
+        self._link_position = None
+        self._record_position = None
+        self._scans.append(IndexScan(self._backend, self._before, self._low, self._high))
 
 
 class PageCounts:

@@ -389,8 +389,15 @@ class RangeReader:
         # Read one row past the limit. If the range ends there, no separate count is needed.
         first_rows = self._scan_limit + 1 if self._scan_limit else 0
         self._scanned = 0
+        store = self._store
         self._scan = IndexScan(
-            self._store.backend, self._before, self._start, self._end, self._keys_only, first_rows
+            store.backend,
+            self._before,
+            self._start,
+            self._end,
+            self._keys_only,
+            first_rows,
+            store.counts.spans,
         )
         # The first page is fetched with the request (see `KeyLookups.add_read`).
         self._scan.fetched_rows = min(first_rows or PIECE_ROWS_MIN, self.rows_max)

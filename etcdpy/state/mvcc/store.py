@@ -87,7 +87,7 @@ class Store:
         self.revision = max(1, self.compact_revision, 0 if last is None else main_of(last[0]))
         self.digest = 0
         self.checks_compares = False
-        self.counts = KeyCounts(backend, segment_keys_max)
+        self.counts = KeyCounts(backend, segment_keys_max, self.revision)
         self.page_counts = PageCounts()
         self.range_cache = RangeCache()
         self.open_txn: WriteTxn | None = None

@@ -162,7 +162,7 @@ class WriteTxn:
         self._digest = (self._digest * _DIGEST_FACTOR + backend.put_record(revision, data)) & _DIGEST_MASK
         backend.put(_INDEX, key, encode_entry(revision, create_revision, version + 1, lease, depth + 1))
         if previous is None:
-            self._store.counts.add(key)
+            self._store.counts.add(key, main)
         if lease != lease_before or (lease and not is_attached(backend, key, lease)):
             move_attachment(backend, key, lease_before, lease)
         self._changes += 1
@@ -218,7 +218,7 @@ class WriteTxn:
         checksum = backend.put_record(revision + TOMBSTONE_MARK, encode_deleted(key))
         self._digest = (self._digest * _DIGEST_FACTOR + checksum) & _DIGEST_MASK
         backend.put(_INDEX, key, revision + TOMBSTONE_MARK)
-        self._store.counts.remove(key)
+        self._store.counts.remove(key, self._main)
         if lease:
             move_attachment(backend, key, lease, 0)
         data = encode_deleted(key, self._main)

@@ -134,11 +134,13 @@ def test_pages_of_records_adapt_to_their_size(disk: Disk, monkeypatch) -> None:
     ("revisions", "keys", "records", "entries"), [(10, 1, 10, 0), (11, 1, 0, 40), (1, 30, 15, 40)]
 )
 def test_a_count_scans_the_index_if_many_records_are_newer(
-    disk: Disk, store: Store, revisions: int, keys: int, records: int, entries: int
+    disk: Disk, store: Store, monkeypatch, revisions: int, keys: int, records: int, entries: int
 ) -> None:
+    monkeypatch.setattr("etcdpy.state.mvcc.range_count.CHANGE_COST", 4)
     disk.put_all(KEYS[:40])
     for _ in range(revisions):
         disk.put_all(KEYS[:keys], bytes(4096))
+    store = Store(store.backend, segment_keys_max=8)  # after a start, no segment is known to be unchanged
     store.backend.take()
     count, rows = RangeCount(store.backend, store.counts, store.next_revision, encode_main(3), b"", None), []
     while not count.is_done:
