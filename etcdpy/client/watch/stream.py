@@ -336,8 +336,11 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
     def _find_size_error(self, watch: WatchState, response: pb.WatchResponse) -> EtcdError | None:
         """Apply `max_message_bytes` to each event, or to the whole response if it must not be split."""
         error = find_size_error(self.caller.settings, [response])
-        if error is not None and watch.request.fragment:
-            return find_size_error(self.caller.settings, response.events)
+        if error is None:
+            return None
+        wanted = [event for event in response.events if event.kv.mod_revision >= watch.next_revision]
+        if watch.request.fragment or len(wanted) < len(response.events):
+            return find_size_error(self.caller.settings, wanted)
         return error
 
     def _handle_events(self, watch: WatchState, response: pb.WatchResponse) -> None:

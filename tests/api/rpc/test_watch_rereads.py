@@ -109,3 +109,21 @@ def test_a_full_stream_refuses_the_next_pass(monkeypatch):
     events, queued = Lag(monkeypatch, SAME[:1], 400, 1 << 30).finish()
     assert events == len(KEYS)
     assert queued < REVISION_BYTES * 3 // 4
+
+
+def test_joined_copies_of_a_queued_value_count_as_memory(monkeypatch):
+    member = FakeMember()
+    txn = member.state.store.begin()
+    txn.put(b"a", bytes(400_000))
+    txn.put(b"b", b"small")
+    member.publish(txn.end())
+    call = SlowCall()
+    short_bytes = call.memory.used + (16 << 20)
+    monkeypatch.setattr(call.client.shared, "short_bytes", short_bytes)
+    Watch(member).watch(call, b"")
+    for range_end in (b"", *(b"c%d" % number for number in range(200))):
+        creation = {"key": b"a", "range_end": range_end, "start_revision": 2}
+        call.on_message(pb.WatchRequest(create_request=creation).SerializeToString())
+    while member.state.hub.catch_up():
+        pass
+    assert call.memory.used < short_bytes

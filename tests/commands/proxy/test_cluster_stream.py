@@ -157,3 +157,32 @@ def test_a_member_recognizes_the_proxy(run):
             assert call.client.watches.is_proxy == is_proxy
 
     run(scenario)
+
+
+def test_a_higher_revision_before_a_restore_does_not_hold_up_progress(run):
+    async def scenario(proxy):
+        proxy.cluster.note(pb.ResponseHeader(revision=50 * REVISION))
+        responses = asyncio.Queue()
+        call = Mock(pending_bytes=0, metadata={})
+        call.send = lambda data: responses.put_nowait(pb.WatchResponse.FromString(data))
+        ClientWatches(call, proxy.cluster, proxy.joined)
+        for fields in ({"progress_request": {}}, {"create_request": {"key": b"k"}}, {"progress_request": {}}):
+            call.on_message(pb.WatchRequest(**fields).SerializeToString())
+        assert [(await responses.get()).created for _ in range(2)] == [False, True]
+        respond(await proxy.next_request(), -1)
+        assert (await responses.get()).header.revision == REVISION
+
+    run(scenario)
+
+
+def test_a_large_event_before_the_start_of_a_watch_does_not_end_it(run):
+    async def scenario(proxy):
+        proxy.cluster = ClusterClient(Settings(max_message_bytes=1000))
+        proxy.cluster.note(pb.ResponseHeader(revision=REVISION))
+        responses = await proxy.watch(b"k", REVISION + 2)
+        for revision, size in ((REVISION + 1, 2000), (REVISION + 2, 1)):
+            event = {"kv": {"key": b"k", "mod_revision": revision, "value": bytes(size)}}
+            respond(*proxy.watches[b"k"], events=[event])
+        assert [event.kv.mod_revision for event in (await responses.get()).events] == [REVISION + 2]
+
+    run(scenario)

@@ -282,7 +282,12 @@ class WatchStream:
         shared = self._shared
         if shared.memory.used + events.size <= shared.short_bytes // 2:
             return True
-        return call.memory_of(events.size, events.largest_part) == 0
+        return self._memory_of(events) == 0
+
+    def _memory_of(self, events: EncodedEvents) -> int:
+        """Return the memory that sending events adds. Joining their fields makes a new copy of each."""
+        largest = events.data if events.size <= JOINED_BYTES_MAX else events.largest_part
+        return self._call.memory_of(events.size, largest)
 
     def _pending_bytes_max(self) -> int:
         """Return the stream's limit. It takes at most half of the memory that is left before any pressure."""
@@ -294,7 +299,7 @@ class WatchStream:
         call = self._call
         size = events.size
         if size > COPIED_BYTES_MAX:
-            size = call.memory_of(size, events.largest_part)
+            size = self._memory_of(events)
         has_waited, self._has_waited = self._has_waited, False
         if call.client.has_room(Need.MESSAGE, size, has_waited):
             return True

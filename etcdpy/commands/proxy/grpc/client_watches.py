@@ -66,8 +66,6 @@ class ClientWatches:
         self._has_progress_request = False
         """Whether a progress request has arrived since `_unreported` was filled."""
         self._is_progress_scheduled = False
-        self._reported_revision = 0
-        """The revision of the last progress response."""
         call.on_message = self._on_message
         call.on_cancel = self._close
         call.on_writable = self._on_writable
@@ -184,13 +182,13 @@ class ClientWatches:
             self._has_progress_request = False
             self._await_progress({watcher for watcher in self._watchers.values() if watcher.is_open})
 
-    def _await_progress(self, watchers: set[ClientWatch]) -> None:
+    def _await_progress(self, watchers: set[ClientWatch], *, is_urgent: bool = True) -> None:
         self._unreported = watchers
         for watcher in watchers:
             watcher.awaits_progress = True
             watcher.is_progress_due = False
         if watchers:
-            self.joined.request_progress(watchers)
+            self.joined.request_progress(watchers, is_urgent=is_urgent)
         else:
             self._answer_progress()
 
@@ -207,24 +205,26 @@ class ClientWatches:
         """Send a revision that every watch has reached and none has passed.
 
         Clients resume all their watches after that revision, so any other would lose or repeat events. The
-        revision never falls. Like a member, the proxy does not answer a client whose watch starts later.
+        revision never falls for an open watch. Like a member, the proxy does not answer if one starts later.
         """
         watchers = [watcher for watcher in self._watchers.values() if watcher.is_open]
         newest = max(
             (min(watcher.next_revision - 1, watcher.header.revision) for watcher in watchers), default=0
         )
-        newest = max(newest, self._reported_revision)
-        if lagging := {watcher for watcher in watchers if watcher.header.revision < newest}:
-            self._await_progress(lagging)
+        reported = max((watcher.reported_revision for watcher in watchers), default=0)
+        if lagging := {watcher for watcher in watchers if watcher.header.revision < max(newest, reported)}:
+            # After a reconnection, the member itself can be behind what was reported, and for long.
+            self._await_progress(lagging, is_urgent=newest >= reported)
             return
         headers = (watcher.header for watcher in watchers)
         header = min(headers, key=lambda candidate: candidate.revision, default=self.cluster.header)
         if all(watcher.may_report(header.revision) for watcher in watchers):
+            for watcher in watchers:
+                watcher.reported_revision = header.revision
             self._send_progress(header)
         self._start_progress()
 
     def _send_progress(self, header: pb.ResponseHeader) -> None:
-        self._reported_revision = header.revision
         self.send(pb.WatchResponse(header=header, watch_id=INVALID_WATCH_ID))
 
     # Responses.
@@ -291,6 +291,7 @@ class ClientWatch:
 
     Attributes:
         header: the header of the latest response. All events up to its revision have been sent.
+        reported_revision: that of the last answer to a progress request while the watch was open.
         is_accepted: whether the cluster has created the watch.
         is_open: whether the client knows the watch, and more events can follow. A closed watch keeps its ID
             until the client cancels it.
@@ -303,6 +304,7 @@ class ClientWatch:
         self.next_revision = request.start_revision
         self.watch_id = request.watch_id
         self.header = pb.ResponseHeader()
+        self.reported_revision = 0
         self.is_accepted = False
         self.is_open = False
         self.error: EtcdError | None = None

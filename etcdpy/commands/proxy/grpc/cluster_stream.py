@@ -77,14 +77,16 @@ class ClusterStream(WatchStream):
         """Whether new watches should use this stream. Each dropped request delays their first progress."""
         return self._requests - self._responses < UNANSWERED_MAX
 
-    def queue_progress_request(self, asker: Callable[[], bool]) -> None:
+    def queue_progress_request(self, asker: Callable[[], bool], *, is_urgent: bool = True) -> None:
         """Request progress as soon as no earlier request is in flight.
 
         `asker` is called before each request, and returns whether it still needs one. A member drops a
-        request if any watch of the stream lags, so the request is repeated until then.
+        request if any watch of the stream lags, so the request is repeated until then. Only an urgent
+        request ends the pause before a repetition.
         """
         self._askers[asker] = None
-        self._asked.set()
+        if is_urgent:
+            self._asked.set()
         if not self._is_requesting:
             self._is_requesting = True
             self.caller.transport.run_in_background(self._send_progress_requests(), "progress")

@@ -115,9 +115,9 @@ class ClusterWatch:
         """Cancel the watch on the cluster."""
         self.stream.cancel(self._state)
 
-    def request_progress(self) -> None:
+    def request_progress(self, *, is_urgent: bool = True) -> None:
         """Request progress from the cluster until no client of this watch awaits it."""
-        self.stream.queue_progress_request(self._mark_progress_due)
+        self.stream.queue_progress_request(self._mark_progress_due, is_urgent=is_urgent)
 
     def _mark_progress_due(self) -> bool:
         waiting = [watcher for watcher in self.watchers if watcher.awaits_progress]
@@ -239,11 +239,11 @@ class JoinedWatches:
             else:
                 self.add(watcher)
 
-    def request_progress(self, watchers: Iterable[Watcher]) -> None:
+    def request_progress(self, watchers: Iterable[Watcher], *, is_urgent: bool = True) -> None:
         """Request a progress notification from the cluster for the given watchers."""
         for watcher in watchers:
             if watcher in self._by_watcher:
-                self._by_watcher[watcher].request_progress()
+                self._by_watcher[watcher].request_progress(is_urgent=is_urgent)
 
     def _forget(self, watch: ClusterWatch) -> None:
         """Unregister a cluster watch and cancel it."""
