@@ -3,6 +3,7 @@
     *_pb2       messages, generated from `protos/` by `protos/generate.py`; do not edit them
     wire        custom protobuf code: primitives, and codecs for hot paths and unusual encodings
     pool        our descriptor pool, which is not shared with other etcd clients in the process
+    entry_ids   the request id in a log entry
     names       user, role and member names that are not valid UTF-8
     version     our version, and the etcd version that members report
     unprocessed the trailer of a failed RPC that has had no effect

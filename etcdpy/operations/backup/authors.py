@@ -12,7 +12,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.foundation.durations import NANOSECONDS
-from etcdpy.operations.backup.format import request_id
+from etcdpy.proto.entry_ids import request_id
 from etcdpy.state.auth.store import ROOT
 
 if TYPE_CHECKING:

@@ -10,11 +10,8 @@ import hashlib
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from google.protobuf.message import DecodeError
-
 from etcdpy.operations.backup import names
-from etcdpy.proto import raft_internal_pb2
-from etcdpy.proto.wire.protobuf import decode_varint
+from etcdpy.proto.entry_ids import request_id
 from etcdpy.raft.messages import EntryType
 
 if TYPE_CHECKING:
@@ -225,13 +222,3 @@ def recorded_retention_s(last_segment: SegmentHeader | None, newest_base: BaseMa
     found = [(last_segment.last_index, last_segment.retention_s)] if last_segment else []
     found += [(newest_base.index, newest_base.retention_s)] if newest_base else []
     return max((candidate for candidate in found if candidate[1]), default=(0, 0))[1]
-
-
-def request_id(data: bytes) -> int:
-    """Return the id that the proposing member gave a request. It includes a timestamp, so it is unique."""
-    if data.startswith(b"\x08") and (number := decode_varint(data, 1)[0]):  # requests of the v2 API
-        return number
-    try:
-        return raft_internal_pb2.InternalRaftRequest.FromString(data).header.ID
-    except DecodeError:
-        return 0

@@ -5,8 +5,8 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.operations.backup.format import request_id
 from etcdpy.operations.fencing.records import DESCRIBED_ENTRIES_MAX, UNKNOWN_WRITE, History, LogTail
+from etcdpy.proto.entry_ids import request_id
 from etcdpy.server.apply import old_requests
 from etcdpy.server.apply.requests import kind_of
 
