@@ -75,10 +75,11 @@ def test_watches(either_server: Server, key: str) -> None:
 
 def test_large_event_is_one_message(either_server, key):  # `key` has to be revision 2
     with Client(either_server.endpoint) as client:
-        revision = min(client.put(b"big", bytes(900_000)).header.revision for _ in range(3))
-    create = f'{{"create_request":{{"key":"Ymln","start_revision":"{revision}"}}}}'
+        revision = max(client.put(b"big", bytes(1_350_000)).header.revision for _ in range(2))
+    create = f'{{"create_request":{{"key":"Ymln","start_revision":"{revision}","prev_kv":true}}}}'
     _, found = exchange(either_server, "/v3/watch", [create], 2)
-    assert [event["kv"]["value"] for event in found["result"]["events"]] == ["A" * 1_200_000] * 3
+    (event,) = found["result"]["events"]
+    assert [event[field]["value"] for field in ("kv", "prev_kv")] == ["A" * 1_800_000] * 2
 
 
 def test_request_in_several_messages(either_server: Server, key: str) -> None:

@@ -52,11 +52,12 @@ def test_large_response_is_fragmented_only_on_request(either_client: Client) -> 
 @pytest.mark.parametrize("either_server", ["candidate"], indirect=True)
 def test_old_events_are_fragmented_only_on_request(either_client: Client) -> None:
     """Not run on etcd, which does not split events that it finds before it has confirmed the watch."""
-    start = either_client.revision() + 1
     put_large_values(either_client)
+    start = either_client.call(pb.DeleteRangeRequest(key=b"large/", range_end=b"large0")).header.revision
+    old_events = {"key": b"large/", "range_end": b"large0", "prev_kv": True, "start_revision": start}
     with closing(either_client.watch_stream()) as stream:
-        stream.create(key=b"large/", range_end=b"large0", start_revision=start, watch_id=1, fragment=True)
-        stream.create(key=b"large/", range_end=b"large0", start_revision=start, watch_id=2)
+        stream.create(**old_events, watch_id=1, fragment=True)
+        stream.create(**old_events, watch_id=2)
         check_fragments(stream)
 
 
