@@ -49,7 +49,7 @@ def check_set_aside(config: Config, log: Logger) -> None:
 async def check_premise(
     client: HttpClient, own: Report, record: Record, read_revisions: ReadRevisions | None
 ) -> Cause | None:
-    """Look for the clusters that a recovery took for dead, and return why it is fenced, if it is.
+    """Check that the replaced clusters are down. Return the reason to fence this member, or None.
 
     Raises:
         BootstrapError: only this start is refused.

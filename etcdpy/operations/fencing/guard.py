@@ -110,6 +110,7 @@ class Guard:
     # Asking.
 
     async def _ask(self, url: str) -> None:
+        """Exchange reports with a recovered peer. The final pause limits the rate of requests."""
         other = await exchange(self._client, url, self._report())
         if other is not None and other.record is not None and not self._member.is_stopped:
             if other.cluster_id == self._member.cluster_id:

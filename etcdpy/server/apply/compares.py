@@ -163,7 +163,7 @@ class RangeCompares:
             yield reader.rows_max if is_full else max(reader.rows, len(rows))
 
     def _check_page(self, page: _Page, compares: list[_RangeCompare]) -> Steps[list[_RangeCompare]]:
-        """Check compares against a page. Return those that hold so far, and extend beyond it."""
+        """Evaluate the compares on one page. Return those that still hold and need later pages."""
         undecided: list[_RangeCompare] = []
         for place, compare in enumerate(compares):
             if place and not place % _STEP_COMPARES:

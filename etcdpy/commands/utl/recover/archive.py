@@ -121,7 +121,7 @@ class ArchiveSource(Source):
         )
 
     def describe_losses(self, timeline_id: str, sources: Sequence[Facts]) -> list[str]:
-        """Return what the choice of one timeline gives up. Only this source's timeline was compared."""
+        """List the writes lost by choosing `timeline_id`. Only this source's timeline was compared."""
         losses = [
             f"the writes that only timeline {timeline.id} has, up to revision {timeline.highest_revision()}"
             for timeline in self.timelines

@@ -63,7 +63,7 @@ class NewMember:
 
 
 class Choice(NamedTuple):
-    """A command that builds from one source, and the writes that it gives up."""
+    """A command that recovers from one source, and the writes that it would lose."""
 
     command: str
     losses: Sequence[str]
