@@ -1,5 +1,7 @@
 """A first start with a wrong setting fails before it creates a member or contacts a cluster."""
 
+import asyncio
+import errno
 import os
 import socket
 from pathlib import Path
@@ -52,6 +54,7 @@ def start(tmp_path, monkeypatch):
         ("--peer-cert-file=missing --peer-key-file=missing", "missing"),
         ("--listen-peer-urls=http://127.0.0.1:{free} --listen-client-urls=http://localhost:{free}", "in use"),
         ("--listen-peer-urls=http://127.0.0.1:{free},https://127.0.0.1:{free} --peer-auto-tls", "in use"),
+        ("--listen-peer-urls=http://0.0.0.0:{free} --listen-client-urls=http://127.0.0.1:{free}", "in use"),
         ("--auth-token=jwt,sign-method=RS256,priv-key=missing", "auth"),
     ],
 )
@@ -92,6 +95,23 @@ def test_usable_addresses_are_released(start, flags):
         with pytest.raises(ReachedCluster):
             start(flags)
     assert os.listdir() == ["data"]
+
+
+def test_no_port_accepts_a_connection_during_the_check(start, monkeypatch):
+    """A script that waits for a port would go on, and then be refused."""
+    results = []
+
+    def probe_and_close(server, close=asyncio.Server.close):
+        for bound in server.sockets:
+            with socket.socket() as probe:
+                results.append(probe.connect_ex(bound.getsockname()))
+        close(server)
+
+    monkeypatch.setattr(process, "run", asyncio.run)  # uvloop's servers cannot be patched
+    monkeypatch.setattr(asyncio.Server, "close", probe_and_close)
+    with pytest.raises(ReachedCluster):
+        start()
+    assert results == [errno.ECONNREFUSED] * 2
 
 
 def test_the_socket_of_a_running_member_survives_the_check(start):

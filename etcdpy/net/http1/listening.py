@@ -9,12 +9,14 @@ import os
 import socket
 from contextlib import ExitStack, contextmanager
 from functools import partial
+from itertools import combinations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.state.cluster.urls import is_ip
 
 if TYPE_CHECKING:
+    from asyncio.trsock import TransportSocket
     from collections.abc import Callable, Collection, Iterator, Sequence
 
     from etcdpy.config.settings import Config
@@ -210,11 +212,14 @@ async def close_listeners(listeners: Sequence[asyncio.Server]) -> None:
 
 
 async def check_listen_urls(config: Config) -> None:
-    """Bind all addresses of a member at the same time, and release them. Raises OSError."""
+    """Bind all addresses of a member at the same time, and release them. Raises OSError.
+
+    Nothing listens, because a script that waits for the port would take the member for started.
+    """
     client_urls: list[Url] = []
     for urls in (config.listen_client_urls, config.listen_client_http_urls, config.listen_metrics_urls):
         client_urls += {url.address: url for url in urls}.values()  # http and https share a listener
-    listeners = []
+    tcp_sockets: list[TransportSocket] = []
     with ExitStack() as bound:
         for url in (*client_urls, *config.listen_peer_urls):
             if await is_unix_socket_served(url):
@@ -226,10 +231,24 @@ async def check_listen_urls(config: Config) -> None:
             if url.is_unix:
                 bound.callback(remove_file)
             bound.callback(listener.close)
-            listeners.append(listener)
-        # With SO_REUSEADDR, Linux lets two of our sockets bind the same port. Only listen() then fails.
-        for listener in listeners:
-            _listen(listener)
+            if not url.is_unix:
+                tcp_sockets += listener.sockets
+        if not config.socket_reuse_port:
+            _check_no_overlap(tcp_sockets)
+
+
+def _check_no_overlap(sockets: Sequence[TransportSocket]) -> None:
+    """Raise the error that `listen` would raise if two sockets share an address.
+
+    With SO_REUSEADDR, Linux lets both of them bind it.
+    """
+    for first, second in combinations(sockets, 2):
+        first_host, first_port = first.getsockname()[:2]
+        host, port = second.getsockname()[:2]
+        shares_host = first_host == host or is_wildcard(first_host) or is_wildcard(host)
+        if first.family == second.family and first_port == port and shares_host:
+            with naming_address(f"tcp {join_host_port(host, port)}"):
+                raise OSError(errno.EADDRINUSE, os.strerror(errno.EADDRINUSE))
 
 
 async def is_unix_socket_served(url: Url) -> bool:
