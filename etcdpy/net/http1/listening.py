@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Any, Final
 from etcdpy.state.cluster.urls import is_ip
 
 if TYPE_CHECKING:
-    from asyncio.trsock import TransportSocket
     from collections.abc import Callable, Collection, Iterator, Sequence
 
     from etcdpy.config.settings import Config
@@ -219,7 +218,7 @@ async def check_listen_urls(config: Config) -> None:
     client_urls: list[Url] = []
     for urls in (config.listen_client_urls, config.listen_client_http_urls, config.listen_metrics_urls):
         client_urls += {url.address: url for url in urls}.values()  # http and https share a listener
-    tcp_sockets: list[TransportSocket] = []
+    tcp_sockets: list[socket.socket] = []
     with ExitStack() as bound:
         for url in (*client_urls, *config.listen_peer_urls):
             if await is_unix_socket_served(url):
@@ -237,7 +236,7 @@ async def check_listen_urls(config: Config) -> None:
             _check_no_overlap(tcp_sockets)
 
 
-def _check_no_overlap(sockets: Sequence[TransportSocket]) -> None:
+def _check_no_overlap(sockets: Sequence[socket.socket]) -> None:
     """Raise the error that `listen` would raise if two sockets share an address.
 
     With SO_REUSEADDR, Linux lets both of them bind it.
