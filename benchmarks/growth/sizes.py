@@ -83,8 +83,10 @@ def value_bytes(scene: Scene, size: int) -> Work:
 
 
 def listed_keys(scene: Scene, size: int) -> Work:
+    """List all keys. Each list has its own limit, so that a cache of responses serves neither size."""
     scene.fill(size, bytes(100))
-    return read_prefix(scene)
+    lists = [pb.RangeRequest(key=PREFIX, range_end=PREFIX_END, limit=size + more) for more in range(READS)]
+    return lambda: [scene.call(request).count for request in lists]
 
 
 def versions(scene: Scene, size: int) -> Work:
