@@ -31,6 +31,8 @@ class Relay:
         self.received = bytearray()
         self._senders = {}  # by the task of a connection
         self._tasks = set()
+        self._passes_responses = asyncio.Event()
+        self._passes_responses.set()
         # Not an `asyncio.Server`, which leaks a connection that it is accepting when it is closed.
         self._listener = None
 
@@ -84,6 +86,14 @@ class Relay:
         # Wait for the relay's thread, because the caller may soon change `delay_s` again.
         asyncio.run_coroutine_threadsafe(cancel(), self._loop).result()
 
+    def hold_responses(self, is_holding):
+        """Keep the bytes from the target in the relay, or pass them on. Call this from another thread."""
+
+        async def switch():
+            (self._passes_responses.clear if is_holding else self._passes_responses.set)()
+
+        asyncio.run_coroutine_threadsafe(switch(), self._loop).result()
+
     def _close_port(self):
         if self._listener is not None:
             self._loop.remove_reader(self._listener)
@@ -119,7 +129,7 @@ class Relay:
             writers.append(target)
             await asyncio.gather(
                 self._copy(first, reader, target, sender, self._record),
-                self._copy(b"", responses, writer, sender, lambda data: self.rewrite(data)),
+                self._copy(b"", responses, writer, sender, lambda data: self.rewrite(data), is_response=True),
             )
         except (OSError, asyncio.CancelledError):
             pass
@@ -135,7 +145,7 @@ class Relay:
             raise ConnectionResetError
         return data
 
-    async def _copy(self, first, reader, writer, sender, change):
+    async def _copy(self, first, reader, writer, sender, change, is_response=False):
         queue = asyncio.Queue()
 
         async def read():
@@ -148,6 +158,8 @@ class Relay:
         async def write():
             while item := await queue.get():
                 await asyncio.sleep(item[0] - self._loop.time())
+                if is_response:
+                    await self._passes_responses.wait()
                 writer.write(item[1])
             writer.close()
 

@@ -281,7 +281,7 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         if watch.header is None:  # keep the original values when the watch resumes on a new stream
             watch.header = header
             watch.start_revision = watch.next_revision
-        watch.changed.notify()
+        self._notify(watch)
 
     def _handle_cancelled(self, watch: WatchState, response: pb.WatchResponse) -> None:
         reason = response.cancel_reason
@@ -329,7 +329,7 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         watch.error = error
         self._watches.pop(watch, None)
         self._unsent.pop(watch, None)
-        watch.changed.notify()
+        self._notify(watch)
 
     # Events.
 
@@ -375,6 +375,9 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         if watch.buffered_events > self._buffered_events_max:
             self._send_cancel(watch)
             watch.stage = Stage.PAUSED
+        self._notify(watch)
+
+    def _notify(self, watch: WatchState) -> None:
         watch.changed.notify()
 
 

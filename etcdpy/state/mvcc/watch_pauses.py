@@ -6,7 +6,6 @@ pause, and the events of that time form the next batch. An event after a quiet p
 Most pauses last only about as long as it takes to send the batch. But a client with many watches can fall
 behind, and flow control does not tell us, because grpcio first buffers seconds of events. The watches of such
 a *crowded* connection form groups of their own, which also wait until the client should have read them.
-A crowded connection of etcdpy's gRPC proxy shares its groups with no other.
 """
 
 from __future__ import annotations
@@ -28,8 +27,6 @@ READ_S_PER_RESPONSE: Final = 0.000_3
 CROWD_S_PER_RESPONSE: Final = 0.000_075
 # They may also belong to separate clients, so that time is limited to this many times the longest backlog.
 CROWD_FACTOR_MAX: Final = 2.5
-# On busy cores, etcdpy's gRPC proxy needs over half of this to read and relay a response.
-RELAY_S_PER_RESPONSE: Final = 0.000_5
 PAUSE_S_MAX: Final = 0.1
 
 
@@ -61,8 +58,8 @@ class Pauses:
     def start(self, group: WatcherGroup, fan_out: int, now: float) -> None:
         """Start the pause after a batch. `fan_out` counts the watchers of its revision in crowded groups."""
         pause_s = SEND_S_PER_RESPONSE * len(group.watchers)
-        # etcd's proxy has many watches too, but few get the same revision. A pause would only delay them.
-        if group.is_proxy or (group.is_crowded and fan_out > FEW_WATCHERS_MAX):
+        # A gRPC proxy has many watches too, but few get the same revision. A pause would only delay them.
+        if group.is_crowded and fan_out > FEW_WATCHERS_MAX:
             own_s = _charge_connections(group, now) - now
             crowd_s = min(CROWD_S_PER_RESPONSE * len(group.watchers), CROWD_FACTOR_MAX * own_s)
             pause_s = max(pause_s, own_s, crowd_s)
@@ -71,11 +68,10 @@ class Pauses:
 
 def _charge_connections(group: WatcherGroup, now: float) -> float:
     """Add a batch to the backlogs of the group's connections. Return when the last should have read it."""
-    response_s = RELAY_S_PER_RESPONSE if group.is_proxy else READ_S_PER_RESPONSE
     latest = now + PAUSE_S_MAX
     read_at = now
     for watcher in group.watchers:
         connection = watcher.connection
-        connection.read_at = min(max(connection.read_at, now) + response_s, latest)
+        connection.read_at = min(max(connection.read_at, now) + READ_S_PER_RESPONSE, latest)
         read_at = max(read_at, connection.read_at)
     return read_at

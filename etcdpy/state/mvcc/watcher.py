@@ -19,7 +19,7 @@ FEW_WATCHERS_MAX: Final = 10
 
 # A key, the end of its range, `prev_kv`, the filters, the connection if it is a crowded proxy's, and whether
 # the connection is crowded.
-GroupKey = tuple[bytes, bytes, bool, int, object, bool]
+GroupKey = tuple[bytes, bytes, bool, int, bool]
 
 
 class WatcherState(IntEnum):
@@ -147,17 +147,15 @@ class WatchConnection:
 
     Attributes:
         is_crowded: whether it has more than `FEW_WATCHERS_MAX` watchers, or had since the hub's last tick.
-        is_proxy: whether the client is etcdpy's gRPC proxy, which cannot relay a response for every write.
         read_at: when the client should have read the responses that it was sent.
         step: the hub's last step that has sent it a response.
     """
 
-    __slots__ = ("is_crowded", "is_proxy", "read_at", "step", "watchers")
+    __slots__ = ("is_crowded", "read_at", "step", "watchers")
 
     def __init__(self) -> None:
         self.watchers: dict[Watcher, None] = {}
         self.is_crowded = False
-        self.is_proxy = False
         self.read_at = 0.0
         self.step = 0
 
@@ -222,9 +220,7 @@ class Watcher:
 
     def update_group_key(self) -> None:
         """Follow a change of `connection.is_crowded`. The watcher must not be in a `WatcherIndex`."""
-        is_crowded = self.connection.is_crowded
-        proxy = self.connection if is_crowded and self.connection.is_proxy else None
-        self.group_key = (self.key, self.range_end, self.prev_kv, self.filters, proxy, is_crowded)
+        self.group_key = (self.key, self.range_end, self.prev_kv, self.filters, self.connection.is_crowded)
 
     def __repr__(self) -> str:
         return f"Watcher(id={self.watch_id}, [{self.key!r}, {self.range_end!r}), {self.state.name})"

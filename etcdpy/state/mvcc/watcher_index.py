@@ -30,17 +30,15 @@ class WatcherGroup:
         "due_at",
         "filters",
         "is_crowded",
-        "is_proxy",
         "is_queued",
         "prev_kv",
         "recipients",
         "watchers",
     )
 
-    def __init__(self, prev_kv: bool, filters: int, is_proxy: bool, is_crowded: bool) -> None:
+    def __init__(self, prev_kv: bool, filters: int, is_crowded: bool) -> None:
         self.prev_kv = prev_kv
         self.filters = filters
-        self.is_proxy = is_proxy
         self.is_crowded = is_crowded
         self.watchers: dict[Watcher, None] = {}
         self.recipients: tuple[Watcher, ...] | None = None
@@ -93,8 +91,8 @@ class WatcherIndex:
         group = self._by_group_key.get(watcher.group_key)
         if group is None:
             self.sweep(1)  # so that empty groups cannot pile up
-            _, _, prev_kv, filters, proxy, is_crowded = watcher.group_key
-            group = WatcherGroup(prev_kv, filters, proxy is not None, is_crowded)
+            _, _, prev_kv, filters, is_crowded = watcher.group_key
+            group = WatcherGroup(prev_kv, filters, is_crowded)
             self._by_group_key[watcher.group_key] = group
             self._add_group(watcher.key, watcher.range_end, group)
         elif not group.watchers:
@@ -137,7 +135,7 @@ class WatcherIndex:
                 firsts.append(first)
                 lasts.append(last)
         found: list[Watcher] = []
-        for (key, range_end, _, _, _, _), group in self._by_group_key.items():
+        for (key, range_end, _, _, _), group in self._by_group_key.items():
             place = bisect_left(lasts, key)
             if place < len(firsts) and (range_end == OPEN_END or firsts[place] < (range_end or key + b"\0")):
                 found += group.watchers

@@ -24,10 +24,7 @@ class HeldMember:
     def __init__(self, member_kind, proxy_kind, directory):
         self.server = Server(member_kind, directory / "server", ("--bcrypt-cost=4", "--unsafe-no-fsync"))
         self.relay = Relay(free_ports(1)[0], self.server.client_port)
-        self.relay.rewrite = self._pass
         self.proxy = GrpcProxy(proxy_kind, directory / "proxy", [f"127.0.0.1:{self.relay.port}"])
-        self._is_holding = False
-        self._held = b""
 
     def __enter__(self):
         with contextlib.ExitStack() as stack:
@@ -43,25 +40,19 @@ class HeldMember:
     def __exit__(self, *_):
         self._stack.close()
 
-    def _pass(self, data):
-        data = self._held + data
-        self._held = data if self._is_holding else b""
-        return b"" if self._held else data
-
     @contextlib.contextmanager
     def holding(self):
         """Keep all of the member's answers from the proxy until the block ends."""
-        self._is_holding = True
+        self.relay.hold_responses(True)
         yield
-        self._is_holding = False
-        self.through.call(pb.AlarmRequest())  # the held bytes travel with the next answer
+        self.relay.hold_responses(False)
 
     def disconnect(self):
-        """End the proxy's connection, drop the held answers, and let the proxy connect again."""
+        """End the proxy's connections, drop the held answers, and let the proxy connect again."""
         self.relay.delay_s = lambda _: None
         self.relay.end_refused()
         assert self.through.outcome(pb.AlarmRequest(), timeout=0.2).code in NO_CONNECTION
-        self._held, self._is_holding = b"", False
+        self.relay.hold_responses(False)
         self.relay.delay_s = lambda _: 0
 
     def received(self, method):

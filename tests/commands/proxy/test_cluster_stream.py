@@ -5,7 +5,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from etcdpy.api.rpc.services.watch import Watch
 from etcdpy.client import Settings
 from etcdpy.commands.proxy.grpc import cluster_stream
 from etcdpy.commands.proxy.grpc.client_watches import ClientWatches
@@ -14,7 +13,6 @@ from etcdpy.commands.proxy.grpc.cluster_stream import EMPTY_WATCH, ClusterStream
 from etcdpy.commands.proxy.grpc.namespace import Namespace
 from etcdpy.commands.proxy.grpc.watches import JoinedWatches
 from etcdpy.proto import rpc_pb2 as pb
-from tests.api.rpc.fakes import FakeMember, RecordingCall
 
 REVISION = 100
 WAIT_S = 30
@@ -147,14 +145,36 @@ def test_a_future_watch_survives_a_compaction_before_its_start(run):
     run(scenario)
 
 
-def test_a_member_recognizes_the_proxy(run):
+def put_event(key, revision, value=b""):
+    return {"kv": {"key": key, "mod_revision": revision, "value": value}}
+
+
+def revisions_of(response):
+    return [event.kv.mod_revision for event in response.events]
+
+
+def test_events_that_arrive_before_a_round_share_a_response(run):
     async def scenario(proxy):
-        await proxy.watch(b"key")
-        stream, _ = proxy.watches[b"key"]
-        for metadata, is_proxy in (({}, False), (dict(stream.caller.metadata()), True)):
-            call = RecordingCall("/etcdserverpb.Watch/Watch", metadata)
-            Watch(FakeMember()).watch(call, b"")
-            assert call.client.watches.is_proxy == is_proxy
+        responses = await proxy.watch(b"k")
+        for revision in (101, 102, 103):
+            respond(*proxy.watches[b"k"], events=[put_event(b"k", revision)])
+        response = await responses.get()
+        assert (response.header.revision, revisions_of(response)) == (103, [101, 102, 103])
+
+    run(scenario)
+
+
+def test_a_periodic_notification_keeps_its_place_between_events(run):
+    async def scenario(proxy):
+        responses = await proxy.watch(b"k")
+        stream, watch_id = proxy.watches[b"k"]
+        respond(stream, watch_id, events=[put_event(b"k", 101)])
+        stream.on_response(pb.WatchResponse(header={"revision": 102}, watch_id=watch_id))
+        respond(stream, watch_id, events=[put_event(b"k", 103)])
+        revisions = []
+        while 103 not in revisions:
+            revisions += revisions_of(await responses.get())
+        assert revisions == [101, 103]
 
     run(scenario)
 

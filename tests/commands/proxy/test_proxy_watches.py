@@ -5,8 +5,10 @@ import pytest
 from etcdpy.client import Client, PermissionDenied, op, prefix
 from etcdpy.commands.proxy.grpc.client_watches import FRAGMENT_BYTES
 from etcdpy.proto import rpc_pb2 as pb
+from tests.commands.proxy.held_member import HeldMember
 from tests.support.client import Client as RawClient
 from tests.support.proxies import GrpcProxy
+from tests.support.scrape import scrape
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.cluster
@@ -66,6 +68,17 @@ def test_a_member_sends_no_previous_values_or_events_that_no_client_wants(member
     assert stream.wait(lambda: events_of(stream))
     assert [event.type for event in events_of(stream)] == [events_of(stream)[0].DELETE]
     assert sum(received) < size
+
+
+def test_our_member_notices_within_a_megabyte_that_the_proxy_lags(candidate, tmp_path):
+    with HeldMember(candidate, candidate, tmp_path) as member:
+        stream = member.watch_stream()
+        create(stream, key=b"k")
+        with member.holding():
+            revisions = [member.direct.put(b"k", bytes(10_000)).header.revision for _ in range(100)]
+            eventually(lambda: scrape(member.server.endpoint).value("etcd_debugging_mvcc_slow_watcher_total"))
+        assert stream.wait(lambda: len(events_of(stream)) >= len(revisions))
+        assert [event.kv.mod_revision for event in events_of(stream)] == revisions
 
 
 def test_pipelined_watches_get_each_event_once_and_after_their_creation(member):

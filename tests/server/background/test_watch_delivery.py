@@ -173,35 +173,6 @@ def test_a_proxy_with_one_watch_for_each_key_gets_no_long_pause(bench):
     assert bench.batches[watchers[-1]] == [1, 1]
 
 
-@pytest.mark.parametrize(("watches", "batches"), [(10, [1, 1]), (100, [1])])
-def test_our_proxy_with_many_watches_gets_time_to_relay_them(bench, watches, batches):
-    bench.connection.is_proxy = True
-    keys = [b"%d" % number for number in range(watches)]
-    relayed = [bench.watch(key) for key in keys][-1]
-    direct = bench.connect(keys[-1], 1)
-    fast_proxy = WatchConnection()
-    relayed_fast = [bench.watch(key, connection=fast_proxy) for key in keys][-1]
-    bench.put(*keys, keys[-1])
-    bench.wait(0.049)
-    assert bench.batches[relayed] == batches
-    assert bench.batches[direct] == bench.batches[relayed_fast] == [1, 1]
-    bench.wait(0.002)
-    assert bench.batches[relayed] == [1, 1]
-
-
-def test_a_proxy_does_not_wait_for_the_backlog_of_another(bench):
-    idle = WatchConnection()
-    idle.is_proxy = True
-    bench.connection.is_proxy = True
-    bench.watch(b"busy", 300)
-    bench.watch(b"lock")
-    bench.watch(b"quiet", 11, connection=idle)
-    waiter = bench.watch(b"lock", connection=idle)
-    bench.put(b"busy", b"lock", b"lock")
-    bench.wait(0.001)
-    assert bench.batches[waiter] == [1, 1]
-
-
 def test_a_connection_that_is_no_longer_crowded_stops_waiting(bench):
     bench.connect(b"a", 1, 1000)
     watcher = bench.watch(b"a", 10)

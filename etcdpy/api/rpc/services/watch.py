@@ -23,6 +23,7 @@ from etcdpy.api.rpc.grpc.permissions import auth_info, token_of
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method
 from etcdpy.api.rpc.services.base import Service
+from etcdpy.api.rpc.services.watch_packs import PACKS_METADATA, Packer
 from etcdpy.proto.rpc_pb2 import WatchCreateRequest, WatchRequest, WatchResponse
 from etcdpy.proto.wire.protobuf import encode_varint
 from etcdpy.state.auth import AuthError, AuthOldRevision, InvalidAuthToken, PermissionDenied, UserEmpty
@@ -43,6 +44,9 @@ PENDING_BYTES_MAX: Final = 1024 * 1024
 # All watches of a stream may get a batch at the same moment, which says nothing about the client's speed.
 # While memory is plentiful, the limit is therefore at least this much for each watch.
 PENDING_BYTES_PER_WATCH: Final = 256 * 1024
+# Each queued response costs our gRPC proxy time, however small it is. A watcher that is refused gets several
+# revisions in one response later, so the limit for the proxy is low.
+PROXY_PENDING_BYTES_MAX: Final = 128 * 1024
 # etcd's estimate of gRPC's per-message overhead. Responses larger than `max_request_bytes` plus this are
 # fragmented.
 GRPC_OVERHEAD_BYTES: Final = 512 * 1024
@@ -51,9 +55,6 @@ GRPC_OVERHEAD_BYTES: Final = 512 * 1024
 COPIED_BYTES_MAX: Final = SMALL_BYTES
 # Event batches above this size are sent as parts, because joining them would take over a millisecond.
 JOINED_BYTES_MAX: Final = 2 * 1024 * 1024
-
-# The metadata key with which etcdpy's gRPC proxy asks for larger batches under load.
-PROXY_METADATA: Final = "etcdpy-proxy"
 
 INVALID_WATCH_ID: Final = -1
 DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
@@ -100,8 +101,8 @@ class WatchStream:
         self._shared = call.client.shared
         if call.client.watches is None:
             call.client.watches = WatchConnection()
-        if PROXY_METADATA in call.metadata:
-            call.client.watches.is_proxy = True
+        self._packer = Packer(call) if PACKS_METADATA in call.metadata else None
+        self._slow_bytes = PENDING_BYTES_MAX if self._packer is None else PROXY_PENDING_BYTES_MAX
         self._has_refused = False
         self._origin: object = None  # that of the last accepted response of a catch-up pass
         self._awaits_memory = False
@@ -249,6 +250,8 @@ class WatchStream:
         self._times.responded(self._clock() - started)
 
     def _send(self, response: WatchResponse, revision: int) -> None:
+        if self._packer is not None:
+            self._packer.flush()
         self._call.send(self._header(revision) + response.SerializeToString())
 
     # Callbacks from the watch hub.
@@ -256,7 +259,7 @@ class WatchStream:
     def deliver(self, watcher: Watcher, revision: int, events: EncodedEvents) -> bool:
         """Send events in one response, or return False while the client is slow or memory is short."""
         call = self._call
-        if call.pending_bytes > PENDING_BYTES_MAX and not self._may_queue(events):
+        if call.pending_bytes > self._slow_bytes and not self._may_queue(events):
             self._has_refused = True
             return False
         shared = self._shared
@@ -267,14 +270,16 @@ class WatchStream:
         prefix = self._prefix(watcher.watch_id, revision)
         if events.size > COPIED_BYTES_MAX:
             self._send_large(watcher, prefix, events)
-        else:
+        elif self._packer is None:
             call.send(prefix + events.data)
+        else:
+            self._packer.add(prefix + events.data)
         return True
 
     def _may_queue(self, events: EncodedEvents) -> bool:
         """Return whether a stream with many unsent bytes takes another response."""
         call = self._call
-        if call.pending_bytes <= self._pending_bytes_max():
+        if self._packer is None and call.pending_bytes <= self._pending_bytes_max():
             return True
         if events.origin is None or events.origin is not self._origin:
             return False
@@ -316,6 +321,8 @@ class WatchStream:
 
     def _send_large(self, watcher: Watcher, prefix: bytes, events: EncodedEvents) -> None:
         """Send events without copying them for each watcher."""
+        if self._packer is not None:
+            self._packer.flush()
         if watcher.fragment and events.size + _ENVELOPE_BYTES_MAX >= self._fragment_bytes:
             for parts in fragments(prefix, events.fields, self._fragment_bytes):
                 self._call.send_parts(parts)

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import fields
 from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakValueDictionary
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
-from etcdpy.api.rpc.services.watch import PROXY_METADATA
+from etcdpy.api.rpc.services.watch_packs import PACKS_METADATA
 from etcdpy.client import AsyncClient, rpcs
+from etcdpy.client.settings import Settings
+from etcdpy.client.transport.async_transport import AsyncTransport
 from etcdpy.commands.proxy.grpc.cluster_stream import EMPTY_WATCH, ClusterStream
+from etcdpy.commands.proxy.grpc.rounds import Rounds
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -17,7 +21,7 @@ if TYPE_CHECKING:
 
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.client.errors import EtcdError
-    from etcdpy.client.settings import Settings
+    from etcdpy.client.settings import Endpoint, Option
     from etcdpy.client.transport.caller import Caller
 
 # Metadata keys that carry an auth token. A JWT may be sent in `authorization`.
@@ -29,6 +33,22 @@ TIMEOUT_S: Final = 15.0
 WITHOUT_TIMEOUT: Final = frozenset(
     {rpcs.LOCK, rpcs.CAMPAIGN, rpcs.COMPACT, rpcs.DEFRAGMENT, rpcs.HASH, rpcs.HASH_KV, rpcs.MOVE_LEADER}
 )
+# The flow-control window of a watch stream. It holds 1,500 small events, which take the proxy a quarter of a
+# second. A smaller one would carry less than etcd's proxy does from a distant member: 10 MB/s at 50 ms.
+WATCH_WINDOW_BYTES: Final = 512 * 1024
+
+
+class WatchSettings(Settings):
+    """The settings of the connection that carries the watches.
+
+    grpcio normally buffers megabytes of responses, which a busy proxy needs minutes to work through. With a
+    small window, the member notices that the proxy lags, and sends many revisions in each response. Such a
+    window would slow down the other RPCs to a distant member, so they use another connection.
+    """
+
+    def channel_options(self, endpoint: Endpoint) -> list[Option]:
+        window = [("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", WATCH_WINDOW_BYTES)]
+        return [*super().channel_options(endpoint), *window]
 
 
 class ClusterClient(AsyncClient):
@@ -41,7 +61,15 @@ class ClusterClient(AsyncClient):
     def __init__(self, settings: Settings) -> None:
         super().__init__(settings=settings)
         self.header = pb.ResponseHeader()
+        values = {field.name: getattr(settings, field.name) for field in fields(settings)}
+        self._watch_transport = AsyncTransport(WatchSettings(**values))
+        self._rounds = Rounds()
         self._watch_streams: WeakValueDictionary[object, ClusterStream] = WeakValueDictionary()
+
+    async def close(self) -> None:
+        """End all RPCs and both connections."""
+        await super().close()
+        await self._watch_transport.close()
 
     def caller_for(self, call: Call) -> Caller:
         """Return a `Caller` that forwards the token and `hasleader` metadata of a client's RPC."""
@@ -70,8 +98,9 @@ class ClusterClient(AsyncClient):
             self._watch_streams[object()] = stream  # for `has_lost_leader`
             stream = None
         if stream is None:
-            caller = self._caller.with_metadata((*tokens, (PROXY_METADATA, "true")))
-            stream = ClusterStream(caller, self.note, lambda: self.header.revision)
+            caller = self._caller.with_metadata((*tokens, (PACKS_METADATA, "true")))
+            caller.transport = self._watch_transport
+            stream = ClusterStream(caller, self._rounds, self.note, lambda: self.header.revision)
             self._watch_streams[tokens] = stream
         return stream
 

@@ -7,6 +7,7 @@ import contextlib
 import sys
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.api.rpc.services.watch_packs import unpack
 from etcdpy.client.watch.stream import ReceivedBatch, Stage, WatchStream
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -16,6 +17,7 @@ if TYPE_CHECKING:
     from etcdpy.client.errors import EtcdError
     from etcdpy.client.transport.caller import Caller
     from etcdpy.client.watch.stream import WatchState
+    from etcdpy.commands.proxy.grpc.rounds import Rounds
 
 # A member does not answer a progress request while a watch lags. After this time, the proxy checks for that.
 PROGRESS_WAIT_S: Final = 0.25
@@ -44,6 +46,7 @@ class ClusterStream(WatchStream):
     revision already, the watch is created again from there.
 
     Args:
+        rounds: runs the callbacks of the watches.
         note_header: is called with the header of each response.
         newest_revision: returns the highest revision of all headers from the cluster.
     """
@@ -51,12 +54,15 @@ class ClusterStream(WatchStream):
     def __init__(
         self,
         caller: Caller,
+        rounds: Rounds,
         note_header: Callable[[pb.ResponseHeader], None],
         newest_revision: Callable[[], int],
     ) -> None:
         # Batches never pile up here, because a slow client leaves its cluster watch. Pausing after one large
         # revision would only create the watch again, with a token that may have expired.
         super().__init__(caller, buffered_events_max=sys.maxsize)
+        self._rounds = rounds
+        self._callbacks: dict[WatchState, Callable[[], None]] = {}
         self._note_header = note_header
         self._newest_revision = newest_revision
         self._started_early: set[WatchState] = set()
@@ -76,6 +82,12 @@ class ClusterStream(WatchStream):
     def takes_watches(self) -> bool:
         """Whether new watches should use this stream. Each dropped request delays their first progress."""
         return self._requests - self._responses < UNANSWERED_MAX
+
+    def follow(self, request: pb.WatchCreateRequest, on_change: Callable[[], None]) -> WatchState:
+        """Create a watch. `on_change` is called in the round after its creation, a batch, or its end."""
+        watch = self.add(request)
+        self._callbacks[watch] = on_change
+        return watch
 
     def queue_progress_request(self, asker: Callable[[], bool], *, is_urgent: bool = True) -> None:
         """Request progress as soon as no earlier request is in flight.
@@ -119,8 +131,27 @@ class ClusterStream(WatchStream):
         super().on_open()
 
     def on_response(self, response: pb.WatchResponse) -> None:
-        self._note_header(response.header)
-        super().on_response(response)
+        responses = unpack(response)
+        self._note_header(responses[-1].header)
+        for unpacked in responses:
+            super().on_response(unpacked)
+        self._rounds.count_waiting(response)
+
+    def _notify(self, watch: WatchState) -> None:
+        callback = self._callbacks.get(watch)
+        if callback is None:
+            super()._notify(watch)
+        else:
+            self._rounds.add(callback)
+
+    def _deliver(self, watch: WatchState, batch: ReceivedBatch) -> None:
+        if batch.events and watch.batches and watch.batches[-1].events:
+            earlier = watch.batches[-1]
+            earlier.revision = batch.revision
+            earlier.events += batch.events
+            watch.buffered_events += len(batch.events)
+        else:
+            super()._deliver(watch, batch)
 
     def _send_creation(self, watch: WatchState) -> None:
         self._earlier_requests[watch] = self._requests
@@ -153,11 +184,13 @@ class ClusterStream(WatchStream):
         self._started_early.discard(watch)
         self._earlier_requests.pop(watch, None)
         super()._end_watch(watch, error)
+        self._callbacks.pop(watch, None)
 
     def _deliver_progress(self, revision: int) -> None:
         self._responses += 1
         for watch, earlier_requests in self._earlier_requests.items():
             if watch.stage is Stage.OPEN and earlier_requests < self._responses:
                 self._deliver(watch, ReceivedBatch(revision, [], is_in_order=False))
-        # The tasks of the watches were woken first, so they do not take this response for the next one.
+        # If the watches saw this response after the next request, they would take it for that one's answer.
+        self._rounds.run()
         self._answered.set()

@@ -13,11 +13,9 @@ its own cluster watch, from the first revision that it has not received.
 
 from __future__ import annotations
 
-import asyncio
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from etcdpy.client.errors import Closed
-from etcdpy.client.watch.stream import Stage
 from etcdpy.commands.proxy.grpc.watch_events import EncodedEvents
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -99,7 +97,7 @@ class ClusterWatch:
         self._watches = watches
         # Progress notifications are filtered per client. `fragment` only allows the stream to request
         # fragments after a response was too large; the proxy makes those for its clients itself.
-        self._state = self.stream.add(
+        self._state = self.stream.follow(
             pb.WatchCreateRequest(
                 key=selection.key,
                 range_end=selection.range_end,
@@ -108,7 +106,8 @@ class ClusterWatch:
                 filters=selection.filters,
                 progress_notify=True,
                 fragment=True,
-            )
+            ),
+            self._advance,
         )
 
     def cancel(self) -> None:
@@ -125,21 +124,19 @@ class ClusterWatch:
             watcher.progress_requested()
         return bool(waiting)
 
-    async def run(self) -> None:
-        """Deliver events until no client is left."""
+    def _advance(self) -> None:
+        """Pass on to the clients what the cluster has sent."""
         state = self._state
-        await state.changed.wait_for(lambda: state.was_created or state.stage is Stage.ENDED, None)
-        if state.header is not None:
+        if not self.next_revision and state.header is not None:
             self.next_revision = state.start_revision
             for watcher in list(self.watchers):
                 watcher.next_revision = self.next_revision
                 watcher.created(state.header)
-        while self.watchers and not self._watches.join(self):
-            await state.changed.wait_for(lambda: state.is_ready, None)
+        while self.watchers and not self._watches.join(self) and state.is_ready:
             batch = self.stream.pop_batch(state)
             if batch is not None:
                 self._deliver(batch)
-            elif self.watchers:
+            else:
                 assert state.error is not None, "the watch was cancelled although it has clients"
                 self._watches.ended(self, state.error)
 
@@ -178,7 +175,6 @@ class JoinedWatches:
         self.namespace = namespace
         self._by_selection: dict[Selection, dict[ClusterWatch, None]] = {}
         self._by_watcher: dict[Watcher, ClusterWatch] = {}
-        self._tasks: set[asyncio.Task[None]] = set()
         self.coalesced_events = 0
 
     @property
@@ -191,9 +187,6 @@ class JoinedWatches:
         watch = ClusterWatch(self, watcher)
         self._by_selection.setdefault(watcher.selection, {})[watch] = None
         self._by_watcher[watcher] = watch
-        task = asyncio.get_running_loop().create_task(watch.run())
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
         if watcher.awaits_progress:
             watch.request_progress()
 

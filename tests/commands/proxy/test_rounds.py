@@ -1,0 +1,84 @@
+"""A round of deliveries is followed by a pause as long as itself, in which events can collect."""
+
+import asyncio
+from unittest.mock import Mock
+
+import pytest
+
+from etcdpy.commands.proxy.grpc.rounds import PAUSE_S_MAX, WAITING_BYTES_MAX, Rounds
+from etcdpy.proto import rpc_pb2 as pb
+
+
+class ManualLoop(asyncio.SelectorEventLoop):
+    """An event loop whose time moves only when the test moves it."""
+
+    now = 0.0
+
+    def time(self):
+        return self.now
+
+    def advance(self, seconds=0.0):
+        self.now += seconds
+        for _ in range(3):
+            self.run_until_complete(asyncio.sleep(0))
+
+
+@pytest.fixture
+def loop():
+    loop = ManualLoop()
+    yield loop
+    loop.close()
+
+
+def rounds_after_one_of(seconds, loop):
+    """Return `Rounds` whose last round has just ended. Its time went into writes that it had scheduled."""
+
+    async def start():
+        rounds = Rounds()
+        rounds.add(lambda: loop.call_soon(setattr, loop, "now", seconds))
+        return rounds
+
+    rounds = loop.run_until_complete(start())
+    loop.advance()
+    return rounds
+
+
+@pytest.mark.parametrize(("round_s", "pause_s"), [(0.03, 0.03), (5.0, PAUSE_S_MAX)])
+def test_a_long_round_is_followed_by_a_pause(loop, round_s, pause_s):
+    rounds = rounds_after_one_of(round_s, loop)
+    delivery = Mock()
+    for _ in range(2):
+        rounds.add(delivery)
+        loop.advance(0.45 * pause_s)
+    assert delivery.call_count == 0
+    loop.advance(0.2 * pause_s)
+    assert delivery.call_count == 1
+
+
+def test_a_short_round_has_no_pause(loop):
+    rounds = rounds_after_one_of(0.0005, loop)
+    delivery = Mock()
+    rounds.add(delivery)
+    loop.advance()
+    assert delivery.call_count == 1
+
+
+def test_large_events_end_a_pause(loop):
+    rounds = rounds_after_one_of(0.03, loop)
+    delivery = Mock()
+    message = pb.WatchResponse(events=[{"kv": {"value": bytes(WAITING_BYTES_MAX // 2)}}])
+    for calls in (0, 1):
+        rounds.add(delivery)
+        rounds.count_waiting(message)
+        assert delivery.call_count == calls
+
+
+def test_a_delivery_that_fails_does_not_stop_the_others(loop):
+    rounds = rounds_after_one_of(0.0, loop)
+    handler = Mock()
+    loop.set_exception_handler(handler)
+    delivery = Mock()
+    rounds.add(Mock(side_effect=ValueError))
+    rounds.add(delivery)
+    loop.advance()
+    assert (handler.call_count, delivery.call_count) == (1, 1)
