@@ -1,9 +1,9 @@
 """What `apply --format=tree` makes of YAML aliases, TOML and JSON comments, and of entries without a key."""
 
 import json
-import tomllib
 
 import pytest
+import tomli
 import yaml
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -144,10 +144,24 @@ it's 07:32:00'''
 
 
 @pytest.mark.parametrize(
+    ("text", "values"),
+    [
+        ('a = {\n  b = "c: d", # note\n  e = {\n f = 1, },\n}', {"a/b": "c: d", "a/e/f": "1"}),
+        ("[a]\nb = [{ c = 1, }]", {"a/b/0/c": "1"}),
+        (r'"\x61" = "\e[0m \xe9"', {"a": "\x1b[0m \xe9"}),
+    ],
+)
+def test_toml_1_1(text, values):
+    assert values_of(text) == values
+    assert not read(text).warnings
+
+
+@pytest.mark.parametrize(
     "typed",
     [
         *("1.10", "1e400", "inf", "-inf", "nan", "1979-05-27", "07:32:00.5"),
         *("1979-05-27T07:32:00.123456789Z", "1979-05-27 07:32:00", "1979-05-27t07:32:00-07:00"),
+        *("07:32", "1979-05-27 07:32", "1979-05-27T07:32Z", "1979-05-27T07:32-07:00"),
     ],
 )
 def test_toml_keeps_floats_and_dates_as_typed(typed):
@@ -162,8 +176,8 @@ def test_quotes_in_toml_hide_no_date_and_change_no_string(content):
     for quotes in ('"', "'", '"""', "'''"):
         text = f"a = {quotes}{content}{quotes}\nb = 07:32:00"
         try:
-            expected = tomllib.loads(text)["a"]
-        except tomllib.TOMLDecodeError:
+            expected = tomli.loads(text)["a"]
+        except tomli.TOMLDecodeError:
             continue
         assert values_of(text) == {"a": expected, "b": "07:32:00"}
 
@@ -205,6 +219,7 @@ def test_yaml_that_resembles_toml_or_json_keeps_its_keys(text, values):
         ("a = 1\nb =\u00a0'secret'", "line 2: invalid TOML: .*invisible"),
         ("[a]\nb = secret", "line 2: invalid TOML: .*quotes"),
         ("a = 1\na = 'secret'\n", "line 2: invalid TOML: .*duplicate"),
+        ("a = {\nb = 'secret',\n\n", "line 2: invalid TOML"),
         ("a = 1\nb = 1979-02-30", "line 2: invalid TOML: invalid date"),
         ("'a/b' = 1\na.b = 'secret'", 'duplicate key "a/b"'),
         ("a = " + "9" * 5000, "invalid TOML: .*too many digits"),

@@ -1,12 +1,13 @@
-"""Splits TOML into tokens. `tomllib` reports no positions in a valid text, so the tokens have the line 0."""
+"""Splits TOML 1.1 into tokens. `tomli` reports no positions in a valid text, so tokens have the line 0."""
 
 from __future__ import annotations
 
 import re
-import tomllib
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.commands.ctl.files.tokens import DEPTH_PROBLEM, LEVELS_MAX, FileError, Kind, Token
+import tomli
+
+from etcdpy.commands.ctl.files.tokens import DEPTH_PROBLEM, LEVELS_MAX, FileError, Kind, Token, line_at
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -28,9 +29,8 @@ _DATE: Final = re.compile(
     rf"(?<![\w-])(\d{{4}}-\d\d-\d\d(?:[Tt ]{_TIME}(?:[Zz]|[-+]\d\d:\d\d)?)?|{_TIME})(?![\w-])"
 )
 _DEEP_NAME: Final = re.compile(rf"(?:\.[ \t]*+[\w-]++[ \t]*+){{{LEVELS_MAX}}}")
-_POSITION: Final = re.compile(r" \(at (?:line (\d+), column \d+|end of document)\)\Z")
 _INVISIBLE: Final = re.compile(r"[^\S \t]|[\u200b\ufeff]")
-# The start of an error of `tomllib`, and a hint.
+# The start of an error of `tomli`, and a hint.
 _HINTS: Final = (
     ("Invalid value", "put text in straight quotes"),
     ("Expected newline", "put text in straight quotes, and start a comment with #"),
@@ -51,7 +51,7 @@ def toml_tokens(text: str) -> Iterator[Token]:
 
     Integers become decimal, and numbers lose their underscores. Dates and times stay as they were typed.
     """
-    # The time and memory of `tomllib` grow with the square of the number of dots in a name.
+    # The time and memory of `tomli` grow with the square of the number of dots in a name.
     if _DEEP_NAME.search(_STRING_OR_COMMENT.sub("text", text)):
         raise FileError(None, DEPTH_PROBLEM)
     table = _load(text)
@@ -62,11 +62,11 @@ def toml_tokens(text: str) -> Iterator[Token]:
 
 def _load(text: str) -> dict[str, object]:
     try:
-        return tomllib.loads(text, parse_float=_literal)
-    except tomllib.TOMLDecodeError as error:
-        position = _POSITION.search(str(error))
-        line = int(position[1]) if position and position[1] else text.rstrip().count("\n") + 1
-        problem = _POSITION.sub("", str(error))
+        return tomli.loads(text, parse_float=_literal)
+    except tomli.TOMLDecodeError as error:
+        # An error at the end names the last line with text.
+        line = error.lineno if error.pos < len(text) else line_at(text, len(text.rstrip()))
+        problem = error.msg
         hint = next((f"; {hint}" for start, hint in _HINTS if problem.startswith(start)), "")
         if _INVISIBLE.search(text.split("\n", line)[line - 1]):
             hint = "; replace the invisible character in this line by a space"
