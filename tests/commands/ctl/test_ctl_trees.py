@@ -55,7 +55,7 @@ def test_a_warning_names_what_gives_no_key(text):
         ("http: {routers: {a: {rule: b, tls: {}}}}", "pass --format=traefik, or routes can lose TLS"),
         (json.dumps({f"a{n}": None for n in range(WARNED_NAMES_MAX + 2)} | {"b": 1}), '"a49" and 2 more'),
         ("a: 1\npassword: &secret\n", "put text that begins with & in quotes"),
-        ("[8080, // secret\n 8443]", 'or quote the value: "1"'),
+        ("[http, // secret\n 8443]", 'or quote the value: "1"'),
         ('# c\n{"a":1 // secret\n}', 'or quote the value: "a"'),
         ("a: [1// secret\n, /*b*/2, //host/share, http://c, d/*, '1 // e']", 'the value: "a/0", "a/1"'),
         ('a = "secret: b', "(line 1: invalid TOML: unterminated string)"),
@@ -118,6 +118,35 @@ def test_levels_count_after_aliases_are_expanded():
 )
 def test_json_with_comments(text):
     assert values_of(text) == {"a": "//b", "c/0": "/* d */"}
+
+
+@pytest.mark.parametrize(
+    ("text", "values"),
+    [
+        ("[1, null]", {"0": "1"}),
+        ("[null]", {}),
+        ('[[], {}, {"a": null, "b": true}]', {"2/b": "true"}),
+        (r'[-1.50, "\ud83d\ude00"]', {"0": "-1.50", "1": "\U0001f600"}),
+        ("\t[\n\tfalse,\n\tnull,\n]", {"0": "false"}),
+        ("[8080, // http\n 8443, /* unset */ null] // end", {"0": "8080", "1": "8443"}),
+    ],
+)
+def test_json_that_begins_like_yaml(text, values):
+    assert values_of(text) == values
+
+
+JSON_VALUES = st.recursive(
+    st.none() | st.booleans() | st.integers() | st.text(),
+    lambda values: st.lists(values) | st.dictionaries(st.sampled_from("ab"), values),
+    max_leaves=8,
+)
+
+
+@settings(deadline=None)
+@given(st.lists(JSON_VALUES, max_size=3), st.sampled_from([None, 2, "\t"]), st.booleans())
+def test_a_json_list_gives_the_same_values_as_in_an_object(items, indent, ensure_ascii):
+    text = json.dumps(items, indent=indent, ensure_ascii=ensure_ascii)
+    assert {f"a/{name}": value for name, value in values_of(text).items()} == values_of(f'{{"a": {text}}}')
 
 
 def test_toml():
@@ -190,7 +219,9 @@ def test_quotes_in_toml_hide_no_date_and_change_no_string(content):
         ("- a = 1", {"0": "a = 1"}),
         ("a=b: c", {"a=b": "c"}),
         ("[//host/share,\n b]", {"0": "//host/share", "1": "b"}),
-        ("[8080, // http\n 8443]", {"0": "8080", "1": "// http 8443"}),
+        ("[1, //host/share\n]", {"0": "1", "1": "//host/share"}),
+        ("[1, /*/a, /b/*/]", {"0": "1", "1": "/*/a", "2": "/b/*/"}),
+        ("[1, null, a]", {"0": "1", "1": "null", "2": "a"}),
         ('{"a": "/*"}\n--- # */', {"a": "/*"}),
         ("[/*, b]", {"0": "/*", "1": "b"}),
         ('# note\n{"a": null}', {"a": "null"}),
@@ -224,6 +255,7 @@ def test_yaml_that_resembles_toml_or_json_keeps_its_keys(text, values):
         ("'a/b' = 1\na.b = 'secret'", 'duplicate key "a/b"'),
         ("a = " + "9" * 5000, "invalid TOML: .*too many digits"),
         ("a = 0x" + "f" * 5000, "invalid TOML: .*too many digits"),
+        ("[" * 100_000, ".*nested too deeply"),
         ("a = " + "[" * 100_000, ".*nested too deeply"),
         ("a = " + "[" * LEVELS_MAX + "]" * LEVELS_MAX, ".*nested too deeply"),
         ("a" + '."b"' * 2000 + " = secret", ".*nested too deeply"),

@@ -10,7 +10,7 @@ import json
 import re
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.commands.ctl.files.tokens import LIST_PROBLEM, FileError, Kind, Token
+from etcdpy.commands.ctl.files.tokens import BRANCHES, LEVELS_MAX, LIST_PROBLEM, FileError, Kind, Token
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -23,6 +23,8 @@ _SPACE_OR_COMMENTS: Final = re.compile(rf"(?>[ \t\n]++|{_COMMENT}|#.*+)*+")
 _START_WITH_COMMENT: Final = re.compile(
     rf"\s*+(?>(?:{_COMMENT})\s*+)++[\[{{]|[\[\s]*+\{{\s*+/[/*]|\s*+\[[\[\s]*+/(?:/|\*+)\s"
 )
+# YAML would read `//host/share` or `/*.txt` as a value, but these can only be meant as comments.
+_SPACE_OR_CLEAR_COMMENTS: Final = re.compile(rf"(?>[ \t\n]++|(?=/(?:/|\*++)\s)(?:{_COMMENT}))*+")
 # Ends before the first line that begins with `---` outside a comment, or before a comment that is not closed.
 _FIRST_DOCUMENT: Final = re.compile(
     rf'(?>[^"/#\n]++|"(?>[^"\\\n]++|\\.)*+"?|{_COMMENT}|#.*+|/(?!\*)|\n(?!---))*+'
@@ -32,8 +34,9 @@ _DECODER: Final = json.JSONDecoder()
 
 
 def is_json(text: str, *, allows_comments: bool = False) -> bool:
-    """Return whether a text begins like a JSON object or list."""
-    return bool(_START.match(text) or (allows_comments and _START_WITH_COMMENT.match(text)))
+    """Return whether a text begins like a JSON object or list, or is a valid one."""
+    is_start = _START.match(text) or (allows_comments and _START_WITH_COMMENT.match(text))
+    return bool(is_start) or _is_valid(text, _SPACE_OR_CLEAR_COMMENTS if allows_comments else _SPACE)
 
 
 def has_document_marker(text: str) -> bool:
@@ -49,21 +52,37 @@ def json_tokens(
 
     `allows_comments` also allows a comma after the last entry, which most files with comments may have.
     """
-    scanner = _Scanner(text, allows_lists, allows_null, allows_comments)
+    scanner = _Scanner(text, allows_lists, allows_null, _SPACE_OR_COMMENTS if allows_comments else _SPACE)
     yield from scanner.value()
     if scanner.peek():
         raise FileError(scanner.line, "text follows the end of the JSON; remove it")
 
 
+def _is_valid(text: str, space: re.Pattern[str]) -> bool:
+    """Return whether the whole text is an object or a list. Its start cannot tell `[1, 2]` from `[1, a]`."""
+    scanner = _Scanner(text, allows_lists=True, allows_null=True, space=space)
+    if scanner.peek() not in ("[", "{"):
+        return False
+    depth = 0
+    try:
+        for token in scanner.value():
+            depth += (token.kind in BRANCHES) - (token.kind is Kind.END)
+            if depth > LEVELS_MAX:
+                return False
+    except FileError:
+        return False
+    return not scanner.peek()
+
+
 class _Scanner:
     """A recursive descent parser. It is lazy, so its consumer limits the depth."""
 
-    def __init__(self, text: str, allows_lists: bool, allows_null: bool, allows_comments: bool) -> None:
+    def __init__(self, text: str, allows_lists: bool, allows_null: bool, space: re.Pattern[str]) -> None:
         self.line = 1
         self._allows_lists = allows_lists
         self._allows_null = allows_null
-        self._allows_comments = allows_comments
-        self._space = _SPACE_OR_COMMENTS if allows_comments else _SPACE
+        self._allows_comments = space is not _SPACE
+        self._space = space
         self._text = text
         self._position = 0
 
