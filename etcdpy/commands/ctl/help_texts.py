@@ -221,9 +221,13 @@ FIND_EXAMPLES: Final = f"""  # List the keys under /app/ that end with /port
   # List all keys whose values contain an address
   {NAME} find --values -F 10.0.0.7"""
 
-_TRANSFER: Final = """The command lists the changes and asks for confirmation. Keys keep their leases.
+_TRANSFER: Final = """The command lists the changes and asks for confirmation.
 It writes nothing if the prefixes overlap, a permission is missing, or a key belongs to Kubernetes.
 If a destination key has another value or lease, it needs --overwrite or --skip-existing.
+
+A value keeps its lease, and expires with it. The preview names such keys. The locks and elections of etcd,
+etcdpy, etcd3gw and Patroni are recognized: cp skips them, and mv writes nothing while one is held.
+Stop the holder of any other lock first, or a second client can get it.
 
 A large prefix needs several transactions; if the command is interrupted, run it again. With --overwrite,
 use the command that it has printed, whose --unchanged-since keeps what others have written meanwhile.
@@ -231,7 +235,8 @@ use the command that it has printed, whose --unchanged-since keeps what others h
 It ends with the command that undoes this run, which works until the cluster compacts its history, and keeps
 later writes.
 
-With -w json, the output has source, destination, and the lists of keys and the outcome as rollback does."""
+With -w json, the output has source, destination, and the lists of keys and the outcome as rollback does.
+The list with_lease has the keys with a lease, and locks has the skipped locks."""
 
 COPY: Final = f"""Copies a key, or all keys with a prefix, as they are at one revision.
 

@@ -1,11 +1,12 @@
 """`etcdpyctl cp` and `mv`, on etcdpy and on etcd with low limits."""
 
+import base64
 import json
 import random
 import shlex
 import signal
 import subprocess
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from itertools import groupby
 
 import pytest
@@ -13,11 +14,14 @@ import pytest
 from etcdpy.client import Client, rpcs
 from etcdpy.client.errors import Code, DeadlineExceeded
 from etcdpy.client.keys import prefix
-from etcdpy.commands.ctl.changes import writer
+from etcdpy.commands.ctl.changes import steps, writer
+from etcdpy.commands.ctl.changes.report import ASKED_KEYS_MAX
 from etcdpy.commands.ctl.streams import RETRY_SECONDS
 from etcdpy.commands.ctl.transfer import comparison
+from etcdpy.commands.ctl.transfer.locks import is_lock
 from etcdpy.commands.ctl.transfer.revisions import revisions_text
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.kv_pb2 import KeyValue
 from tests.commands.ctl.odd_keys import odd_pairs
 from tests.commands.ctl.test_ctl_files import OPERATIONS, REQUEST_BYTES, FileScene, served  # noqa: F401
 from tests.operations.backup.rolling_back import PATIENT
@@ -161,6 +165,65 @@ def test_keys_of_kubernetes_are_refused(scene):
     scene.client.put("/registry/namespaces/kube-system", "")
     scene.refuse("belongs to Kubernetes", "mv", "/registry/shop/host", f"{scene.prefix}host", "-y")
     scene.client.delete(prefix("/registry/"))
+
+
+@both_commands
+def test_the_preview_names_keys_with_a_lease(scene, command, monkeypatch):
+    scene.put({f"a/{number}": "" for number in range(ASKED_KEYS_MAX + 1)})
+    scene.put_leased("a/session", "b/1")
+    arguments = (*scene.arguments(command)[:-1], "--overwrite")
+    monkeypatch.setattr(steps, "has_terminal", lambda: True)
+    monkeypatch.setattr(steps, "read_line", lambda: "no")
+    preview = scene.ctl(*arguments, code=1)
+    named = [line.removeprefix("lease").split() for line in preview.splitlines() if line.startswith("lease")]
+    assert named == [
+        [f"{scene.prefix}a/{name}", "->", f"{scene.prefix}b/{name}"] for name in ("1", "session")
+    ]
+    assert "With a lease: 2 keys" in preview
+    for flag in ("--dry-run", "--yes"):
+        leased = json.loads(scene.ctl(*arguments, flag, "-wjson"))["with_lease"]
+        assert list(map(base64.b64decode, leased)) == [scene.root + b"b/1", scene.root + b"b/session"]
+
+
+@contextmanager
+def leading(client, name):
+    election = client.election(name, ttl=600)
+    election.campaign("me")
+    yield
+    election.resign()
+
+
+@pytest.mark.parametrize(
+    "hold",
+    [
+        lambda client, name: client.lock(name, ttl=600),
+        lambda client, name: client.semaphore(name, 1, ttl=600),
+        leading,
+    ],
+    ids=["lock", "semaphore", "election"],
+)
+def test_a_held_lock_is_neither_moved_nor_copied(scene, hold):
+    scene.put(TEN)
+    with hold(scene.client, f"{scene.prefix}a/job"):
+        scene.refuse("the key of a lock or an election", *scene.arguments("mv"))
+        output = scene.transfer("cp")
+        (line,) = [line for line in output.splitlines() if line.startswith("lock ")]
+        _, source, _, destination = line.split()
+        assert scene.client.get(destination).kv is None
+        assert MOVED.items() <= scene.keys.items()
+        scene.undo(output)
+        for command in ("cp", "mv"):
+            scene.refuse("of a lock", command, source, f"{scene.prefix}c", "-y")
+            scene.refuse("of a lock", command, f"{scene.prefix}a/1", source, "--overwrite", "-y")
+    scene.transfer("mv")
+
+
+@pytest.mark.parametrize(
+    "key", [b"/locks/job", b"/service/db/leader", b"job/ff", b"jobs.queue/slots/3/owner"]
+)
+def test_only_a_key_with_a_lease_is_a_lock(key):
+    assert is_lock(KeyValue(key=key, lease=255))
+    assert not is_lock(KeyValue(key=key))
 
 
 def test_missing_permissions_are_found_before_any_write(scene):

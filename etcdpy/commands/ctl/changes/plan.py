@@ -49,6 +49,8 @@ class KeyState(IntEnum):
     TOO_LARGE = 4
     KEPT = 5
     """The key exists with another value, and the command only creates keys."""
+    LOCK = 6
+    """The write would copy, move or replace the key of a lock."""
 
 
 class Change(NamedTuple):

@@ -192,8 +192,11 @@ class PlanReport(ABC):
                 yield f"{self.skips[state][2].format(baseline=self.baseline)}: {count_text(count, 'key')}."
 
     def _list(self, mark: str, state: KeyState, action: WriteKind | None, keys_max: int | None) -> None:
-        self._say_all(self._key_line(mark, key) for key in islice(self.plan.keys(state, action), keys_max))
-        if keys_max is not None and (more := self.plan.count(state, action) - keys_max) > 0:
+        self._list_keys(mark, self.plan.keys(state, action), keys_max)
+
+    def _list_keys(self, mark: str, keys: Iterator[bytes], keys_max: int | None) -> None:
+        self._say_all(self._key_line(mark, key) for key in islice(keys, keys_max))
+        if more := sum(1 for _ in keys):
             self.say(f"{mark:<10}... and {more:,} more, which --dry-run lists\n")
 
     def _key_line(self, mark: str, key: bytes) -> str:
@@ -220,17 +223,19 @@ class PlanReport(ABC):
         yield json_text(head).removesuffix("}")
         if self.plan.keeps_replaced_values:
             yield from self._json_diffs()
-        lists = {
-            **{name: self.plan.keys(KeyState.PENDING, action) for action, name in WRITES.items()},
-            **{f"{name}d": self.plan.keys(KeyState.RESTORED, action) for action, name in WRITES.items()},
-            **{name: self.plan.keys(state) for state, (name, _, _) in self.skips.items()},
-        }
-        for name, keys in lists.items():
+        for name, keys in self._json_lists().items():
             yield f',"{name}":['
             for position, key in enumerate(keys):
                 yield f'{"," if position else ""}"{base64.b64encode(key).decode()}"'
             yield "]"
         yield "}\n"
+
+    def _json_lists(self) -> dict[str, Iterator[bytes]]:
+        return {
+            **{name: self.plan.keys(KeyState.PENDING, action) for action, name in WRITES.items()},
+            **{f"{name}d": self.plan.keys(KeyState.RESTORED, action) for action, name in WRITES.items()},
+            **{name: self.plan.keys(state) for state, (name, _, _) in self.skips.items()},
+        }
 
     def _json_diffs(self) -> Iterator[str]:
         groups = starmap(self.plan.values, product((KeyState.PENDING, KeyState.RESTORED), WRITES))

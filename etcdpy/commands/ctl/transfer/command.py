@@ -135,7 +135,7 @@ def _check_missing_source(history: History, plan: TransferPlan, baseline: int) -
 
 
 def _check_plan(plan: TransferPlan, options: Options) -> None:
-    """Warn about probable slips. Raise CommandError for an unwanted overwrite."""
+    """Warn about probable slips. Raise CommandError for a lock or an unwanted overwrite."""
     source, destination = plan.transfer.direction
     if source.is_prefix:
         warn_about_open_end(source.key)
@@ -143,6 +143,13 @@ def _check_plan(plan: TransferPlan, options: Options) -> None:
         name = b"NAME" if source.is_prefix else b""
         result = f"{key_label(source.key + name)} becomes {key_label(destination.key + name)}"
         warn(f"only one of the two arguments ends with /, so {result}")
+    # The copy of a prefix is complete without its locks. A move would take the data from under their holders.
+    if (lock := next(plan.keys(KeyState.LOCK), None)) and (plan.transfer.is_move or not source.is_prefix):
+        route = f"{key_label(source.key + lock.removeprefix(destination.key))} -> {key_label(lock)}"
+        raise CommandError(
+            f"{route} involves the key of a lock or an election, which works only under its own name; "
+            "stop the clients that use it, and wait until they release it or its lease ends"
+        )
     is_decided = options.is_set("skip-existing") or options.is_set("overwrite")
     if (existing := plan.count(KeyState.KEPT)) and not is_decided:
         raise CommandError(

@@ -18,6 +18,7 @@ from etcdpy.commands.ctl.kube.kinds import BUILT_IN
 from etcdpy.commands.ctl.kube.layout import DEFAULT_PREFIX, KUBE_SYSTEM, Layout
 from etcdpy.commands.ctl.kube.objects import recognize
 from etcdpy.commands.ctl.rollback.merge import content
+from etcdpy.commands.ctl.transfer.locks import is_lock
 from etcdpy.commands.ctl.transfer.plan import plan_write
 from etcdpy.commands.ctl.transfer.writer import has_lease_ended
 from etcdpy.proto import rpc_pb2 as pb
@@ -55,8 +56,10 @@ def plan_transfer(client: CommandClient, plan: TransferPlan, baseline: int) -> N
         else:
             is_newer = 0 < transfer.unchanged_since < existing.mod_revision
             state = KeyState.PENDING if client.options.is_set("overwrite") and not is_newer else KeyState.KEPT
+        if state is KeyState.PENDING and (is_lock(source) or is_lock(existing)):
+            state = KeyState.LOCK
         deletion = plan_write(source.key, None, source) if transfer.is_move else None
-        plan.add_write(plan_write(key, source, existing), deletion, state)
+        plan.add_write(plan_write(key, source, existing), deletion, state, existing.lease if existing else 0)
 
 
 def was_moved(client: CommandClient, transfer: Transfer, baseline: int) -> bool:

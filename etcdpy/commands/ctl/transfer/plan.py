@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from etcdpy.proto.kv_pb2 import KeyValue
 
 _SCHEMA: Final = """
-    CREATE TABLE leases (id INTEGER PRIMARY KEY, lease);
+    CREATE TABLE leases (id INTEGER PRIMARY KEY, lease, replaced_lease);
     CREATE TABLE partners (id INTEGER PRIMARY KEY, key, action, mod_revision, value, lease);
 """
 
@@ -75,14 +75,18 @@ class TransferPlan(Plan):
         self.sources_left = 0
         self.watched_revisions: set[int] = set()
 
-    def add_write(self, write: Change, partner: Change | None, state: KeyState) -> None:
+    def add_write(
+        self, write: Change, partner: Change | None, state: KeyState, replaced_lease: int = 0
+    ) -> None:
         """Add a write, and the one that must be in the same transaction."""
         extra_bytes = OVERHEAD_BYTES if write.lease else 0
         if partner is not None:
             # Besides the partner's comparison and write, the transaction has a read of each key.
             extra_bytes += 2 * OVERHEAD_BYTES + len(write.key) + 3 * len(partner.key) + len(partner.value)
         self._insert(write.key, write.action, state, write.mod_revision, write.value, extra_bytes=extra_bytes)
-        self._database.execute("INSERT INTO leases VALUES (last_insert_rowid(), ?)", (write.lease,))
+        self._database.execute(
+            "INSERT INTO leases VALUES (last_insert_rowid(), ?, ?)", (write.lease, replaced_lease)
+        )
         if partner is not None:
             row = (partner.key, int(partner.action), partner.mod_revision, partner.value, partner.lease)
             self._database.execute("INSERT INTO partners VALUES (last_insert_rowid(), ?, ?, ?, ?, ?)", row)
@@ -97,6 +101,12 @@ class TransferPlan(Plan):
             partner = None if key is None else Change(0, key, WriteKind(action), mod_revision, 0, *content)
             yield change._replace(lease=lease, partner=partner)
 
+    def leased_keys(self, state: KeyState) -> Iterator[bytes]:
+        """Yield the keys in this state whose write has a lease, or replaces a version with one."""
+        query = """SELECT key FROM changes JOIN leases USING (id)
+            WHERE state = ? AND (lease OR replaced_lease) ORDER BY id"""
+        return (key for (key,) in self._database.execute(query, (int(state),)))
+
     def skip(self, change: Change, state: KeyState) -> None:
         """Give a change this state, unless the watch has already reported its outcome."""
         query = "UPDATE changes SET state = ? WHERE id = ? AND state = ?"
@@ -105,10 +115,11 @@ class TransferPlan(Plan):
     def record(self, event: Event) -> bool:
         """Record a write made after the baseline. A key that has arrived stays done, whatever follows."""
         query = """SELECT id, action, value, lease FROM changes JOIN old_values USING (id)
-            JOIN leases USING (id) WHERE key = ? AND state NOT IN (?, ?)"""
+            JOIN leases USING (id) WHERE key = ? AND state NOT IN (?, ?, ?)"""
         pair = event.kv
         self.watched_revisions.add(pair.mod_revision)
-        row = self._database.execute(query, (pair.key, int(KeyState.RESTORED), int(KeyState.KEPT))).fetchone()
+        final_states = (KeyState.RESTORED, KeyState.KEPT, KeyState.LOCK)
+        row = self._database.execute(query, (pair.key, *map(int, final_states))).fetchone()
         if row is None:
             return False
         number, action, *content = row

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import chain
 from typing import TYPE_CHECKING, ClassVar
 
 from etcdpy.commands.commandline.errors import CommandError
@@ -32,6 +33,7 @@ class TransferReport(PlanReport):
         KeyState.LEASED: ("expired", "expired", "Skipped, because the lease has ended"),
         KeyState.MODIFIED: ("modified", "modified", "Skipped, because of another client's change"),
         KeyState.KEPT: ("existing", "exists", "Skipped, because the destination has another value or lease"),
+        KeyState.LOCK: ("locks", "lock", "Skipped, because a lock works only under its own name"),
     }
     done = "Copied"
     incomplete = "The copy is incomplete"
@@ -83,7 +85,7 @@ class TransferReport(PlanReport):
         return self._command(f"--revert={revisions_text(self.own_revisions, self.plan.watched_revisions)}")
 
     def result_lines(self, revisions: Collection[int]) -> Iterator[str]:
-        yield from self._skips([KeyState.LEASED])
+        yield from self._skips([KeyState.LEASED, KeyState.LOCK])
         yield from super().result_lines(revisions)
 
     def _command(self, *flags: str) -> str:
@@ -91,6 +93,10 @@ class TransferReport(PlanReport):
         options = self.history.client.options
         destination = transfer.destination.key
         return cluster_command(options, transfer.command, transfer.source, *flags, destination=destination)
+
+    def _list_writes(self, keys_max: int | None) -> None:
+        super()._list_writes(keys_max)
+        self._list_keys("lease", self.plan.leased_keys(KeyState.PENDING), keys_max)
 
     def _list_pending(self, action: WriteKind, keys_max: int | None) -> None:
         if action is WriteKind.CHANGE and not self.plan.transfer.reverted:
@@ -108,6 +114,9 @@ class TransferReport(PlanReport):
             overwritten = self.plan.count(KeyState.PENDING, WriteKind.CHANGE)
             verb = "Moving" if transfer.is_move else "Copying"
             yield f"{verb} {route}: {amount}, {overwritten:,} to overwrite."
+        if leased := sum(1 for _ in self.plan.leased_keys(KeyState.PENDING)):
+            yield f"With a lease: {count_text(leased, 'key')}. A value keeps its lease, and expires with it."
+            yield "If such a key is a lock, stop its holder first, or another client can get the lock too."
 
     def _key_line(self, mark: str, key: bytes) -> str:
         transfer = self.plan.transfer
@@ -125,6 +134,10 @@ class TransferReport(PlanReport):
             **counts,
             "notes": self.undo_notes,
         }
+
+    def _json_lists(self) -> dict[str, Iterator[bytes]]:
+        leased = chain.from_iterable(map(self.plan.leased_keys, (KeyState.RESTORED, KeyState.PENDING)))
+        return {**super()._json_lists(), "with_lease": leased}
 
 
 class UndoReport(TransferReport):
