@@ -241,7 +241,7 @@ The list with_lease has the keys with a lease, and locks has the skipped locks."
 COPY: Final = f"""Copies a key, or all keys with a prefix, as they are at one revision.
 
 A destination key that another client changes meanwhile is skipped, and the exit code is then 1.
-The undo keeps a copy whose source is gone.
+The undo keeps a copy whose source is gone, and a key that did not get its value from the source.
 
 {_TRANSFER}"""
 

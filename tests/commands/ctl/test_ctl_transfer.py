@@ -3,6 +3,7 @@
 import base64
 import json
 import random
+import re
 import shlex
 import signal
 import subprocess
@@ -12,7 +13,7 @@ from itertools import groupby
 import pytest
 
 from etcdpy.client import Client, rpcs
-from etcdpy.client.errors import Code, DeadlineExceeded
+from etcdpy.client.errors import Code, CompactedError, DeadlineExceeded
 from etcdpy.client.keys import prefix
 from etcdpy.commands.ctl.changes import steps, writer
 from etcdpy.commands.ctl.changes.report import ASKED_KEYS_MAX
@@ -52,6 +53,15 @@ class TransferScene(FileScene):
     def undo(self, output, code=0):
         """Run the command on the last line of an output."""
         return self.run(*PATIENT, "--yes=true", *shlex.split(output.splitlines()[-1])[1:], code=code)
+
+    def follow(self):
+        """Run all commands that the last error has printed, and return their output."""
+        lines = [line for line in self.errors.splitlines() if line.startswith("  etcdpyctl ")]
+        assert lines, self.errors
+        commands = [shlex.split(line.removesuffix(" &&"))[1:] for line in lines]
+        return "".join(
+            self.run(*PATIENT, *words, *["--yes"] * ("history" not in words)) for words in commands
+        )
 
     def refuse(self, error, *arguments, code=1):
         before = self.revision
@@ -316,13 +326,88 @@ def test_leases_that_end_meanwhile(scene, command):
 def test_an_undo_names_the_remedy_for_a_key_that_an_expired_one_has_replaced(scene):
     scene.put({"b/0": "old"})
     scene.put_leased("a/0")
-    before = scene.revision
     output = scene.transfer("mv", "--overwrite")
     scene.revoke(b"b/0")
     scene.undo(output, code=1)
-    assert f"`rollback KEY --to-rev={before}`" in scene.errors
-    scene.ctl("rollback", f"{scene.prefix}b/0", f"--to-rev={before}", "-y")
+    scene.follow()
     assert scene.keys == {"b/0": "old"}
+
+
+@pytest.mark.parametrize(
+    ("command", "later", "expected"),
+    [
+        ("mv", {"b/0": "later"}, {"a/0": "new", "b/0": "later"}),
+        ("mv", {"a/0": "later"}, {"a/0": "later", "b/0": "new"}),
+        ("mv", {"a/0": "later", "b/0": "too"}, {"a/0": "later", "b/0": "too"}),
+        ("mv", {"b/0": None}, {"a/0": "new"}),
+        ("cp", {"b/0": "later"}, {"a/0": "new", "b/0": "later"}),
+        ("cp", {"a/0": None, "b/0": "later"}, {"b/0": "later"}),
+    ],
+)
+@pytest.mark.parametrize("replaced", [{}, {"b/0": "old"}], ids=["created", "overwritten"])
+def test_the_advice_of_an_undo_only_creates_missing_keys(scene, command, later, expected, replaced):
+    scene.put({"a/0": "new", **replaced})
+    output = scene.transfer(command, "--overwrite")
+    revision = scene.put(later)
+    scene.undo(output, code=1)
+    assert f"\n{revision} " in scene.follow()
+    assert scene.keys == {**replaced, **expected}
+
+
+def test_the_advice_of_an_undo_keeps_what_was_written_after_it(scene):
+    scene.put({"a/0": "moved"})
+    output = scene.transfer("mv")
+    scene.put({"b/0": "later"})
+    scene.undo(output, code=1)
+    scene.put({"a/0": "latest"})
+    scene.follow()
+    assert scene.keys == {"a/0": "latest", "b/0": "later"}
+
+
+def test_the_advice_of_an_undo_reaches_all_missing_keys_that_an_argument_can_name(scene, monkeypatch):
+    for module in ("plan", "report"):
+        monkeypatch.setattr(f"etcdpy.commands.ctl.transfer.{module}.MISSING_KEYS_MAX", 2)
+    names = ("\0", "0", "1", "2")
+    scene.put({f"a/{name}": "moved" for name in names})
+    output = scene.transfer("mv")
+    later = {f"b/{name}": "later" for name in names}
+    scene.put({**later, "a/other": "theirs"})
+    for has_more in (True, False):
+        scene.undo(output, code=1)
+        assert ("run the undo again" in scene.errors) == has_more
+        scene.follow()
+    assert scene.keys == {**later, "a/other": "theirs", "a/0": "moved", "a/1": "moved", "a/2": "moved"}
+
+
+def test_an_undo_that_meets_a_new_write_advises_after_its_repetition(scene):
+    scene.put({"a/0": "moved"})
+    output = scene.transfer("mv")
+    scene.before_write(lambda: scene.put({"b/0": "later"}))
+    scene.undo(output, code=1)
+    assert "Run the command again" in scene.errors
+    scene.undo(output, code=1)
+    scene.follow()
+    assert scene.keys == {"a/0": "moved", "b/0": "later"}
+
+
+def test_a_move_over_a_large_value_is_undone_in_two_steps(scene):
+    scene.put({name: name * (REQUEST_BYTES // 5) for name in ("a/0", "b/0", "a/1", "b/1")}, **{"a/2": ""})
+    before = scene.keys
+    output = scene.transfer("mv", "--overwrite")
+    for _ in range(2):
+        scene.undo(output, code=1)
+        scene.follow()
+    scene.undo(output)
+    assert scene.keys == before
+
+
+@both_commands
+@pytest.mark.parametrize("theirs", [{"b/0": "theirs"}, {"b/1": "theirs"}, {"b/0": "first"}, {"c": ""}])
+def test_an_undo_with_a_wrong_revision_changes_nothing(scene, command, theirs):
+    scene.put({"a/0": "first", "b/1": "old"})
+    scene.put({"a/0": "second", "a/1": "second"})
+    revision = scene.put(theirs)
+    scene.refuse("--revert", *scene.arguments(command), f"--revert={revision}")
 
 
 @both_commands
@@ -355,6 +440,24 @@ def test_an_outcome_that_stays_unknown_can_be_undone(scene):
     assert "The outcome is unknown" in scene.errors
     scene.undo(scene.errors)
     assert scene.keys == TEN
+
+
+@both_commands
+@pytest.mark.parametrize("is_rolled_back", [False, True])
+def test_the_advised_history_leads_to_the_undo_of_a_late_transaction(scene, command, is_rolled_back):
+    scene.put({"a/0": "only"})
+    scene.on_write += [lose_request] * writer.FAILURES_MAX
+    scene.transfer(command, code=1)
+    advice = scene.errors
+    scene.transfer(command)  # writes the same transaction
+    scene.errors = advice
+    history = scene.follow()
+    if is_rolled_back:
+        scene.undo(history)
+        assert scene.keys["a/0"] == "only"
+    else:
+        scene.transfer(command, f"--revert={history.splitlines()[1].split()[0]}")
+        assert scene.keys == {"a/0": "only"}
 
 
 @both_commands
@@ -409,6 +512,11 @@ def test_a_span_ends_at_a_foreign_write_and_where_the_watch_ends():
     assert revisions_text({3, 5, 8, 12}, {2, 3, 5, 6, 8}) == "3-5,8,12"
 
 
+@pytest.mark.parametrize(("watched", "text"), [({9}, "5-9"), ({6, 9}, "7-9"), ({8, 9}, "9"), (set(), "9")])
+def test_the_span_of_a_copy_begins_after_its_baseline_and_after_foreign_writes(watched, text):
+    assert revisions_text({9}, watched, baseline=4) == text
+
+
 @both_commands
 @pytest.mark.parametrize("is_interrupted", [False, True])
 def test_the_advised_repetition_keeps_a_newer_destination(scene, command, is_interrupted):
@@ -423,9 +531,22 @@ def test_the_advised_repetition_keeps_a_newer_destination(scene, command, is_int
     scene.put({"b/9": "later"})
     scene.undo(advice, code=1)
     assert "keeps 1 key written after revision" in scene.errors
+    assert "+later" in scene.follow()
     assert scene.keys == {**(TEN if command == "cp" else {"a/9": "value 9"}), **MOVED, "b/9": "later"}
     preview = scene.transfer(command, "--overwrite", "--dry-run")
     assert f"overwrite {scene.prefix}a/9 -> {scene.prefix}b/9\n" in preview
+
+
+def test_the_advised_flag_after_a_compaction_keeps_a_newer_destination(scene):
+    def compact(send):
+        scene.client.compact(scene.put({"b/9": "later"}))
+        raise CompactedError("compacted", Code.OUT_OF_RANGE)
+
+    scene.put({**TEN, "b/8": "old"})
+    scene.on_write.append(compact)
+    scene.transfer("mv", "--overwrite", code=1)
+    scene.transfer("mv", "--overwrite", re.search(r"again with (\S+),", scene.errors)[1], code=1)
+    assert scene.keys == {**MOVED, "a/9": "value 9", "b/9": "later"}
 
 
 def test_a_finished_move_can_be_repeated_while_the_history_shows_it(scene, monkeypatch):
@@ -441,13 +562,18 @@ def test_a_finished_move_can_be_repeated_while_the_history_shows_it(scene, monke
     scene.refuse("nothing is left to do", *scene.arguments("mv"))
 
 
-def test_an_undo_after_a_compaction_is_refused(scene):
+@both_commands
+def test_an_undo_after_a_compaction_is_refused(scene, command):
     scene.put(TEN)
-    output = scene.transfer("mv")
+    output = scene.transfer(command)
     scene.client.compact(scene.revision)
+    before = scene.keys
     scene.undo(output, code=1)
     assert "has been compacted" in scene.errors
-    assert scene.keys == MOVED
+    assert scene.keys == before
+    if command == "mv":
+        scene.follow()
+        assert scene.keys == TEN
 
 
 @pytest.mark.sized

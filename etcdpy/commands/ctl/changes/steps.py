@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.ctl.changes.history import History
-    from etcdpy.commands.ctl.changes.plan import Plan
+    from etcdpy.commands.ctl.changes.plan import Change, Plan
     from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
     from etcdpy.commands.ctl.changes.report import PlanReport
     from etcdpy.commands.ctl.changes.writer import PlanWriter
@@ -85,10 +85,15 @@ def preview(
 def check_sizes(history: History, plan: Plan, limits: Limits) -> None:
     """Raise CommandError if the server would refuse a pending change even alone."""
     if change := find_oversized_change(history, plan, limits):
-        raise CommandError(
-            f"{key_label(change.key)} is too large for a request, with a value of {len(change.value):,} "
-            f"bytes; raise --max-request-bytes of the members. {UNCHANGED}"
-        )
+        raise oversized_error(change)
+
+
+def oversized_error(change: Change) -> CommandError:
+    """Return the error for a change that does not fit into a request."""
+    return CommandError(
+        f"{key_label(change.key)} is too large for a request, with a value of {len(change.value):,} "
+        f"bytes; raise --max-request-bytes of the members. {UNCHANGED}"
+    )
 
 
 @contextmanager

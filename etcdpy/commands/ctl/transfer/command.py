@@ -17,13 +17,13 @@ from etcdpy.commands.ctl.changes.steps import (
     UNCHANGED,
     ask,
     before_writing,
-    check_sizes,
     end_dry_run,
     error_text,
     open_writing_client,
     preview,
     write_plan,
 )
+from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.files.prefixes import warn, warn_about_open_end
 from etcdpy.commands.ctl.rollback.request import check_problems
 from etcdpy.commands.ctl.transfer.comparison import plan_transfer, plan_undo, was_moved
@@ -110,11 +110,25 @@ def _compare(history: History, plan: TransferPlan) -> int:
         with Progress("Comparing", in_bytes=False):
             plan_undo(history.client, plan, span, baseline)
     except CompactedError:
+        raise _compacted_error(plan.transfer, span, history.client.options) from None
+    if plan.is_empty():
+        verb = "moved" if plan.transfer.is_move else "copied"
         raise CommandError(
-            f"revision {span.before}, which has the old values, has been compacted; "
-            "use `mv` or `del` instead, or `rollback --from-backup` if there is an archive"
-        ) from None
+            f"--revert={span.text} covers no key that was {verb} from {key_label(plan.transfer.source.key)} "
+            f"to {key_label(plan.transfer.destination.key)}; use the command that the run has printed"
+        )
     return baseline
+
+
+def _compacted_error(transfer: Transfer, span: RunRevisions, options: Options) -> CommandError:
+    problem = f"revision {span.before}, which has the old values, has been compacted"
+    if not transfer.is_move:
+        return CommandError(f"{problem}, so the copies cannot be told from other keys")
+    command = cluster_command(options, "mv", transfer.destination, destination=transfer.source.key)
+    return CommandError(
+        f"{problem}. To move back all keys that the destination has now:\n  {command}\n"
+        "Read its preview, because it also moves keys that this run did not write"
+    )
 
 
 def _check_missing_source(history: History, plan: TransferPlan, baseline: int) -> None:
@@ -164,7 +178,7 @@ def _write(report: TransferReport, options: Options) -> None:
     with PlanWatch(history, plan, report.baseline) as watch:
         watch.catch_up()
         limits, transactions = preview(
-            history, watch, report, options, lambda limits, _: check_sizes(history, plan, limits)
+            history, watch, report, options, lambda limits, _: report.check_sizes(limits)
         )
         if options.is_set("dry-run"):
             end_dry_run(watch, report, transactions, "Without --dry-run, the command makes these changes.")
@@ -181,8 +195,5 @@ def _write(report: TransferReport, options: Options) -> None:
         except CommandError as error:
             if report.outcome != "unknown" or plan.transfer.reverted:
                 raise
-            advice = "If it commits, `history` of the destination shows the revision for --revert."
-            if writer.revisions:
-                with watch.lock:
-                    advice += f" To undo the transactions before it:\n  {report.undo_command()}"
-            raise CommandError(f"{error}\n{advice}", error.code) from error
+            with watch.lock:
+                raise CommandError(f"{error}\n{report.unknown_advice()}", error.code) from error

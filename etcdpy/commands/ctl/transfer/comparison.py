@@ -94,8 +94,12 @@ def plan_undo(client: CommandClient, plan: TransferPlan, run: RunRevisions, base
         is_restored = content(now) == content(target)
         if not transfer.is_move:
             state = _undo_state(is_restored, now is not None and now.mod_revision == written.mod_revision)
-            is_only_copy = state is KeyState.PENDING and source_now is None
-            plan.add_write(restoration, None, KeyState.KEPT if is_only_copy else state)
+            # With a wrong revision, the write is another client's, and its value is not the source's.
+            if state is KeyState.PENDING and (source_now is None or content(written) != content(source)):
+                state = KeyState.KEPT
+            elif state is KeyState.MODIFIED:
+                plan.note_conflict(written.key, (target, now))
+            plan.add_write(restoration, None, state)
             continue
         if source is None or source_now == source or content(written) != content(source):
             continue  # this write was no move
@@ -107,6 +111,8 @@ def plan_undo(client: CommandClient, plan: TransferPlan, run: RunRevisions, base
         else:
             is_back = content(source_now) == content(source)
             state = _undo_state(is_restored and is_back, is_intact and source_now is None)
+        if state is KeyState.MODIFIED:
+            plan.note_conflict(source.key if is_intact else written.key, (source, source_now), (target, now))
         plan.add_write(plan_write(source.key, source, None), restoration, state)
 
 

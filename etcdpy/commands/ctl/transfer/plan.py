@@ -15,6 +15,8 @@ if TYPE_CHECKING:
     from etcdpy.commands.ctl.transfer.revisions import RunRevisions
     from etcdpy.proto.kv_pb2 import KeyValue
 
+# Maximum length of `missing_keys`. The error has a command for each.
+MISSING_KEYS_MAX: Final = 20
 _SCHEMA: Final = """
     CREATE TABLE leases (id INTEGER PRIMARY KEY, lease, replaced_lease);
     CREATE TABLE partners (id INTEGER PRIMARY KEY, key, action, mod_revision, value, lease);
@@ -63,6 +65,8 @@ class TransferPlan(Plan):
     Attributes:
         bystanders: the number of destination keys that have no source.
         sources_left: the number of keys that the source of a move has after the last transaction.
+        changed_key: for an undo, the first key whose later write is a conflict.
+        missing_keys: for an undo, the first keys of conflicts that existed before the run, but not now.
         watched_revisions: the revisions of all recorded writes, by any client and to any watched key.
     """
 
@@ -73,6 +77,8 @@ class TransferPlan(Plan):
         self.writes_per_change = 2 if transfer.is_move else 1
         self.bystanders = 0
         self.sources_left = 0
+        self.changed_key = b""
+        self.missing_keys: list[bytes] = []
         self.watched_revisions: set[int] = set()
 
     def add_write(
@@ -90,6 +96,15 @@ class TransferPlan(Plan):
         if partner is not None:
             row = (partner.key, int(partner.action), partner.mod_revision, partner.value, partner.lease)
             self._database.execute("INSERT INTO partners VALUES (last_insert_rowid(), ?, ?, ?, ?, ?)", row)
+
+    def note_conflict(self, changed_key: bytes, *versions: tuple[KeyValue | None, KeyValue | None]) -> None:
+        """Record why a key cannot be put back. `versions` has each of its names before the run, and now."""
+        self.changed_key = self.changed_key or changed_key
+        # `rollback` cannot create a key with a lease, and an argument cannot contain the byte 0.
+        self.missing_keys += [
+            old.key for old, now in versions if old and not now and not old.lease and b"\0" not in old.key
+        ]
+        del self.missing_keys[MISSING_KEYS_MAX:]
 
     def pending(self, first_id: int = 0) -> Iterator[Change]:
         query = """SELECT leases.lease, key, action, mod_revision, value, partners.lease

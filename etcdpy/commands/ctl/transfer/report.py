@@ -6,9 +6,13 @@ from itertools import chain
 from typing import TYPE_CHECKING, ClassVar
 
 from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.ctl.changes.history import Selection
+from etcdpy.commands.ctl.changes.limits import find_oversized_change
 from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
 from etcdpy.commands.ctl.changes.report import SKIPS, PlanReport, count_text
+from etcdpy.commands.ctl.changes.steps import UNCHANGED, check_sizes, oversized_error
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
+from etcdpy.commands.ctl.transfer.plan import MISSING_KEYS_MAX
 from etcdpy.commands.ctl.transfer.revisions import revisions_text
 from etcdpy.state.usage.labels import hex_label, key_label
 
@@ -16,6 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Mapping
 
     from etcdpy.commands.ctl.changes.history import History
+    from etcdpy.commands.ctl.changes.limits import Limits
     from etcdpy.commands.ctl.transfer.plan import TransferPlan
 
 
@@ -62,10 +67,11 @@ class TransferReport(PlanReport):
         elif (added := self.plan.sources_left - kept) > 0:
             cause = f"the source still has {count_text(added, 'key')}, because of another client's writes"
         elif kept and (since := self.plan.transfer.unchanged_since):
+            key = next(self.plan.keys(KeyState.KEPT))
             return CommandError(
                 f"the destination keeps {count_text(kept, 'key')} written after revision {since}, such as "
-                f"{key_label(next(self.plan.keys(KeyState.KEPT)))}. {self.incomplete}. "
-                "`history KEY --diff` shows such a write"
+                f"{key_label(key)}. {self.incomplete}. To see that write:\n"
+                f"  {self._key_command('history', key, '--diff')}"
             )
         else:
             return None
@@ -82,7 +88,24 @@ class TransferReport(PlanReport):
 
     def undo_command(self) -> str:
         """Return the command that undoes the transactions in `own_revisions`."""
-        return self._command(f"--revert={revisions_text(self.own_revisions, self.plan.watched_revisions)}")
+        baseline = 0 if self.plan.transfer.is_move else self.baseline
+        revisions = revisions_text(self.own_revisions, self.plan.watched_revisions, baseline)
+        return self._command(f"--revert={revisions}")
+
+    def unknown_advice(self) -> str:
+        """Return how to undo a run whose last transaction may still commit."""
+        transfer = self.plan.transfer
+        # `history` suggests a rollback of what it shows. In a move's destination, that deletes the only copy.
+        written = transfer.source if transfer.is_move else transfer.destination
+        command = cluster_command(self.history.client.options, "history", written)
+        advice = f"If it commits, this shows its revision for `{transfer.command} --revert`:\n  {command}"
+        if self.own_revisions:
+            advice += f"\nTo undo the transactions before it:\n  {self.undo_command()}"
+        return advice
+
+    def check_sizes(self, limits: Limits) -> None:
+        """Raise CommandError if the server would refuse a pending change even alone."""
+        check_sizes(self.history, self.plan, limits)
 
     def result_lines(self, revisions: Collection[int]) -> Iterator[str]:
         yield from self._skips([KeyState.LEASED, KeyState.LOCK])
@@ -93,6 +116,12 @@ class TransferReport(PlanReport):
         options = self.history.client.options
         destination = transfer.destination.key
         return cluster_command(options, transfer.command, transfer.source, *flags, destination=destination)
+
+    def _key_command(self, command: str, key: bytes, *flags: str, destination: bytes = b"") -> str:
+        selection = Selection(key, is_prefix=False)
+        return cluster_command(
+            self.history.client.options, command, selection, *flags, destination=destination
+        )
 
     def _list_writes(self, keys_max: int | None) -> None:
         super()._list_writes(keys_max)
@@ -145,26 +174,55 @@ class UndoReport(TransferReport):
 
     skips: ClassVar[Mapping[KeyState, tuple[str, str, str]]] = {
         **TransferReport.skips,
-        KeyState.KEPT: ("existing", "only copy", "Kept, because the source is gone"),
+        KeyState.KEPT: ("existing", "only copy", "Kept, because the source is gone or had another value"),
     }
 
     def __init__(self, history: History, plan: TransferPlan, baseline: int) -> None:
         super().__init__(history, plan, baseline)
+        assert plan.transfer.reverted is not None
+        self._run = plan.transfer.reverted
         self.done = "Put back"
         self.incomplete = "The undo is incomplete"
 
     def find_conflict(self) -> CommandError | None:
-        run = self.plan.transfer.reverted
-        assert run is not None
         if modified := self.plan.count(KeyState.MODIFIED):
-            return CommandError(
-                f"{count_text(modified, 'key')} cannot be put back, because of a later change. `history KEY "
-                f"--diff` shows it, and `rollback KEY --to-rev={run.before}` overwrites it"
-            )
+            cause = f"{count_text(modified, 'key')} cannot be put back, because of a later change"
+            return CommandError(f"{cause}. " + "\n".join(self._conflict_advice()))
         if kept := self.plan.count(KeyState.KEPT):
             return CommandError(
-                f"the destination keeps {count_text(kept, 'key')} whose source is gone, such as "
-                f"{key_label(next(self.plan.keys(KeyState.KEPT)))}. "
-                f"`rollback KEY --to-rev={run.before}` discards such a copy"
+                f"the destination keeps {count_text(kept, 'key')} whose source is gone or had another value, "
+                f"such as {key_label(next(self.plan.keys(KeyState.KEPT)))}. Such a key may be the only copy, "
+                "or another client's write; check that --revert has the revisions that `cp` printed"
             )
         return None
+
+    def check_sizes(self, limits: Limits) -> None:
+        """Also offer two steps for a move over another value, because its undo writes both values at once."""
+        change = find_oversized_change(self.history, self.plan, limits)
+        if change is None:
+            return
+        partner = change.partner
+        if partner is None or partner.action is WriteKind.DELETE or b"\0" in change.key:
+            raise oversized_error(change)
+        # After the first step, the two keys are as if `cp` had run instead of `mv`.
+        copy_back = self._key_command("cp", partner.key, destination=change.key)
+        restore = self._key_command("cp", change.key, f"--revert={self._run.text}", destination=partner.key)
+        raise CommandError(
+            f"the old values of {key_label(change.key)} and {key_label(partner.key)} are too large for one "
+            f"request. {UNCHANGED}. Put them back in two steps, and then run this command again:\n"
+            f"  {copy_back} &&\n  {restore}"
+        )
+
+    def _conflict_advice(self) -> Iterator[str]:
+        """Yield commands that delete and overwrite nothing. Either name may have the only copy of a value."""
+        if not self.plan.changed_key:
+            yield self.resume_advice
+            return
+        yield f"To see the change of {key_label(self.plan.changed_key)}:"
+        yield f"  {self._key_command('history', self.plan.changed_key, '--diff')}"
+        if self.plan.missing_keys:
+            yield "To create the missing keys with their old values, which overwrites nothing:"
+        flags = (f"--to-rev={self._run.before}", f"--unchanged-since={self.baseline}")
+        yield from (f"  {self._key_command('rollback', key, *flags)}" for key in self.plan.missing_keys)
+        if len(self.plan.missing_keys) == MISSING_KEYS_MAX:
+            yield "Then run the undo again, because more keys may be missing."
