@@ -708,7 +708,7 @@ def _peer_tls(config: Config, log: Logger) -> PeerTls | None:
 
 
 def _member_certificates(config: Config) -> MemberCertificates | None:
-    if not (config.cert_file or config.peer_cert_file):
+    if not (config.cert_file or config.auto_tls or config.has_peer_tls):
         return None
     from etcdpy.operations.doctor.member_certificates import MemberCertificates  # imports `cryptography`
 

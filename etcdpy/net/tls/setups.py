@@ -11,6 +11,7 @@ from etcdpy.net.tls.settings import BadTls, Setup, path_or_none
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
+    from pathlib import Path
 
     from etcdpy.config.logs.logger import Logger
     from etcdpy.config.settings import Config
@@ -62,6 +63,11 @@ def peer_setups(config: Config) -> tuple[Setup, Setup]:
     return incoming, outgoing
 
 
+def self_signed_directory(config: Config, port: str) -> Path:
+    """Return where the generated certificate of the port "client" or "peer" is kept."""
+    return config.data_dir / "fixtures" / port
+
+
 def _listener(config: Config, cert: str, key: str, protocols: Sequence[str]) -> Setup:
     return Setup(
         is_server=True,
@@ -80,7 +86,7 @@ def _self_signed(config: Config, port: str, urls: Iterable[Url]) -> tuple[str, s
     hosts = [url.host for url in urls if not url.is_unix]
     try:
         cert, key = make_self_signed(
-            config.data_dir / "fixtures" / port, hosts, config.self_signed_cert_validity
+            self_signed_directory(config, port), hosts, config.self_signed_cert_validity
         )
     except (OSError, BadCertificate) as error:
         raise BadTls(f"cannot make a certificate: {error}") from error
