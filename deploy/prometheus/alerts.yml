@@ -313,14 +313,16 @@ groups:
         {{ $labels.instance }} has opened {{ $value | humanizePercentage }} of its file descriptors.
         New connections are refused when none is left.
 
-  # Members do not export the expiry of their certificates, so this alert uses cert-manager's metric.
+  # Members do not know the certificates of clients. cert-manager's metric adds those, if it is installed.
   - alert: EtcdCertificateExpires
-    expr: certmanager_certificate_expiration_timestamp_seconds{name=~"etcd.*"} - time() < 7 * 86400
+    expr: >-
+      min by (job, instance, subject) (etcdpy_certificate_expiry_timestamp_seconds) - time() < 7 * 86400
+      or certmanager_certificate_expiration_timestamp_seconds{name=~"etcd.*"} - time() < 7 * 86400
     for: 1h
     labels:
       severity: critical
     annotations:
       runbook_url: docs/operate/alerts.md#etcdcertificateexpires
       description: >-
-        The certificate {{ $labels.name }} expires in {{ $value | humanizeDuration }}.
-        cert-manager has not renewed it. `kubectl describe certificate` shows the reason.
+        The certificate {{ or $labels.subject $labels.name }} has {{ $value | humanizeDuration }} left.
+        Renew it, because new connections fail once it has expired.

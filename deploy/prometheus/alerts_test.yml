@@ -157,3 +157,19 @@ tests:
     eval_time: 60m
     exp_samples:
     - {labels: '{job="etcd-lost"}', value: 1}
+
+- name: a certificate's alert needs no cert-manager, and ends with its renewal
+  interval: 1m
+  input_series:
+  - {series: 'etcdpy_certificate_expiry_timestamp_seconds{job="etcd", instance="a", flag="cert-file", subject="CN=a"}', values: 90000x70 7776000x10}
+  - {series: 'etcdpy_certificate_expiry_timestamp_seconds{job="etcd", instance="a", flag="peer-cert-file", subject="CN=a"}', values: 90000x70 7776000x10}
+  - {series: 'etcdpy_certificate_expiry_timestamp_seconds{job="etcd", instance="a", flag="trusted-ca-file", subject="CN=ca"}', values: 7776000x80}
+  alert_rule_test:
+  - alertname: EtcdCertificateExpires
+    eval_time: 60m
+    exp_alerts:
+    - exp_labels: {job: etcd, instance: a, subject: CN=a, severity: critical}
+      exp_annotations:
+        runbook_url: docs/operate/alerts.md#etcdcertificateexpires
+        description: The certificate CN=a has 1d 0h 0m 0s left. Renew it, because new connections fail once it has expired.
+  - {alertname: EtcdCertificateExpires, eval_time: 75m, exp_alerts: []}

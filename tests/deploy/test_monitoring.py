@@ -35,9 +35,12 @@ def alert_queries() -> list[str]:
     return [rule["expr"] for rule in alerts()]
 
 
+def panels() -> list[dict]:
+    return json.loads((DEPLOY / "grafana/dashboard.json").read_text())["panels"]
+
+
 def dashboard_queries() -> list[str]:
-    panels = json.loads((DEPLOY / "grafana/dashboard.json").read_text())["panels"]
-    return [target["expr"] for panel in panels for target in panel.get("targets", [])]
+    return [target["expr"] for panel in panels() for target in panel.get("targets", [])]
 
 
 def promtool(*arguments: str | Path) -> None:
@@ -75,11 +78,62 @@ def test_dashboard_has_valid_queries(tmp_path: Path) -> None:
     promtool("check", "rules", file)
 
 
+def test_stat_panels_show_only_the_present() -> None:
+    """For a range query, Grafana shows the last value of each series in the range, also of past leaders."""
+    targets = [target for panel in panels() if panel["type"] == "stat" for target in panel["targets"]]
+    assert [target["expr"] for target in targets if not target.get("instant")] == []
+
+
+@pytest.mark.external
+@pytest.mark.parametrize(
+    ("title", "values_by_series", "expected"),
+    [
+        ("Alarms", {'etcd_debugging_server_alarms{server_id="1",alarm_type="NOSPACE"': "1x9"}, {"{}": 1}),
+        ("Alarms", {'up{kind="none"': "1x9"}, {"{}": 0}),
+        (
+            "Backlog of long work",
+            {'etcdpy_scheduler_backlog{kind="busy"': "4x9", 'etcdpy_scheduler_backlog{kind="idle"': "0x9"},
+            {'{kind="busy"}': 4},
+        ),
+        (
+            "Time spent on long work",
+            {
+                'etcdpy_scheduler_busy_seconds_total{kind="busy"': "0+30x9",
+                'etcdpy_scheduler_busy_seconds_total{kind="idle"': "5x9",
+            },
+            {'{kind="busy"}': 0.5},
+        ),
+        (
+            "Time until a certificate",
+            {'etcdpy_certificate_expiry_timestamp_seconds{subject="CN=ca"': "1000x9"},
+            {'{subject="CN=ca"}': 1000 - 9 * 60},
+        ),
+    ],
+)
+def test_panel_combines_the_series_of_three_members(
+    title: str, values_by_series: dict[str, str], expected: dict[str, float], tmp_path: Path
+) -> None:
+    (panel,) = (panel for panel in panels() if panel["title"].startswith(title))
+    query = panel["targets"][0]["expr"].replace("$job", "etcd").replace("$__rate_interval", "5m")
+    inputs = [
+        {"series": f'{series},job="etcd",instance="{instance}"}}', "values": values}
+        for series, values in values_by_series.items()
+        for instance in "abc"
+    ]
+    samples = [{"labels": labels, "value": value} for labels, value in expected.items()]
+    check = {"expr": query, "eval_time": "9m", "exp_samples": samples}
+    file = tmp_path / "test.yml"
+    test = {"interval": "1m", "input_series": inputs, "promql_expr_test": [check]}
+    file.write_text(yaml.safe_dump({"tests": [test]}))
+    promtool("test", "rules", file)
+
+
 @pytest.mark.cluster
 def test_members_export_all_used_metrics(tmp_path: Path) -> None:
     used = set(METRIC.findall("\n".join([*alert_queries(), *dashboard_queries()])))
     assert len(used) > 20
     used.remove("etcdpy_split_brain")  # it has no series without one; tests/operations/fencing makes one
+    used.remove("etcdpy_certificate_expiry_timestamp_seconds")  # needs TLS; tests/embed has such a member
     flags = [f"--backup-url=file://{tmp_path}/archive", "--audit-log-path=/dev/null"]
     with ForkingCluster(tmp_path, flags=flags, command=etcdpy_command()) as cluster:
         leader = cluster.leader()
