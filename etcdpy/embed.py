@@ -66,6 +66,7 @@ from etcdpy.server.process.exception_handler import ExceptionHandler
 from etcdpy.server.process.processors import processor_count
 from etcdpy.server.report import backup_settings
 from etcdpy.server.report import startup_settings as config_report
+from etcdpy.server.report.metric_names import single
 from etcdpy.server.report.metrics import member_families
 from etcdpy.server.report.raft_status import raft_status
 from etcdpy.server.runtime import NS_PER_S, Runtime
@@ -350,6 +351,7 @@ class Server:
         )
         yield from self.peers.transport.metrics.families()
         yield from self._guard.families()
+        yield single("etcdpy_peer_url_ignored", int(self._startup.url_check.is_flag_ignored))
         lost = set(self._lost_protections)
         if self.backup is not None:
             yield from self.backup.archiver.families()

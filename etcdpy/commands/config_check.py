@@ -29,14 +29,14 @@ from etcdpy.net.tls.member_files import find_file_problems
 from etcdpy.net.tls.private_file import has_files_in_memory
 from etcdpy.net.tls.setups import client_port_setup, peer_setups
 from etcdpy.server.report import backup_settings
-from etcdpy.server.startup import bootstrap
+from etcdpy.server.startup import bootstrap, peer_url
 from etcdpy.state.cluster.bootstrap import (
     BootstrapError,
     check_advertised_urls,
     check_duplicates,
     check_local_name,
 )
-from etcdpy.state.cluster.urls import is_ip
+from etcdpy.state.cluster.urls import is_ip, valid_urls
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -165,8 +165,11 @@ def _check_writable(flag: str, path: Path, found: Findings, *, is_directory: boo
 
 
 def _check_cluster(config: Config, found: Findings) -> None:
-    """Check `--join` and `--initial-cluster`, if the member would use them."""
-    if _has_data(config) or config.discovery_srv or config.discovery_endpoints:
+    """Check `--join` and `--initial-cluster`, if the member would use them, or else its stored peer URLs."""
+    if _has_data(config):
+        _check_peer_url(config, found)
+        return
+    if config.discovery_srv or config.discovery_endpoints:
         return
     if config.join:
         from etcdpy.operations.join.cluster_api import ClusterApi  # the gRPC library is slow to import
@@ -190,6 +193,22 @@ def _check_cluster(config: Config, found: Findings) -> None:
         if all(url.is_unix or is_ip(url.host) or url.host == "localhost" for url in urls):
             raise
         found.warnings.append(f"{error}; the member starts only if DNS gives both the same address")
+
+
+def _check_peer_url(config: Config, found: Findings) -> None:
+    """Warn if the member's data has other peer URLs than its settings."""
+    if not peer_url.is_flag_set(config):
+        return
+    from etcdpy.commands.utl.recover.member_log import read_own_record  # slow to import
+
+    record = read_own_record(bootstrap.layout(config))
+    if record is None or not peer_url.is_flag_ignored(config, record):
+        return
+    text = _line(peer_url.IGNORED, peer_url.warning_fields(config, record))
+    urls = (*config.initial_advertise_peer_urls, *valid_urls(record.peer_urls))
+    if not all(url.is_unix or is_ip(url.host) for url in urls):
+        text += ". Nothing is wrong if DNS gives both the same address"
+    found.warnings.append(text)
 
 
 def _has_data(config: Config) -> bool:

@@ -130,8 +130,10 @@ def load(
     if "listen-client-urls" in explicit and "advertise-client-urls" not in explicit and not path:
         # The default advertised URL would be wrong. Clear it, so that validation reports the missing flag.
         values["advertise-client-urls"] = ()
+    given_peer_urls = values.get("initial-advertise-peer-urls")
     fill_hosts(values, default_host, messages)
     attributes = {FLAGS[name].attribute: value for name, value in values.items()}
+    attributes["has_detected_peer_url"] = values.get("initial-advertise-peer-urls") != given_peer_urls
     empty = (name for name, flag in FLAGS.items() if not unwrap(environment.get(flag.variable, "unset")))
     return Config(**attributes, explicit=explicit, empty_variables=frozenset(empty) - explicit)
 

@@ -37,6 +37,7 @@ lose_a_put() {
 }
 
 # application start [ENDPOINTS] | write | check | stop: a client with a view, a watch, a lease and a lock.
+# application load | verify | kept: start to write steadily; stop, and check writes and events; check the writes again.
 application() {
     case $1 in
         start)

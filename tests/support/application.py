@@ -6,10 +6,13 @@ Healthy members do not prove that a recovery has worked. Open an `Application` b
 
 from __future__ import annotations
 
+import itertools
+import threading
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Self
 
 from etcdpy.client import Client, prefix
-from etcdpy.client.errors import CompactedError, LeaseNotFound
+from etcdpy.client.errors import CompactedError, EtcdError, LeaseNotFound
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
@@ -18,6 +21,8 @@ if TYPE_CHECKING:
 FOLDER = "application/"
 DATA = prefix(f"{FOLDER}data/")
 LOCK, LEASED = f"{FOLDER}lock", f"{FOLDER}leased"
+LOAD = prefix(f"{FOLDER}load/")
+LOAD_PAUSE_S = 0.02
 # Outlasts every test. No renewal is due meanwhile, so `check` sends one.
 TTL_S = 3600
 SECONDS_MAX = 60.0
@@ -119,3 +124,49 @@ class Application:
         except TimeoutError:
             pass  # all events are read
         return self._cache
+
+
+class Load:
+    """Writes new keys from a thread, beside a watch that must get each of their events once and in order."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._acknowledged: set[bytes] = set()
+        self._stopping = threading.Event()
+        self._thread = threading.Thread(target=self._write_until_stopped, daemon=True)
+
+    def start(self) -> None:
+        self._watch = self._client.watch(LOAD, start_revision=self._client.get(LOAD).header.revision + 1)
+        self._thread.start()
+
+    def stop_and_verify(self) -> None:
+        assert self._thread.is_alive(), "the writer has failed"
+        self._stopping.set()
+        self._thread.join()
+        self.check_kept()
+        stored = self._client.get(LOAD)
+        last_revision = max(record.mod_revision for record in stored.kvs)
+        seen = []
+        while not seen or seen[-1].mod_revision < last_revision:
+            seen += [event.kv for event in self._watch.next_batch(SECONDS_MAX).events]
+        self._watch.close()
+        seen = [record for record in seen if record.mod_revision <= last_revision]
+        revisions = [record.mod_revision for record in seen]
+        assert revisions == sorted(set(revisions)), "events are repeated or out of order"
+        # A put that the client has retried can have been applied twice.
+        expected = {(record.key, version + 1) for record in stored.kvs for version in range(record.version)}
+        assert {(record.key, record.version) for record in seen} == expected, "events are missing"
+
+    def check_kept(self) -> None:
+        assert self._acknowledged, "no write was acknowledged"
+        lost = self._acknowledged - {record.key for record in self._client.get(LOAD).kvs}
+        assert not lost, f"acknowledged writes are lost: {sorted(lost)}"
+
+    def _write_until_stopped(self) -> None:
+        for number in itertools.count():
+            key = f"{FOLDER}load/{number:06}".encode()
+            with suppress(EtcdError):  # a put that is in flight when its member stops has an unknown outcome
+                self._client.put(key, "written")
+                self._acknowledged.add(key)
+            if self._stopping.wait(LOAD_PAUSE_S):
+                return

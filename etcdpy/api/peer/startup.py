@@ -8,6 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.api.callbacks import result_of
+from etcdpy.api.peer.url_check import PeerUrlCheck
 from etcdpy.server.background.corruption_check import check_before_start
 from etcdpy.server.space.defragmentation import defragment, is_worthwhile
 
@@ -37,7 +38,8 @@ class Startup:
         self._had_data = cluster is None
         self._failed = failed
         self._published: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._advancer: asyncio.Task[None] | None = None
+        self._tasks: list[asyncio.Task[None]] = []
+        self.url_check = PeerUrlCheck(runtime.member)
 
     async def prepare_raft(self) -> None:
         """Check the data and open the peer port."""
@@ -54,7 +56,8 @@ class Startup:
         """Start the member's timers. Call this after `prepare_raft`."""
         self._runtime.start()
         if self._config.initial_election_tick_advance:
-            self._advancer = asyncio.create_task(self._shorten_first_election())
+            self._tasks.append(asyncio.create_task(self._shorten_first_election()))
+        self._tasks.append(asyncio.create_task(self.url_check.run(self._published)))
 
     def on_published(self) -> None:
         """Record that the member's name and client URLs have been applied."""
@@ -67,8 +70,8 @@ class Startup:
 
     def cancel(self) -> None:
         """Stop waiting for the peers, because the member stops."""
-        if self._advancer is not None:
-            self._advancer.cancel()
+        while self._tasks:
+            self._tasks.pop().cancel()
 
     async def _maybe_defragment(self) -> None:
         """Defragment the backend at startup if the reclaimable space reaches the configured threshold."""

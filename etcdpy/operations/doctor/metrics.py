@@ -100,6 +100,7 @@ def parse_metrics(text: str) -> Metrics:
         volumes=tuple(Volume(name, sizes[name], free) for name, free in available.items() if name in sizes),
         writable_bytes=int(value(_WRITABLE_BYTES)) if series[_WRITABLE_BYTES] else None,
         flags={name.replace("_", "-"): text for name, text in labels_of("etcdpy_flags_info").items()},
+        is_peer_url_ignored=value("etcdpy_peer_url_ignored") > 0,
         has_container_network=value("etcdpy_container_network") > 0,
         certificates=tuple(
             (labels.get("flag", ""), Certificate(labels.get("subject", ""), time))

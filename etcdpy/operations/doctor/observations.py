@@ -159,6 +159,7 @@ class Metrics:
     writable_bytes: int | None = None
     flags: Mapping[str, str] = field(default_factory=dict)
     certificates: tuple[tuple[str, Certificate], ...] = ()
+    is_peer_url_ignored: bool = False
     has_container_network: bool = False
     backup: Backup | None = None
     lost_backup_flags: tuple[str, ...] = ()

@@ -20,6 +20,7 @@ PAGES: Final = {
     "cut-off-member": "alerts.md#etcdnoleader",
     "broken-link": "doctor.md#how-many-may-fail",
     "wrong-peer-url": "doctor.md#a-wrong-peer-url",
+    "ignored-peer-url": "doctor.md#a-wrong-peer-url",
     "lagging-member": "alerts.md#etcdbacklogpersists",
     "unstarted-member": "membership.md#by-hand",
     "learner": "membership.md#by-hand",

@@ -107,6 +107,7 @@ GAUGES = {
     "etcd_server_version": "Which version is running. 1 for 'server_version' label with current version.",
     "etcdpy_build_info": "Always 1, labeled with the version of etcdpy.",
     "etcdpy_certificate_expiry_timestamp_seconds": "When a certificate or CA of a flag expires.",
+    "etcdpy_peer_url_ignored": "1 if the cluster has other URLs than --initial-advertise-peer-urls.",
     "etcdpy_container_network": "1 in a container of Docker or Podman that has its own network.",
     "etcdpy_db_file_size_bytes": (
         "Size of the database file, including the tables that do not count towards the quota."

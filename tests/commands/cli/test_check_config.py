@@ -121,3 +121,29 @@ def test_running_member_is_checked_without_its_initial_cluster(check, candidate,
     with Server(candidate, tmp_path_factory.mktemp("running")) as server:
         flags = ("--name=a", f"--data-dir={server.data_directory}", "--initial-cluster=b=http://127.0.0.1:1")
         assert check(*flags) == (0, [])
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize("snapshot_count", [1, 10_000])
+def test_peer_url_is_compared_with_the_stored_one(check, candidate, tmp_path, snapshot_count):
+    def warnings(*urls):
+        flags = (f"--initial-advertise-peer-urls={url}" for url in urls)
+        code, lines = check("--name=a", f"--data-dir={server.data_directory}", *flags)
+        assert code == 0
+        return lines
+
+    flags = (f"--snapshot-count={snapshot_count}", "--election-timeout=100", "--heartbeat-interval=10")
+    with Server(candidate, tmp_path / "server", flags) as server:
+        server.stop()
+    stored = f"http://127.0.0.1:{server.peer_port}"
+    moved = "http://10.0.0.2:2380"
+    assert warnings() == warnings(stored) == []
+    (line,) = warnings(moved)
+    assert f"stored: {stored}, configured: {moved}" in line
+    assert f"--peer-urls={moved}`" in line
+    assert "DNS" not in line
+    assert "if DNS gives both the same address" in warnings("http://m1.test:2380")[0]
+
+    (segment,) = (server.data_directory / "member/wal").glob("*.wal")
+    segment.write_bytes(b"damaged" * 100)
+    assert warnings(moved) == []

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from google.protobuf.message import DecodeError
 
+from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.utl.recover.facts import COMPARED_ENTRIES, Fingerprint
 from etcdpy.commands.utl.recover.old_members import OldMembers
 from etcdpy.commands.utl.stopped_member import MemoryBuckets, read_member_quickly, replay_into, to_entry
@@ -57,6 +58,16 @@ def read_intact_tail(layout: Layout) -> Tail:
         _snapshot_entry(member.snapshot) | fingerprints(member.entries),
         _old_members(member.snapshot, member.entries),
     )
+
+
+def read_own_record(layout: Layout) -> MemberRecord | None:
+    """Return the own record of a stopped or running member, or None if its log is unreadable or lacks it."""
+    try:
+        member = read_member_quickly(layout)
+    except (CommandError, wal.WalError, DecodeError, OSError):
+        return None
+    records = _members(member.snapshot, member.entries)
+    return next((record for record in records if record.id == member.identity.member_id), None)
 
 
 def read_damaged_tail(log: Log) -> Tail:

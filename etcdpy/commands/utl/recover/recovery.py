@@ -147,11 +147,16 @@ class Recovery:
         details.seek(0)
         records = [old.member for old in self._old_data() if old.member is not None]
         records += [member for directory in self._directories for member in directory.members]
-        urls = [url for member in records if member.name == cluster.local.name for url in member.client_urls]
+        # A member with a new peer URL has probably moved, so its old client URL leads nowhere, or elsewhere.
+        local = cluster.local
+        unmoved = [
+            old for old in records if old.name == local.name and set(old.peer_urls) == set(local.peer_urls)
+        ]
+        urls = [url for member in unmoved for url in member.client_urls]
         # With `--from-wal-dir`, the member's usual flag would lead to its old log.
         wal_dir = str(self._layout.wal_dir) if options.texts("from-wal-dir") else options.text("wal-dir")
         fenced = removed if scope is not None and scope.replaced else None
-        client_url = urls[0] if urls else "CLIENT-URL"
+        client_url = urls[0] if urls else ""
         return NewMember(options.text("data-dir"), wal_dir, cluster, client_url, revision, has_auth, fenced)
 
     def _open_members(

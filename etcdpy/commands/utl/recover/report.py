@@ -50,6 +50,7 @@ class NewMember:
 
     Attributes:
         wal_dir: empty unless its start needs that flag.
+        client_url: empty if it is unknown.
         fenced: the ids that it lists as removed; None for a copy.
     """
 
@@ -233,6 +234,8 @@ class Report:
         lines = [
             "",
             f"Built {member.data_dir}: member {local.name} of a new cluster, at revision {member.revision}.",
+            f"Its peer URL is {','.join(local.peer_urls)}. To change it, start the member and run "
+            f"`etcdpyctl member update {local.id:x} --peer-urls=URL` before others join.",
             *_kept_lines(kept),
             *self._warning_lines(),
         ]
@@ -319,7 +322,9 @@ def _next_steps(member: NewMember) -> list[str]:
         "For each other member, run `etcdpyutl recover --data-dir=DIR --set-aside` with its --data-dir and "
         "any --wal-dir. Add --new-disk if its directory is lost."
     )
-    join = f"Start the other members with --join={member.client_url}{login}."
+    join = f"Start the other members with --join={member.client_url or 'CLIENT-URL'}{login}."
+    if not member.client_url:
+        join += " CLIENT-URL is this member's --advertise-client-urls."
     if member.fenced is None:
         steps = [
             "In a drill, do only the next step. Otherwise keep all old members stopped. A copy does not "
@@ -329,7 +334,8 @@ def _next_steps(member: NewMember) -> list[str]:
     else:
         steps = [
             f"Keep all members stopped, and recover no other one. {set_aside}",
-            f"{start} Remove --force-new-cluster if it is set.",
+            f"{start} Remove --force-new-cluster if it is set. If it has moved, use its new URLs here and "
+            "in --join, and store its new peer URL with `etcdpyctl member update`.",
         ]
     return [
         *steps,

@@ -1,4 +1,4 @@
-"""The rule about missing connections between members that respond."""
+"""The rules about missing connections between members that respond, and about their peer URLs."""
 
 from __future__ import annotations
 
@@ -48,6 +48,24 @@ def check_links(seen: Observations) -> Iterator[Finding | Unchecked]:
         yield Unchecked(f"the connections between {names}", "their metrics were not read")
 
 
+def check_ignored_peer_urls(seen: Observations) -> Iterator[Finding]:
+    """Report an ignored peer URL flag if no other member can show whether the stored URL works.
+
+    This is the state after a recovery at a new address. `check_links` reports a URL that others fail to dial.
+    """
+    for member, text, remedy in _ignored_flags(seen):
+        if _dials_to(member, seen) <= {None}:
+            text += " Members that join will dial the stored URL."
+            yield Finding(Severity.WARNING, "ignored-peer-url", text, remedy, (member.id,))
+
+
+def describe_ignored_peer_urls(seen: Observations) -> Iterator[str]:
+    """Yield a note for an ignored flag beside a stored URL that works, as is usual after `member update`."""
+    for member, text, remedy in _ignored_flags(seen):
+        if True in _dials_to(member, seen):
+            yield f"{text} {remedy}"
+
+
 def _wrong_peer_url(member: SeenMember) -> Finding:
     assert member.metrics is not None
     listening = member.metrics.flags.get("listen-peer-urls")
@@ -61,6 +79,23 @@ def _wrong_peer_url(member: SeenMember) -> Finding:
     else:
         remedy += f"Otherwise set the right one with `member update {member.id:x} --peer-urls=URL`."
     return Finding(Severity.WARNING, "wrong-peer-url", text, remedy, (member.id,))
+
+
+def _ignored_flags(seen: Observations) -> Iterator[tuple[SeenMember, str, str]]:
+    """Yield each member that reports its peer URL flag as ignored, with a description and a remedy."""
+    for member in seen.members:
+        if not (member.metrics and member.metrics.is_peer_url_ignored):
+            continue
+        if advertised := _other_advertised_urls(member):
+            text = f"{member.label} has the peer URL {_urls(member)}, and ignores its "
+            text += f"--initial-advertise-peer-urls={advertised}."
+            remedy = "If that peer URL is right, correct the flag. If the flag is right"
+            remedy += f": etcdpyctl member update {member.id:x} --peer-urls={shlex.quote(advertised)}"
+            yield member, text, remedy
+
+
+def _dials_to(member: SeenMember, seen: Observations) -> set[bool | None]:
+    return {dials(other, member) for other in seen.members if other is not member}
 
 
 def _other_advertised_urls(member: SeenMember) -> str:
