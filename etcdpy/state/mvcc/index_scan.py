@@ -15,14 +15,13 @@ from typing import Final
 
 from etcdpy.state.mvcc.counted_spans import SPAN_ROWS, CountedSpans
 from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES, follow_links
-from etcdpy.state.mvcc.records import REVISION_BYTES, main_of
+from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage.backend import Backend, Bucket, Reader
 from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.fetching import Lookups
 from etcdpy.storage.backend.reader import AFTER, PIECE_ROWS_MIN
 
 _INDEX: Final = Bucket.INDEX.value
-_LINKS: Final = Bucket.LINKS.value
 
 # In etcd's API, this range_end requests all keys greater than or equal to `key`.
 OPEN_END: Final = b"\x00"
@@ -31,8 +30,6 @@ OPEN_END: Final = b"\x00"
 SMALL_PAGES: Final = 4
 # One fetch covers several small pages.
 FETCHED_ROWS_MIN: Final = 1024
-# For fewer keys than this, a lookup for each is as fast as a page of their links.
-ADJACENT_LINKS_MIN: Final = 4
 # An encoded revision starts with its main revision. In a live entry, create_revision follows in that form.
 _MAIN_BYTES: Final = 8
 _create_revision: Final = itemgetter(slice(REVISION_BYTES, REVISION_BYTES + _MAIN_BYTES))
@@ -131,8 +128,13 @@ class IndexScan:
             self._entries = entries
         return self._follow_links(rows_max)
 
-    def count(self, rows_max: int) -> int:
-        """Like `read`, but return only the number of live keys. The scan must be without keys."""
+    def count(self, rows_max: int, deleted_were_live: bool = False) -> int:
+        """Like `read`, but return only the number of live keys. The scan must be without keys.
+
+        Args:
+            deleted_were_live: whether each key that was deleted after the scan's revision was live at it.
+                Its tombstone then needs no link.
+        """
         self.rows = 0
         if self._entries:
             return len(self._follow_links(rows_max)[1])
@@ -143,39 +145,16 @@ class IndexScan:
         if not entries or max(map(_create_revision, entries)) < main:
             return len(entries)
         count = 0
-        deleted_since: list[bytes] = []
         for entry in entries:
-            if len(entry) == TOMBSTONE_BYTES:
-                if entry >= before:
-                    deleted_since.append(entry)
-            elif entry < before or _create_revision(entry) < main:
+            if len(entry) != TOMBSTONE_BYTES and (entry < before or _create_revision(entry) < main):
+                count += 1
+            elif entry < before:
+                continue
+            elif deleted_were_live and len(entry) == TOMBSTONE_BYTES:
                 count += 1
             else:
                 self._entries.append(entry)
-        if self._were_all_live(deleted_since):
-            count += len(deleted_since)
-        else:
-            self._entries += deleted_since
         return count + len(self._follow_links(rows_max)[1]) if self._entries else count
-
-    def _were_all_live(self, tombstones: list[bytes]) -> bool:
-        """Return True if one page of LINKS shows that all these keys were live at the scan's revision.
-
-        A lookup for each key takes ten times as long. But keys that were deleted together have adjacent
-        links, and each link has the revision that had created the deleted key.
-        """
-        if len(tombstones) < ADJACENT_LINKS_MIN:
-            return False
-        first = min(tombstones)[:REVISION_BYTES]
-        last = max(tombstones)[:REVISION_BYTES]
-        links_max = 2 * len(tombstones)
-        if main_of(last) - main_of(first) > links_max:
-            return False
-        links, more = self._backend.value_page(_LINKS, first, last + AFTER, links_max)
-        if more is not None or len(links) < len(tombstones):
-            return False
-        newest_creation: bytes = max(map(_create_revision, links))
-        return newest_creation < self._before[:_MAIN_BYTES]
 
     def take_lookups(self, rows_max: int) -> Lookups | None:
         """Return what is worth a fetch before the next `read`, if anything. It then counts as fetched."""

@@ -11,7 +11,8 @@ large is split, and an empty one is merged into its predecessor. Memory also hol
 consecutive segments, so that a range of 100,000 segments needs only a few hundred additions.
 
 Memory also holds the last revision that has created or deleted a key in each segment. Updates change no
-count, so the segment's count is right for every revision since then.
+count, so the segment's count is right for every revision since then. A tombstone does not say when its key
+was created, so memory also holds the newest create revision of the keys deleted in each segment.
 
 A segment may contain any number of tombstones, so the search for its midpoint is spread over the puts that
 create keys in it. Because members compact at different times, their segment boundaries differ, but their
@@ -40,6 +41,8 @@ GROUP_DIVISOR: Final = 8
 _PREFIX: Final = b"\x00"
 _COUNT_BYTES: Final = 8
 
+_View = tuple[list[bytes], list[int], list[int], list[int], list[int]]
+
 
 def count_row(start: bytes, keys: int) -> tuple[bytes, bytes]:
     """Return the COUNTS row for a segment."""
@@ -66,7 +69,7 @@ class KeyCounts:
         self._segment_keys_max = segment_keys_max
         self._starts: list[bytes] = []
         self._counts: list[int] = []
-        self._other_view: tuple[list[bytes], list[int], list[int], list[int]] = [], [], [], []
+        self._other_view: _View = [], [], [], [], []
         self._searches: dict[bytes, _Search] = {}  # keyed by segment start
         self.spans = CountedSpans()
         for row, data in backend.items(_COUNTS):
@@ -77,6 +80,7 @@ class KeyCounts:
         if not self._starts:
             self._build()
         self._changed_at = [revision] * self.segments
+        self._newest_deleted = [revision] * self.segments
         size = max(segment_keys_max // GROUP_DIVISOR, 2)
         self._group_segments = size
         self._sums = [sum(self._counts[first : first + size]) for first in range(0, self.segments, size)]
@@ -91,12 +95,18 @@ class KeyCounts:
 
     def begin_staging(self) -> None:
         """Copy the current counts into a second view (see `Store.begin_staging`)."""
-        self._other_view = list(self._starts), list(self._counts), list(self._sums), list(self._changed_at)
+        self._other_view = (
+            list(self._starts),
+            list(self._counts),
+            list(self._sums),
+            list(self._changed_at),
+            list(self._newest_deleted),
+        )
 
     def switch_view(self) -> None:
         """Switch between the staged and the public counts."""
-        current = self._starts, self._counts, self._sums, self._changed_at
-        self._starts, self._counts, self._sums, self._changed_at = self._other_view
+        current = self._starts, self._counts, self._sums, self._changed_at, self._newest_deleted
+        self._starts, self._counts, self._sums, self._changed_at, self._newest_deleted = self._other_view
         self._other_view = current
         self.spans.clear()
 
@@ -113,12 +123,13 @@ class KeyCounts:
         if self._counts[segment] > self._segment_keys_max:
             self._continue_split(segment)
 
-    def remove(self, key: bytes, revision: int = 0) -> None:
-        """Subtract a deleted key from its segment's count."""
+    def remove(self, key: bytes, revision: int = 0, create_revision: int = 0) -> None:
+        """Subtract a deleted key from its segment's count. `deleted_were_live` needs `create_revision`."""
         self.spans.invalidate(key)
         segment = bisect_right(self._starts, key) - 1
         self._counts[segment] -= 1
         self._changed_at[segment] = revision
+        self._newest_deleted[segment] = max(self._newest_deleted[segment], create_revision)
         self._sums[segment // self._group_segments] -= 1
         assert self._counts[segment] >= 0, (
             f"segment {segment} of {self.segments} has {self._counts[segment]} keys"
@@ -130,6 +141,8 @@ class KeyCounts:
             self._backend.delete(_COUNTS, _PREFIX + self._starts[segment])
             del self._starts[segment], self._counts[segment], self._changed_at[segment]
             self._changed_at[segment - 1] = revision
+            newest_deleted = self._newest_deleted.pop(segment)
+            self._newest_deleted[segment - 1] = max(self._newest_deleted[segment - 1], newest_deleted)
             size = self._group_segments
             for group in range(segment // size + 1, self.segments // size + 1):
                 self._move_to(group, -self._counts[group * size - 1])
@@ -159,6 +172,13 @@ class KeyCounts:
             return end, None
         is_known = start == self._starts[segment] and self._changed_at[segment] < before
         return bound, self._counts[segment] if is_known else None
+
+    def deleted_were_live(self, start: bytes, end: bytes | None, before: int) -> bool:
+        """Return True if [start, end) lies in a segment whose deleted keys are all older than `before`."""
+        segment = bisect_right(self._starts, start) - 1
+        bound = self._end(segment)
+        is_inside = bound is None or (end is not None and end <= bound)
+        return is_inside and self._newest_deleted[segment] < before
 
     def _keys_before(self, segment: int) -> int:
         group = segment // self._group_segments
@@ -205,6 +225,7 @@ class KeyCounts:
         assert 0 < keys_before < keys, f"{keys_before} of the {keys} keys of a segment are before its middle"
         self._starts.insert(segment + 1, key)
         self._changed_at.insert(segment + 1, self._changed_at[segment])
+        self._newest_deleted.insert(segment + 1, self._newest_deleted[segment])
         self._counts[segment : segment + 1] = [keys_before, keys - keys_before]
         size = self._group_segments
         for group in range(segment // size + 1, (self.segments - 1) // size + 1):

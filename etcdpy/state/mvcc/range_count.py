@@ -105,7 +105,8 @@ class RangeCount:
         return self._scans[-1].take_lookups(rows_max) if self._record_position is None else None
 
     def _count_page(self, scan: IndexScan, rows_max: int) -> int:
-        self.total += scan.count(rows_max)
+        were_live = self._counts.deleted_were_live(scan.position or b"", scan.end, main_of(self._before))
+        self.total += scan.count(rows_max, were_live)
         return scan.rows
 
     def _count_segment(self, scan: IndexScan, rows_max: int) -> int:

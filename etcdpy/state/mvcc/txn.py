@@ -213,12 +213,12 @@ class WriteTxn:
     def _delete(self, key: bytes, entry: bytes) -> None:
         backend = self._backend
         revision = encode_revision(self._main, self._changes)
-        _, _, lease, depth = decode_live_entry(entry)
+        create_revision, _, lease, depth = decode_live_entry(entry)
         link(backend, revision, entry, depth + 1)
         checksum = backend.put_record(revision + TOMBSTONE_MARK, encode_deleted(key))
         self._digest = (self._digest * _DIGEST_FACTOR + checksum) & _DIGEST_MASK
         backend.put(_INDEX, key, revision + TOMBSTONE_MARK)
-        self._store.counts.remove(key, self._main)
+        self._store.counts.remove(key, self._main, create_revision)
         if lease:
             move_attachment(backend, key, lease, 0)
         data = encode_deleted(key, self._main)

@@ -51,7 +51,7 @@ def test_a_count_that_has_to_scan_follows_no_links_of_updated_keys(disk: Disk, c
 
 
 @pytest.mark.parametrize("deletions", [1, 400])
-def test_a_count_of_deleted_keys_reads_their_links_in_pages(disk: Disk, deletions):
+def test_a_count_of_deleted_keys_follows_no_links_of_tombstones(disk: Disk, deletions):
     spy = Spy(disk.backend)
     disk.store = store = Store(spy, segment_keys_max=64)
     disk.put_all(KEYS)
@@ -61,15 +61,18 @@ def test_a_count_of_deleted_keys_reads_their_links_in_pages(disk: Disk, deletion
     disk.put_all(KEYS[::400])
     spy.take()
     assert store.range(b"k", b"l", revision=2, count_only=True).count == len(KEYS)
-    assert rows_of(spy.lookups, Bucket.LINKS) < 100
+    assert rows_of(spy.lookups, Bucket.LINKS) <= 2 * len(KEYS[::400])
 
 
 def test_a_count_omits_the_deleted_keys_that_were_created_later(disk: Disk):
+    disk.store = Store(disk.backend, segment_keys_max=8)
     disk.put_all(KEYS[:100:2])
     disk.put_all(KEYS[1:100:20])
     disk.delete(b"k", b"l")
-    counts = [disk.store.range(b"k", b"l", revision=at, count_only=True).count for at in (2, 3, 4)]
-    assert counts == [50, 55, 0]
+    disk.put_all([key + b"+" for key in KEYS[:100]])  # splits the segment that has all tombstones
+    for store in (disk.store, Store(disk.backend, segment_keys_max=8)):
+        counts = [store.range(b"k", b"l", revision=at, count_only=True).count for at in (2, 3, 4)]
+        assert counts == [50, 55, 0]
 
 
 def test_a_count_is_right_after_a_restart_and_beside_a_staged_write(disk: Disk):
