@@ -142,7 +142,7 @@ class IndexScan:
         main = before[:_MAIN_BYTES]
         entries = self._read_page(rows_max)[1]
         # A tombstone has its mark in the place of create_revision, and that sorts after every revision.
-        if not entries or max(map(_create_revision, entries)) < main:
+        if not entries or (len(entries[0]) != TOMBSTONE_BYTES and max(map(_create_revision, entries)) < main):
             return len(entries)
         count = 0
         for entry in entries:
