@@ -132,6 +132,7 @@ class WatchHub:
         self._passes: deque[HistoryPass] = deque()
         self._turn = 0
         self._held_back: set[WatchSink] = set()
+        self._next_served: dict[WatchSink, Watcher] = {}  # gets the first pass after its sink has resumed
         self._watcher_timers: ProgressTimers[Watcher] = ProgressTimers(progress_interval_s)
         # One timer for each open stream, whether or not the stream has watchers.
         self._stream_timers: ProgressTimers[WatchSink] = ProgressTimers(progress_interval_s)
@@ -186,6 +187,7 @@ class WatchHub:
     def close_stream(self, sink: WatchSink) -> None:
         """Count a stream as closed. The caller has to cancel each of the stream's watchers."""
         self._stream_timers.discard(sink)
+        self._next_served.pop(sink, None)
         self._held_back.discard(sink)
 
     def watch(
@@ -579,7 +581,7 @@ class WatchHub:
             revisions = self._cancel_compacted(revisions, watchers_max)
             if not revisions:
                 return None
-        first = self._choose_revision(revisions)
+        first = self._share_sink(self._choose_revision(revisions), revisions, watchers_max)
         for hold in self._watchers.holds:
             if not hold.is_broken:
                 oldest = min(oldest, hold.revision)
@@ -620,6 +622,22 @@ class WatchHub:
             watcher.next_revision for watcher in self._watchers.arrivals if watcher.next_revision in free
         )
 
+    def _share_sink(self, chosen: int, revisions: list[int], watchers_max: int) -> int:
+        """Return `chosen`, or the revision of a watcher that its pass would take a sink's room from.
+
+        A single pass can fill a sink. If the same watcher came first each time that the sink resumes, the
+        sink's other watchers would get nothing until that one has caught up.
+        """
+        for watcher in islice(self._watchers.unsynced[chosen], watchers_max):
+            other = self._next_served.pop(watcher.sink, None)
+            if (
+                other is not None
+                and other.state is WatcherState.UNSYNCED
+                and other.next_revision in revisions
+            ):
+                return other.next_revision
+        return chosen
+
     def _cancel_compacted(self, revisions: list[int], watchers_max: int) -> list[int]:
         """Cancel up to `watchers_max` watchers whose history is compacted. Return the usable revisions."""
         compact_revision = self._store.compact_revision
@@ -651,6 +669,7 @@ class WatchHub:
         accepted = events is None or watcher.sink.deliver(watcher, self._revision, events)
         if accepted and events is not None:
             watcher.is_quiet = False
+            watcher.served_turn = self._turn
             self.delivered_events += len(events)
             self.delivered_responses += 1
         if watcher.state is not WatcherState.UNSYNCED:
@@ -676,7 +695,10 @@ class WatchHub:
     def resume(self, sink: WatchSink) -> None:
         """Let a sink's blocked (victim) watchers catch up, now that the sink accepts responses again."""
         self._held_back.discard(sink)
-        for watcher in list(self._watchers.victims.get(sink, ())):
+        victims = list(self._watchers.victims.get(sink, ()))
+        if len(victims) > 1:
+            self._next_served[sink] = min(victims, key=lambda victim: victim.served_turn)
+        for watcher in victims:
             self._move(watcher, Cause.RESUMED, watcher.next_revision)
 
     def end_all(self, error: Exception) -> None:

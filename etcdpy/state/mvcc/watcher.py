@@ -17,8 +17,7 @@ if TYPE_CHECKING:
 # A connection with more watchers than this is *crowded* (see `watch_pauses`).
 FEW_WATCHERS_MAX: Final = 10
 
-# A key, the end of its range, `prev_kv`, the filters, the connection if it is a crowded proxy's, and whether
-# the connection is crowded.
+# A key, the end of its range, `prev_kv`, the filters, and whether the connection is crowded.
 GroupKey = tuple[bytes, bytes, bool, int, bool]
 
 
@@ -170,6 +169,7 @@ class Watcher:
         hold: protects the watcher's history from compaction while it lags through no fault of the client,
             because the hub deferred a revision or the server is short of memory.
         is_quiet: whether there was no response since the last progress tick.
+        served_turn: the hub's last catch-up step in which the sink has accepted past events for it.
     """
 
     __slots__ = (
@@ -183,6 +183,7 @@ class Watcher:
         "next_revision",
         "prev_kv",
         "range_end",
+        "served_turn",
         "sink",
         "start_revision",
         "state",
@@ -216,6 +217,7 @@ class Watcher:
         self.state = WatcherState.NEW
         self.next_revision = start_revision
         self.is_quiet = True
+        self.served_turn = 0
         self.hold: ReadHold | None = None
 
     def update_group_key(self) -> None:
