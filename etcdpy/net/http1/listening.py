@@ -7,6 +7,7 @@ import errno
 import ipaddress
 import os
 import socket
+import sys
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from itertools import combinations
@@ -232,14 +233,14 @@ async def check_listen_urls(config: Config) -> None:
             bound.callback(listener.close)
             if not url.is_unix:
                 tcp_sockets += listener.sockets
-        if not config.socket_reuse_port:
+        if sys.platform == "linux" and not config.socket_reuse_port:
             _check_no_overlap(tcp_sockets)
 
 
 def _check_no_overlap(sockets: Sequence[socket.socket]) -> None:
     """Raise the error that `listen` would raise if two sockets share an address.
 
-    With SO_REUSEADDR, Linux lets both of them bind it.
+    With SO_REUSEADDR, Linux lets both of them bind it. Other systems decide in `bind`.
     """
     for first, second in combinations(sockets, 2):
         first_host, first_port = first.getsockname()[:2]
