@@ -13,6 +13,7 @@ from etcdpy.client.transport.routes import TunneledTls, WatchedTls
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.parser import Command, Flag, Seconds, define_command
 from etcdpy.commands.proxy import command, endpoints
+from etcdpy.commands.proxy.grpc.cluster import NEVER_S
 from etcdpy.commands.proxy.grpc.members import ProxyRegistration
 from etcdpy.commands.proxy.grpc.namespace import Namespace
 from etcdpy.commands.proxy.grpc.server import Proxy, ProxySettings
@@ -40,8 +41,6 @@ if TYPE_CHECKING:
 LISTEN_ADDRESS: Final = "127.0.0.1:23790"
 INT32_MAX: Final = 2**31 - 1
 UINT32_MAX: Final = 2**32 - 1
-# A keepalive interval so long that it effectively disables pings to the cluster.
-NEVER_S: Final = INT32_MAX / 1000
 
 FLAGS: Final = (
     *endpoints.FLAGS,
@@ -62,7 +61,11 @@ FLAGS: Final = (
     Flag("namespace", "", "prefix added to all client keys"),
     Flag("max-send-bytes", 1536 * 1024, "largest request that is sent to the cluster"),
     Flag("max-recv-bytes", INT32_MAX, "largest response or watch event that is accepted from the cluster"),
-    Flag("dial-keepalive-time", Seconds(0), "interval between pings to the cluster (0 disables them)"),
+    Flag(
+        "dial-keepalive-time",
+        Seconds(0),
+        "interval between pings to the cluster (0: only for watches, every 10s)",
+    ),
     Flag("dial-keepalive-timeout", Seconds(20), "time to wait for the cluster to answer a ping"),
     Flag("permit-without-stream", False, "ping the cluster even when no RPC is active"),
     Flag("grpc-keepalive-min-time", Seconds(5), "minimum allowed interval between client pings"),

@@ -4,13 +4,14 @@ import asyncio
 from unittest.mock import Mock
 
 import pytest
+import uvloop
 
 from etcdpy.commands.proxy.grpc.rounds import PAUSE_S_MAX, WAITING_BYTES_MAX, Rounds
 from etcdpy.proto import rpc_pb2 as pb
 
 
-class ManualLoop(asyncio.SelectorEventLoop):
-    """An event loop whose time moves only when the test moves it."""
+class ManualTime:
+    """Makes an event loop's time move only when the test moves it."""
 
     now = 0.0
 
@@ -23,9 +24,17 @@ class ManualLoop(asyncio.SelectorEventLoop):
             self.run_until_complete(asyncio.sleep(0))
 
 
-@pytest.fixture
-def loop():
-    loop = ManualLoop()
+class ManualLoop(ManualTime, asyncio.SelectorEventLoop):
+    pass
+
+
+class ManualUvloop(ManualTime, uvloop.Loop):
+    """Its timers still follow the real clock."""
+
+
+@pytest.fixture(params=[ManualLoop])
+def loop(request):
+    loop = request.param()
     yield loop
     loop.close()
 
@@ -63,6 +72,7 @@ def test_a_short_round_has_no_pause(loop):
     assert delivery.call_count == 1
 
 
+@pytest.mark.parametrize("loop", [ManualLoop, ManualUvloop], indirect=True)
 def test_large_events_end_a_pause(loop):
     rounds = rounds_after_one_of(0.03, loop)
     delivery = Mock()

@@ -36,6 +36,10 @@ WITHOUT_TIMEOUT: Final = frozenset(
 # The flow-control window of a watch stream. It holds 1,500 small events, which take the proxy a quarter of a
 # second. A smaller one would carry less than etcd's proxy does from a distant member: 10 MB/s at 50 ms.
 WATCH_WINDOW_BYTES: Final = 512 * 1024
+# A keepalive interval so long that it effectively disables pings to the cluster.
+NEVER_S: Final = (2**31 - 1) / 1000
+# The watches' connection only receives, so without pings it would never notice that a member's host has died.
+WATCH_PING_INTERVAL_S: Final = 10.0
 
 
 class WatchSettings(Settings):
@@ -62,6 +66,8 @@ class ClusterClient(AsyncClient):
         super().__init__(settings=settings)
         self.header = pb.ResponseHeader()
         values = {field.name: getattr(settings, field.name) for field in fields(settings)}
+        if settings.keepalive_time == NEVER_S:
+            values["keepalive_time"] = WATCH_PING_INTERVAL_S
         self._watch_transport = AsyncTransport(WatchSettings(**values))
         self._rounds = Rounds()
         self._watch_streams: WeakValueDictionary[object, ClusterStream] = WeakValueDictionary()

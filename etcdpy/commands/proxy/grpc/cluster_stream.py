@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import sys
+from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.services.watch_packs import unpack
@@ -132,7 +133,7 @@ class ClusterStream(WatchStream):
 
     def on_response(self, response: pb.WatchResponse) -> None:
         responses = unpack(response)
-        self._note_header(responses[-1].header)
+        self._note_header(max(responses, key=attrgetter("header.revision")).header)
         for unpacked in responses:
             super().on_response(unpacked)
         self._rounds.count_waiting(response)

@@ -31,6 +31,7 @@ class Rounds:
         self._deliveries: dict[Callable[[], None], None] = {}
         self._next_round: asyncio.Handle | None = None
         self._pause_ends_at = 0.0
+        self._waits_for_pause = False
         self._waiting_bytes = 0
 
     def add(self, delivery: Callable[[], None]) -> None:
@@ -42,10 +43,11 @@ class Rounds:
             self._next_round = self._loop.call_soon(self.run)
         else:
             self._next_round = self._loop.call_at(self._pause_ends_at, self.run)
+            self._waits_for_pause = True
 
     def count_waiting(self, message: Message) -> None:
         """Record the size of a message whose deliveries have been added, if they wait for a pause."""
-        if isinstance(self._next_round, asyncio.TimerHandle):
+        if self._waits_for_pause:
             self._waiting_bytes += message.ByteSize()
         if self._waiting_bytes > WAITING_BYTES_MAX:
             self.run()
@@ -55,6 +57,7 @@ class Rounds:
         if self._next_round is not None:
             self._next_round.cancel()
             self._next_round = None
+        self._waits_for_pause = False
         self._waiting_bytes = 0
         began = self._loop.time()
         deliveries = self._deliveries
