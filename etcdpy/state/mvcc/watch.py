@@ -26,6 +26,7 @@ from etcdpy.state.mvcc.interval_tree import OPEN_END
 from etcdpy.state.mvcc.watch_events import EncodedEvents, EventEncoder
 from etcdpy.state.mvcc.watch_history import HistoryPass
 from etcdpy.state.mvcc.watch_pauses import Pauses
+from etcdpy.state.mvcc.watch_turns import Turns
 from etcdpy.state.mvcc.watcher import (
     FEW_WATCHERS_MAX,
     TRANSITIONS,
@@ -130,9 +131,8 @@ class WatchHub:
         self._step_connections = 0  # those that have a response from the current step
         self._unsent_matches = 0
         self._passes: deque[HistoryPass] = deque()
-        self._turn = 0
+        self._turns = Turns(self._watchers)
         self._held_back: set[WatchSink] = set()
-        self._next_served: dict[WatchSink, Watcher] = {}  # gets the first pass after its sink has resumed
         self._watcher_timers: ProgressTimers[Watcher] = ProgressTimers(progress_interval_s)
         # One timer for each open stream, whether or not the stream has watchers.
         self._stream_timers: ProgressTimers[WatchSink] = ProgressTimers(progress_interval_s)
@@ -187,7 +187,7 @@ class WatchHub:
     def close_stream(self, sink: WatchSink) -> None:
         """Count a stream as closed. The caller has to cancel each of the stream's watchers."""
         self._stream_timers.discard(sink)
-        self._next_served.pop(sink, None)
+        self._turns.forget(sink)
         self._held_back.discard(sink)
 
     def watch(
@@ -562,8 +562,8 @@ class WatchHub:
         """
         served = {revision for history in self._passes for revision in history.revisions}
         revisions = [revision for revision in self._watchers.unsynced if revision not in served]
-        self._turn += 1
-        if self._passes and not (revisions and self._turn % 2):
+        self._turns.advance()
+        if self._passes and not (revisions and self._turns.favors_new_pass):
             history: HistoryPass | None = self._passes.popleft()
         else:
             history = self._start_pass(revisions, watchers_max) if revisions else None
@@ -581,7 +581,7 @@ class WatchHub:
             revisions = self._cancel_compacted(revisions, watchers_max)
             if not revisions:
                 return None
-        first = self._share_sink(self._choose_revision(revisions), revisions, watchers_max)
+        first = self._turns.choose_revision(revisions, watchers_max)
         for hold in self._watchers.holds:
             if not hold.is_broken:
                 oldest = min(oldest, hold.revision)
@@ -605,38 +605,6 @@ class WatchHub:
             watchers += self._readers_at(first)
         history.start(watchers, self._deliver_history, self._end_unreadable)
         return history
-
-    def _choose_revision(self, revisions: list[int]) -> int:
-        """Return the revision at which the next catch-up pass starts.
-
-        The choice rotates among three revisions. Starting at the oldest lets its watchers catch up with
-        others and share their passes. A pass from the newest finishes soonest. The third choice is the
-        revision of the watcher that has waited longest.
-        """
-        if self._turn % 3 == 1:
-            return min(revisions)
-        if self._turn % 3 == 2:
-            return max(revisions)
-        free = set(revisions)
-        return next(
-            watcher.next_revision for watcher in self._watchers.arrivals if watcher.next_revision in free
-        )
-
-    def _share_sink(self, chosen: int, revisions: list[int], watchers_max: int) -> int:
-        """Return `chosen`, or the revision of a watcher that its pass would take a sink's room from.
-
-        A single pass can fill a sink. If the same watcher came first each time that the sink resumes, the
-        sink's other watchers would get nothing until that one has caught up.
-        """
-        for watcher in islice(self._watchers.unsynced[chosen], watchers_max):
-            other = self._next_served.pop(watcher.sink, None)
-            if (
-                other is not None
-                and other.state is WatcherState.UNSYNCED
-                and other.next_revision in revisions
-            ):
-                return other.next_revision
-        return chosen
 
     def _cancel_compacted(self, revisions: list[int], watchers_max: int) -> list[int]:
         """Cancel up to `watchers_max` watchers whose history is compacted. Return the usable revisions."""
@@ -669,7 +637,7 @@ class WatchHub:
         accepted = events is None or watcher.sink.deliver(watcher, self._revision, events)
         if accepted and events is not None:
             watcher.is_quiet = False
-            watcher.served_turn = self._turn
+            watcher.served_turn = self._turns.current
             self.delivered_events += len(events)
             self.delivered_responses += 1
         if watcher.state is not WatcherState.UNSYNCED:
@@ -696,8 +664,7 @@ class WatchHub:
         """Let a sink's blocked (victim) watchers catch up, now that the sink accepts responses again."""
         self._held_back.discard(sink)
         victims = list(self._watchers.victims.get(sink, ()))
-        if len(victims) > 1:
-            self._next_served[sink] = min(victims, key=lambda victim: victim.served_turn)
+        self._turns.resume(sink, victims)
         for watcher in victims:
             self._move(watcher, Cause.RESUMED, watcher.next_revision)
 

@@ -1,0 +1,80 @@
+"""Decides which lagging watchers the next step of catching up serves.
+
+A step does a bounded amount of work, and a stream has a bounded amount of room. In any fixed order, a watcher
+that replays a long history would use up both, and the others would wait until it has finished. So they take
+turns.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import TYPE_CHECKING
+
+from etcdpy.state.mvcc.watcher import WatcherState
+
+if TYPE_CHECKING:
+    from etcdpy.state.mvcc.watcher import Watcher, WatchSink
+    from etcdpy.state.mvcc.watcher_sets import WatcherSets
+
+
+class Turns:
+    """The order in which lagging watchers get their catch-up passes.
+
+    Attributes:
+        current: the number of the current step.
+    """
+
+    def __init__(self, watchers: WatcherSets) -> None:
+        self._watchers = watchers
+        self._next_served: dict[WatchSink, Watcher] = {}  # gets the first pass after its sink has resumed
+        self.current = 0
+
+    def advance(self) -> None:
+        """Begin the next step."""
+        self.current += 1
+
+    @property
+    def favors_new_pass(self) -> bool:
+        """Whether this step starts a pass rather than continues one. A large revision needs many steps."""
+        return self.current % 2 == 1
+
+    def resume(self, sink: WatchSink, blocked: list[Watcher]) -> None:
+        """Reserve a sink's new room for the one of its blocked watchers that has waited longest."""
+        if len(blocked) > 1:
+            self._next_served[sink] = min(blocked, key=lambda watcher: watcher.served_turn)
+
+    def forget(self, sink: WatchSink) -> None:
+        """Drop what is reserved for a closed stream."""
+        self._next_served.pop(sink, None)
+
+    def choose_revision(self, revisions: list[int], watchers_max: int) -> int:
+        """Return the one of `revisions` at which the next pass starts.
+
+        A single pass can fill a sink. If the same watcher came first each time that the sink resumes, the
+        sink's other watchers would get nothing until that one has caught up. So a reservation goes first.
+        """
+        chosen = self._rotate(revisions)
+        for watcher in islice(self._watchers.unsynced[chosen], watchers_max):
+            other = self._next_served.pop(watcher.sink, None)
+            if (
+                other is not None
+                and other.state is WatcherState.UNSYNCED
+                and other.next_revision in revisions
+            ):
+                return other.next_revision
+        return chosen
+
+    def _rotate(self, revisions: list[int]) -> int:
+        """Return one of three revisions, a different one in each step.
+
+        Starting at the oldest lets its watchers catch up with others and share their passes. A pass from the
+        newest finishes soonest. The third choice is the revision of the watcher that has waited longest.
+        """
+        if self.current % 3 == 1:
+            return min(revisions)
+        if self.current % 3 == 2:
+            return max(revisions)
+        free = set(revisions)
+        return next(
+            watcher.next_revision for watcher in self._watchers.arrivals if watcher.next_revision in free
+        )
