@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from etcdpy.api.rpc.port.http2_call import Http2Call
 from etcdpy.api.rpc.services.paged_reads import LargeResponse
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.wire.kv_requests import MessageTxn, convert_compare
@@ -132,6 +133,24 @@ async def test_a_step_reads_several_short_ranges_and_reserves_the_memory_of_all(
         await client.send(TXN, pb.TxnRequest(success=operations), pb.TxnResponse)
     assert 15 < len(reserved) < 200  # two passes of about 60 ranges per step
     assert all(counted == held > 0 for counted, held in reserved)
+
+
+@run_async
+async def test_short_ranges_of_a_long_response_share_their_writes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("etcdpy.server.apply.txn.RESPONSE_BYTES_MAX", 0)
+    monkeypatch.setattr("etcdpy.api.rpc.services.paged_reads.TXN_RESPONSE_BYTES_MAX", 1)
+    write = Http2Call.continue_long_reply
+    writes = []
+
+    def counted_write(call: Http2Call, parts: list[bytes]) -> None:
+        writes.append(parts)
+        write(call, parts)
+
+    monkeypatch.setattr(Http2Call, "continue_long_reply", counted_write)
+    async with serving_member(filled_member(600, rows_max=1024)) as client:
+        response = await client.send(TXN, pb.TxnRequest(success=map(get, range(600))), pb.TxnResponse)
+    assert keys_of(response) == list(map(key, range(600)))
+    assert 0 < len(writes) < 30
 
 
 def version_compare(first: int, end: int, result: str = "GREATER", version: int = 0) -> pb.Compare:

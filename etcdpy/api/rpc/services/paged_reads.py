@@ -466,13 +466,28 @@ class LargeResponse(PagedRead):
 
     def _send(self) -> None:
         """Send the pending parts, with up to one chunk of key-values."""
-        self._send_parts()
+        chunks: list[list[bytes]] = []
+        try:
+            self._take_parts(chunks)
+        finally:
+            # If a read fails, `_fail` counts the chunks before it as sent.
+            self._write(chunks)
         if not self._parts:
             self._finish()
         else:
             self._schedule_chunk(self._send)
 
-    def _send_parts(self) -> None:
+    def _write(self, chunks: list[list[bytes]]) -> None:
+        if self._call.speaks_grpc:
+            # A Txn may have thousands of short parts, and each write can become a frame of its own.
+            self._call.continue_long_reply([piece for chunk in chunks for piece in chunk])
+        else:
+            # The conversion to JSON needs key-values apart from other fields.
+            for chunk in chunks:
+                self._call.continue_long_reply(chunk)
+
+    def _take_parts(self, chunks: list[list[bytes]]) -> None:
+        """Move one step's worth of the pending parts to `chunks`."""
         client = self._client
         has_room = client.held_bytes < PENDING_BYTES_MAX and client.has_room(Need.MESSAGE, CHUNK_BYTES)
         is_lean = not (has_room or client.may_buffer or self._is_buffered_whole)
@@ -482,7 +497,7 @@ class LargeResponse(PagedRead):
         while parts:
             part = parts[0]
             if isinstance(part, bytes):
-                self._call.continue_long_reply([part])
+                chunks.append([part])
                 parts.popleft()
                 continue
             reader = part.reader
@@ -493,7 +508,7 @@ class LargeResponse(PagedRead):
             chunk = encode_kvs(reader.read(0, budget.bytes_left)) if buffer is None else [buffer.take()]
             size = total_size(chunk)
             part.sent_bytes += size
-            self._call.continue_long_reply(chunk)
+            chunks.append(chunk)
             if not (reader.at_end if buffer is None else part.sent_bytes == part.size):
                 return
             reader.close()
@@ -533,21 +548,24 @@ def _txn_parts(response: TxnResponse, ranges: Iterator[tuple[int, MeasuredRange]
     parts: list[Part] = [SUCCEEDED] if response.succeeded else []
     for operation in response.responses:
         kind = operation.WhichOneof("response")
-        inner: list[Part]
+        body: list[Part] = []
+        size = 0
         if kind == "response_txn":
-            inner, size = _txn_parts(operation.response_txn, ranges)
-            inner.insert(0, _EMPTY_HEADER)
-            inner.insert(0, RESPONSE_TXN + encode_varint(size + len(_EMPTY_HEADER)))
+            body, size = _txn_parts(operation.response_txn, ranges)
+            head = RESPONSE_TXN + encode_varint(len(_EMPTY_HEADER) + size) + _EMPTY_HEADER
         elif kind is None:
             revision, measured = next(ranges)
             header = encode_operation_header(revision)
-            size = len(header) + measured.size + len(measured.tail)
-            inner = [RESPONSE_RANGE + encode_varint(size) + header, measured, measured.tail]
+            tail = measured.tail
+            body = [measured, tail]
+            size = measured.size + len(tail)
+            head = RESPONSE_RANGE + encode_varint(len(header) + size) + header
         else:
-            inner = [operation.SerializeToString()]
-        parts += [RESPONSES + encode_varint(_size_of(inner)), *inner]
+            head = operation.SerializeToString()
+        parts.append(RESPONSES + encode_varint(len(head) + size) + head)
+        parts += body
     return parts, _size_of(parts)
 
 
 def _size_of(parts: Iterable[Part]) -> int:
-    return sum(len(part) if isinstance(part, bytes) else part.size for part in parts)
+    return sum([len(part) if isinstance(part, bytes) else part.size for part in parts])
