@@ -17,7 +17,6 @@ from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.parts import total_size
 from etcdpy.state.mvcc.index_scan import range_bound
-from etcdpy.state.mvcc.key_index import decode_meta
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.state.mvcc.values import STEP_BYTES, Values, check_within
 
@@ -34,6 +33,7 @@ _OFFSETS: Final[dict[int, int]] = {
     RangeRequest.CREATE: REVISION_BYTES,
     RangeRequest.VERSION: REVISION_BYTES + 8,
 }
+_REVISIONS: Final = Struct(f">Q{REVISION_BYTES - 8}xQ")  # mod revision and create revision
 _INVERTED: Final = bytes(range(255, -1, -1))
 _NUMBER: Final = Struct(">Q")
 _SIZES: Final = Struct(">IB")
@@ -84,7 +84,8 @@ class Ranking:
         self._merging: Iterator[bytes] | None = None
         self._merged: list[bytes] = []
         self._kept = 0
-        self._matched_bytes = 0
+        self._built = 0
+        self._built_bytes = 0
         self._is_finished = False
         self.matches = 0
 
@@ -100,7 +101,7 @@ class Ranking:
     @property
     def memory_bytes(self) -> int:
         """Estimated memory use of the keys that are currently kept."""
-        return self._kept * (_ITEM_BYTES + self._matched_bytes // max(1, self.matches))
+        return self._kept * (_ITEM_BYTES + self._built_bytes // max(1, self._built))
 
     def add(self, keys: list[bytes], entries: list[bytes]) -> None:
         """Add the next page. `keys` may be empty if the result does not need the keys."""
@@ -142,12 +143,14 @@ class Ranking:
         return keys, entries
 
     def _passes(self, entry: bytes) -> bool:
-        meta = decode_meta(entry)
+        mod_revision: int
+        create_revision: int
+        mod_revision, create_revision = _REVISIONS.unpack_from(entry)
         return (
-            meta.mod_revision >= self._mod_min
-            and meta.create_revision >= self._create_min
-            and (not self._mod_max or meta.mod_revision <= self._mod_max)
-            and (not self._create_max or meta.create_revision <= self._create_max)
+            mod_revision >= self._mod_min
+            and create_revision >= self._create_min
+            and (not self._mod_max or mod_revision <= self._mod_max)
+            and (not self._create_max or create_revision <= self._create_max)
         )
 
     def _sort_page(self, rows_max: int) -> int:
@@ -155,7 +158,8 @@ class Ranking:
         entries = self._entries
         fields = self._sort_fields()
         run: list[bytes] = []
-        for place, field in enumerate(fields):
+        for place in self._best_places(fields):
+            field = fields[place]
             key = keys[place] if keys else b""
             entry = entries[place]
             run.append(
@@ -169,19 +173,25 @@ class Ranking:
                     )
                 )
             )
-        self.matches += len(run)
-        self._matched_bytes += total_size(run)
-        del keys[: len(run)]
-        del entries[: len(run)]
-        run.sort()
-        if self._limit:
-            del run[self._limit :]
+        self.matches += len(fields)
+        self._built += len(run)
+        self._built_bytes += total_size(run)
+        del keys[: len(fields)]
+        del entries[: len(fields)]
         self._runs.append(run)
         self._kept += len(run)
         self._merge_if_due()
         if self._target != _VALUE:
             return 0  # the scan has already counted the cost of these rows
         return len(fields) + rows_max * sum(map(len, fields)) // STEP_BYTES
+
+    def _best_places(self, fields: list[bytes]) -> list[int]:
+        """Return the places of a page in the requested order, up to the limit.
+
+        Each waiter of a lock asks for one key of all waiters. So only keys within the limit get an item.
+        """
+        places = sorted(range(len(fields)), key=fields.__getitem__, reverse=self._is_descending)
+        return places[: self._limit] if self._limit else places
 
     def _merge_if_due(self) -> None:
         is_due = (self._is_finished and not self._entries) or 0 < 2 * self._limit < self._kept
