@@ -40,6 +40,7 @@ class Connection:
 
     def __init__(self, port: int) -> None:
         self._socket = socket.create_connection(("127.0.0.1", port), timeout=SOCKET_SECONDS_MAX)
+        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._received = b""
         self._socket.sendall(PREFACE + frame(SETTINGS, 0, 0, b""))
         self.wait_for(SETTINGS)

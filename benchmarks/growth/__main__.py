@@ -34,7 +34,8 @@ FACTOR = 10
 GROWTH_MAX = 15
 RATIO_MAX = 3
 ROUNDS = 6
-REPETITIONS = 2000
+# The Raft log in memory grows until the second snapshot, at entry 20,000. The first three rounds include it.
+REPETITIONS = 7000
 # Allocators take memory in blocks, so a smaller rise in the last rounds is no sign of a leak.
 RISE_MIB_MAX = 2.0
 
@@ -62,7 +63,7 @@ def measure_sizes(kind: Kind, quantity: Quantity, size: int) -> Figures:
 
 def measure_rounds(kind: Kind, repeat: Repeat, repetitions: int) -> Figures:
     figures: Figures = {"mib": []}
-    with new_scene(kind, uses_tls=repeat.uses_tls) as scene:
+    with new_scene(kind, *repeat.flags, uses_tls=repeat.uses_tls) as scene:
         work = repeat.prepare(scene)
         for _ in range(ROUNDS):
             for _ in range(repetitions):

@@ -92,7 +92,6 @@ def permissions(scene: Scene) -> Work:
 
 
 def logins(scene: Scene) -> Work:
-    """Each token is state until it expires, so both servers grow for the first five minutes."""
     enable_auth(scene)
     return partial(scene.client.log_in, "root", "password")
 
@@ -159,6 +158,7 @@ class Repeat(NamedTuple):
     prepare: Callable[[Scene], Work]
     writes_keys: bool = False
     uses_tls: bool = False
+    flags: tuple[str, ...] = ()
 
 
 REPEATS = {
@@ -171,7 +171,8 @@ REPEATS = {
     "repeat-roles": Repeat(roles),
     "repeat-role-grants": Repeat(role_grants),
     "repeat-permissions": Repeat(permissions),
-    "repeat-logins": Repeat(logins),
+    # A token is state until it expires, which by default takes longer than all rounds.
+    "repeat-logins": Repeat(logins, flags=("--auth-token-ttl=2",)),
     "repeat-members": Repeat(members),
     "repeat-alarms": Repeat(alarms),
     "connect-tcp": Repeat(tcp_connections),

@@ -104,13 +104,13 @@ def wait_for_events(stream: WatchStream, count: int) -> None:
 
 
 @contextmanager
-def new_scene(kind: Kind, *, uses_tls: bool = False) -> Iterator[Scene]:
+def new_scene(kind: Kind, *flags: str, uses_tls: bool = False) -> Iterator[Scene]:
     """Start a server on an empty directory. With TLS it requires client certificates."""
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="etcdpy-bench-")))
         authority = Authority(directory / "pki")
-        server = Server(kind, directory / "server", FLAGS)
+        server = Server(kind, directory / "server", (*FLAGS, *flags))
         if uses_tls:
             trust = ("--client-cert-auth", f"--trusted-ca-file={authority.ca}")
-            server.use_tls(*FLAGS, *authority.member().server_flags, *trust)
+            server.use_tls(*FLAGS, *flags, *authority.member().server_flags, *trust)
         yield Scene(stack.enter_context(server), authority, stack)
