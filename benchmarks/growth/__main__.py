@@ -17,6 +17,7 @@ from __future__ import annotations
 import argparse
 import sys
 from fnmatch import fnmatchcase
+from math import ceil
 from typing import TYPE_CHECKING
 
 from benchmarks.tools import cpu_seconds, machine, memory_bytes, save
@@ -36,6 +37,8 @@ RATIO_MAX = 3
 ROUNDS = 6
 # The Raft log in memory grows until the second snapshot, at entry 20,000. The first three rounds include it.
 REPETITIONS = 7000
+# A member keeps digests for the hashes of its last ten compactions. The first three rounds have more.
+COMPACTIONS_PER_ROUND = 4
 # Allocators take memory in blocks, so a smaller rise in the last rounds is no sign of a leak.
 RISE_MIB_MAX = 2.0
 
@@ -66,10 +69,11 @@ def measure_rounds(kind: Kind, repeat: Repeat, repetitions: int) -> Figures:
     with new_scene(kind, *repeat.flags, uses_tls=repeat.uses_tls) as scene:
         work = repeat.prepare(scene)
         for _ in range(ROUNDS):
-            for _ in range(repetitions):
-                work()
-            if repeat.writes_keys:
-                scene.call(pb.CompactionRequest(revision=scene.client.revision(), physical=True))
+            for _ in range(COMPACTIONS_PER_ROUND):
+                for _ in range(ceil(repetitions / COMPACTIONS_PER_ROUND)):
+                    work()
+                if repeat.writes_keys:
+                    scene.call(pb.CompactionRequest(revision=scene.client.revision(), physical=True))
             scene.wait_until_idle()
             figures["mib"].append(own_mib(scene))
     return figures

@@ -153,7 +153,7 @@ def tls_connections(version: ssl.TLSVersion, scene: Scene) -> Work:
 
 
 class Repeat(NamedTuple):
-    """A row. If it `writes_keys`, each round ends with a compaction."""
+    """A row. If it `writes_keys`, its history is compacted regularly."""
 
     prepare: Callable[[Scene], Work]
     writes_keys: bool = False
