@@ -8,7 +8,7 @@ import ipaddress
 import os
 import socket
 import sys
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from itertools import combinations
 from pathlib import Path
@@ -130,6 +130,13 @@ def enable_keepalive(connection: Any) -> None:
     for name, value in KEEPALIVE.items():
         if hasattr(socket, name):
             connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+
+
+def acknowledge_now(connection: Any) -> None:
+    """Send the TCP acknowledgement that Linux would delay by 40 ms in the hope of an answer."""
+    if connection is not None and hasattr(socket, "TCP_QUICKACK"):
+        with suppress(OSError):  # a unix socket, or a closed one
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
 
 
 async def existing_addresses(host: str) -> list[str]:

@@ -1,5 +1,6 @@
 """TLS handshakes run in a thread, and share OpenSSL's buffers with the established connections."""
 
+import socket
 import ssl
 import threading
 from contextlib import asynccontextmanager, suppress
@@ -82,6 +83,19 @@ async def serve(tmp_path, monkeypatch):
         client.send_preface()
         await client.call()
         yield Site(authority, listeners, client)
+
+
+@pytest.mark.skipif(not hasattr(socket, "TCP_QUICKACK"), reason="needs Linux's TCP_QUICKACK")
+@on_both_loops
+async def test_a_last_message_without_an_answer_is_acknowledged_at_once(tmp_path, monkeypatch):
+    """A client with Nagle's algorithm holds its first request back until then."""
+    async with serve(tmp_path, monkeypatch) as site:
+        connections = site.listeners.port.connections
+        await Peer.connect(site.listeners.urls[0], site.authority.trust())
+        await wait_until(lambda: sum(isinstance(other, Connection) for other in connections) == 2)
+        (transport,) = {connection.transport for connection in connections} - {site.transport}
+        assert transport.get_extra_info("ssl_object").version() == "TLSv1.3"
+        assert transport.get_extra_info("socket").getsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK)
 
 
 @on_both_loops

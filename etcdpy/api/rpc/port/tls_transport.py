@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from etcdpy.api.rpc.port.connection import CONNECTION_BYTES, TURN_BYTES_MAX, TURN_FRAMES_MAX, Connection
 from etcdpy.api.rpc.port.tls import ClientRejected, RejectionLog
 from etcdpy.api.rpc.port.tls_handshakes import Buffers, HandshakeStep, HandshakeThread
+from etcdpy.net.http1.listening import acknowledge_now
 from etcdpy.server.requests.caller_queue import CallerQueue
 
 if TYPE_CHECKING:
@@ -293,6 +294,10 @@ class TlsTransport(asyncio.Protocol):
         if step.failure:
             self._reject(step.failure)
         elif step.is_complete:
+            if not step.output:
+                # In TLS 1.3 the client's message is the last, since we send no session ticket. A client with
+                # Nagle's algorithm holds its first request back until that message is acknowledged.
+                acknowledge_now(self._raw.get_extra_info("socket"))
             self._start_connection()
         if self._closed_at is None:
             self._continue()
