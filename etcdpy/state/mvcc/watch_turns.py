@@ -39,7 +39,7 @@ class Turns:
         return self.current % 2 == 1
 
     def resume(self, sink: WatchSink, blocked: list[Watcher]) -> None:
-        """Reserve a sink's new room for the one of its blocked watchers that has waited longest."""
+        """Let the watcher that has waited longest go first, now that its stream accepts responses again."""
         if len(blocked) > 1:
             self._next_served[sink] = min(blocked, key=lambda watcher: watcher.served_turn)
 
