@@ -125,6 +125,9 @@ class TracedCall(Call):
     def send_parts(self, parts: Sequence[bytes]) -> None:
         self._call.send_parts(parts)
 
+    def send_joinable(self, message: bytes) -> None:
+        self._call.send_joinable(message)
+
     def finish(self) -> None:
         self._end()
         self._call.finish()

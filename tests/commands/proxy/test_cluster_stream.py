@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from etcdpy.client import Settings
-from etcdpy.commands.proxy.grpc import cluster_stream
+from etcdpy.commands.proxy.grpc import cluster_stream, watches
 from etcdpy.commands.proxy.grpc.client_watches import ClientWatches
 from etcdpy.commands.proxy.grpc.cluster import ClusterClient
 from etcdpy.commands.proxy.grpc.cluster_stream import EMPTY_WATCH, ClusterStream
@@ -204,5 +204,18 @@ def test_a_large_event_before_the_start_of_a_watch_does_not_end_it(run):
             event = {"kv": {"key": b"k", "mod_revision": revision, "value": bytes(size)}}
             respond(*proxy.watches[b"k"], events=[event])
         assert [event.kv.mod_revision for event in (await responses.get()).events] == [REVISION + 2]
+
+    run(scenario)
+
+
+def test_a_watch_ends_if_its_events_cannot_be_delivered(run, monkeypatch):
+    async def scenario(proxy):
+        asyncio.get_running_loop().set_exception_handler(Mock())
+        responses = await proxy.watch(b"key")
+        monkeypatch.setattr(watches, "EncodedEvents", Mock(side_effect=MemoryError))
+        respond(*proxy.watches[b"key"], events=[{"kv": {"key": b"key", "mod_revision": REVISION + 1}}])
+        response = await responses.get()
+        assert response.canceled
+        assert "failed to deliver" in response.cancel_reason
 
     run(scenario)

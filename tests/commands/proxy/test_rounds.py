@@ -40,11 +40,11 @@ def loop(request):
 
 
 def rounds_after_one_of(seconds, loop):
-    """Return `Rounds` whose last round has just ended. Its time went into writes that it had scheduled."""
+    """Return `Rounds` whose last round has just ended. Its time went into the writes to the sockets."""
 
     async def start():
-        rounds = Rounds()
-        rounds.add(lambda: loop.call_soon(setattr, loop, "now", seconds))
+        rounds = Rounds(flush=lambda: setattr(loop, "now", max(loop.now, seconds)))
+        rounds.add(Mock())
         return rounds
 
     rounds = loop.run_until_complete(start())
@@ -72,6 +72,20 @@ def test_a_short_round_has_no_pause(loop):
     assert delivery.call_count == 1
 
 
+def test_outside_a_pause_the_clients_get_an_event_before_the_next_message_is_read(loop):
+    steps = Mock()
+
+    async def receive():
+        rounds = Rounds(steps.flush)
+        rounds.add(steps.deliver)
+        rounds.run_if_due(pb.WatchResponse())
+        steps.read()
+
+    loop.run_until_complete(receive())
+    loop.advance()
+    assert [name for name, *_ in steps.mock_calls] == ["deliver", "flush", "read"]
+
+
 @pytest.mark.parametrize("loop", [ManualLoop, ManualUvloop], indirect=True)
 def test_large_events_end_a_pause(loop):
     rounds = rounds_after_one_of(0.03, loop)
@@ -79,7 +93,7 @@ def test_large_events_end_a_pause(loop):
     message = pb.WatchResponse(events=[{"kv": {"value": bytes(WAITING_BYTES_MAX // 2)}}])
     for calls in (0, 1):
         rounds.add(delivery)
-        rounds.count_waiting(message)
+        rounds.run_if_due(message)
         assert delivery.call_count == calls
 
 

@@ -151,6 +151,10 @@ class Call(ABC):
         """Send one stream message that is split into parts. The transport may avoid joining them."""
         self.send(b"".join(parts))
 
+    def send_joinable(self, message: bytes) -> None:
+        """Send a stream message. The transport may join consecutive messages of this kind into one."""
+        self.send(message)
+
     @abstractmethod
     def finish(self) -> None:
         """End the call with status OK, after all previously sent messages."""

@@ -74,6 +74,7 @@ class Http2Call(Call):
         "_closed",
         "_connection",
         "_is_working",
+        "_joinable",
         "_receiving",
         "_remains",
         "_request_state",
@@ -121,6 +122,7 @@ class Http2Call(Call):
         self._connection = connection
         self._batch: list[bytes] | None = None
         self._batch_bytes = 0
+        self._joinable: bytes | None = None
         self._closed = False
         self._request_state = _DELIVERED if is_whole else _NOT_ENDED
         self._is_working = False
@@ -425,6 +427,17 @@ class Http2Call(Call):
         self._batch_bytes += size + PREFIX_BYTES
         if self._batch_bytes >= BATCH_BYTES:
             self.flush_batch()
+
+    def send_joinable(self, message: bytes) -> None:
+        """Append to the last message of the batch if that is joinable too, or else add a new one."""
+        batch = self._batch
+        if batch is not None and batch[-1] is self._joinable:
+            earlier = batch.pop()
+            batch.pop()  # its length prefix
+            self._batch_bytes -= PREFIX_BYTES + len(earlier)
+            message = earlier + message
+        self._joinable = message
+        self.send(message)
 
     def _start_batch(self) -> list[bytes]:
         batch: list[bytes] = []

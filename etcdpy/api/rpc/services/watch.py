@@ -23,7 +23,7 @@ from etcdpy.api.rpc.grpc.permissions import auth_info, token_of
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method
 from etcdpy.api.rpc.services.base import Service
-from etcdpy.api.rpc.services.watch_packs import PACKS_METADATA, Packer
+from etcdpy.api.rpc.services.watch_packs import PACKS_METADATA, pack
 from etcdpy.proto.rpc_pb2 import WatchCreateRequest, WatchRequest, WatchResponse
 from etcdpy.proto.wire.protobuf import encode_varint
 from etcdpy.state.auth import AuthError, AuthOldRevision, InvalidAuthToken, PermissionDenied, UserEmpty
@@ -101,8 +101,8 @@ class WatchStream:
         self._shared = call.client.shared
         if call.client.watches is None:
             call.client.watches = WatchConnection()
-        self._packer = Packer(call) if PACKS_METADATA in call.metadata else None
-        self._slow_bytes = PENDING_BYTES_MAX if self._packer is None else PROXY_PENDING_BYTES_MAX
+        self._reads_packs = PACKS_METADATA in call.metadata
+        self._slow_bytes = PROXY_PENDING_BYTES_MAX if self._reads_packs else PENDING_BYTES_MAX
         self._has_refused = False
         self._origin: object = None  # that of the last accepted response of a catch-up pass
         self._awaits_memory = False
@@ -250,8 +250,6 @@ class WatchStream:
         self._times.responded(self._clock() - started)
 
     def _send(self, response: WatchResponse, revision: int) -> None:
-        if self._packer is not None:
-            self._packer.flush()
         self._call.send(self._header(revision) + response.SerializeToString())
 
     # Callbacks from the watch hub.
@@ -270,16 +268,16 @@ class WatchStream:
         prefix = self._prefix(watcher.watch_id, revision)
         if events.size > COPIED_BYTES_MAX:
             self._send_large(watcher, prefix, events)
-        elif self._packer is None:
-            call.send(prefix + events.data)
+        elif self._reads_packs:
+            call.send_joinable(pack(prefix + events.data))
         else:
-            self._packer.add(prefix + events.data)
+            call.send(prefix + events.data)
         return True
 
     def _may_queue(self, events: EncodedEvents) -> bool:
         """Return whether a stream with many unsent bytes takes another response."""
         call = self._call
-        if self._packer is None and call.pending_bytes <= self._pending_bytes_max():
+        if not self._reads_packs and call.pending_bytes <= self._pending_bytes_max():
             return True
         if events.origin is None or events.origin is not self._origin:
             return False
@@ -321,8 +319,6 @@ class WatchStream:
 
     def _send_large(self, watcher: Watcher, prefix: bytes, events: EncodedEvents) -> None:
         """Send events without copying them for each watcher."""
-        if self._packer is not None:
-            self._packer.flush()
         if watcher.fragment and events.size + _ENVELOPE_BYTES_MAX >= self._fragment_bytes:
             for parts in fragments(prefix, events.fields, self._fragment_bytes):
                 self._call.send_parts(parts)

@@ -7,50 +7,23 @@ repeated field that etcd does not have, with one encoded WatchResponse in each. 
 
 from __future__ import annotations
 
-import asyncio
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from etcdpy.proto.rpc_pb2 import WatchResponse
 from etcdpy.proto.wire.protobuf import encode_varint
 
-if TYPE_CHECKING:
-    from etcdpy.api.rpc.grpc.call import Call
-
 # The metadata key with which a client says that it can read packs.
 PACKS_METADATA: Final = "etcdpy-watch-packs"
-# The responses in a pack do not count as unsent bytes yet, so it is sent as soon as it has this size.
-PACK_BYTES_MAX: Final = 32 * 1024
 
 _FIELD_NUMBER: Final = 1000
 _TAG: Final = encode_varint(_FIELD_NUMBER << 3 | 2)
 
 
-class Packer:
-    """Collects the responses of one stream until the end of the event loop's iteration."""
-
-    def __init__(self, call: Call) -> None:
-        self._call = call
-        self._fields: list[bytes] = []
-        self._size = 0
-
-    def add(self, response: bytes) -> None:
-        """Add a small encoded response to the next pack."""
-        if not self._fields:
-            asyncio.get_running_loop().call_soon(self.flush)
-        self._fields.append(_TAG + encode_varint(len(response)) + response)
-        self._size += len(response)
-        if self._size >= PACK_BYTES_MAX:
-            self.flush()
-
-    def flush(self) -> None:
-        """Send the collected responses. Any other message of the stream must call this first."""
-        if self._fields:
-            pack = b"".join(self._fields)
-            self._fields = []
-            self._size = 0
-            self._call.send(pack)
+def pack(response: bytes) -> bytes:
+    """Return a pack of one encoded response. The concatenation of packs is a pack of all their responses."""
+    return _TAG + encode_varint(len(response)) + response
 
 
 def unpack(message: WatchResponse) -> list[WatchResponse]:

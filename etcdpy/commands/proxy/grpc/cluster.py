@@ -17,6 +17,8 @@ from etcdpy.commands.proxy.grpc.rounds import Rounds
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from google.protobuf.message import Message
 
     from etcdpy.api.rpc.grpc.call import Call
@@ -58,18 +60,21 @@ class WatchSettings(Settings):
 class ClusterClient(AsyncClient):
     """A cluster client that can also send RPCs on behalf of the proxy's clients.
 
+    Args:
+        flush_clients: writes the pending responses to the sockets of the proxy's clients.
+
     Attributes:
         header: the newest response header seen, used in responses that the proxy generates itself.
     """
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, flush_clients: Callable[[], None] = lambda: None) -> None:
         super().__init__(settings=settings)
         self.header = pb.ResponseHeader()
         values = {field.name: getattr(settings, field.name) for field in fields(settings)}
         if settings.keepalive_time == NEVER_S:
             values["keepalive_time"] = WATCH_PING_INTERVAL_S
         self._watch_transport = AsyncTransport(WatchSettings(**values))
-        self._rounds = Rounds()
+        self._rounds = Rounds(flush_clients)
         self._watch_streams: WeakValueDictionary[object, ClusterStream] = WeakValueDictionary()
 
     async def close(self) -> None:

@@ -24,9 +24,14 @@ WAITING_BYTES_MAX: Final = 1024 * 1024
 
 
 class Rounds:
-    """Runs the deliveries that have become due since the last round."""
+    """Runs the deliveries that have become due since the last round.
 
-    def __init__(self) -> None:
+    Args:
+        flush: writes what the deliveries have sent to the clients' sockets.
+    """
+
+    def __init__(self, flush: Callable[[], None]) -> None:
+        self._flush = flush
         self._loop = asyncio.get_running_loop()
         self._deliveries: dict[Callable[[], None], None] = {}
         self._next_round: asyncio.Handle | None = None
@@ -45,11 +50,17 @@ class Rounds:
             self._next_round = self._loop.call_at(self._pause_ends_at, self.run)
             self._waits_for_pause = True
 
-    def count_waiting(self, message: Message) -> None:
-        """Record the size of a message whose deliveries have been added, if they wait for a pause."""
+    def run_if_due(self, message: Message) -> None:
+        """Run the deliveries that a message has added, unless they can wait for the end of a pause.
+
+        The next iteration of the event loop would be later than it seems: before that, grpcio starts to
+        read the next message, which takes longer than the delivery.
+        """
         if self._waits_for_pause:
             self._waiting_bytes += message.ByteSize()
-        if self._waiting_bytes > WAITING_BYTES_MAX:
+            if self._waiting_bytes <= WAITING_BYTES_MAX:
+                return
+        if self._deliveries:
             self.run()
 
     def run(self) -> None:
@@ -67,9 +78,6 @@ class Rounds:
                 delivery()
             except Exception as error:  # noqa: BLE001  # must not stop the other watches
                 self._loop.call_exception_handler({"message": "a watch has failed", "exception": error})
-        # Most of a round's time goes into the writes to the sockets, which the deliveries have scheduled.
-        self._loop.call_soon(self._start_pause, began)
-
-    def _start_pause(self, round_began: float) -> None:
-        now = self._loop.time()
-        self._pause_ends_at = now + min(now - round_began, PAUSE_S_MAX)
+        self._flush()
+        ended = self._loop.time()
+        self._pause_ends_at = ended + min(ended - began, PAUSE_S_MAX)

@@ -115,7 +115,7 @@ class Proxy:
     def __init__(self, settings: ProxySettings, log: Logger) -> None:
         self._settings = settings
         self._log = log
-        self._cluster = ClusterClient(settings.cluster)
+        self._cluster = ClusterClient(settings.cluster, self._flush_clients)
         self._watches = JoinedWatches(settings.namespace)
         self._forwarding = Forwarding(self._cluster, settings.namespace, is_ordered=settings.is_ordered)
         self._tasks: list[asyncio.Task[None]] = []
@@ -135,6 +135,9 @@ class Proxy:
     def urls(self) -> list[str]:
         """The URLs that clients can connect to."""
         return self._listeners.urls
+
+    def _flush_clients(self) -> None:
+        self._listeners.port.flush_queue.flush()
 
     # Methods.
 

@@ -15,14 +15,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from etcdpy.client.errors import Closed
+from etcdpy.client.errors import Closed, EtcdError
 from etcdpy.commands.proxy.grpc.watch_events import EncodedEvents
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from etcdpy.client.errors import EtcdError
     from etcdpy.client.watch.stream import ReceivedBatch
     from etcdpy.commands.proxy.grpc.cluster_stream import ClusterStream
     from etcdpy.commands.proxy.grpc.namespace import Namespace
@@ -126,6 +125,15 @@ class ClusterWatch:
 
     def _advance(self) -> None:
         """Pass on to the clients what the cluster has sent."""
+        try:
+            self._deliver_all()
+        except Exception:
+            # The batch has left the queue. If the watch went on, some clients would miss its events.
+            if self.watchers:
+                self._watches.ended(self, EtcdError("the proxy has failed to deliver an event"))
+            raise
+
+    def _deliver_all(self) -> None:
         state = self._state
         if not self.next_revision and state.header is not None:
             self.next_revision = state.start_revision
