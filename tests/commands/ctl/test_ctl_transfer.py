@@ -485,6 +485,27 @@ def test_an_undo_ignores_a_key_that_the_run_did_not_write(scene, command, value,
     assert scene.keys == {**TEN, "b/9": value}
 
 
+@both_commands
+@pytest.mark.parametrize("selection", [["b/", "--prefix"], ["b/0"]])
+def test_the_history_of_a_destination_suggests_no_rollback_of_a_move(scene, command, selection):
+    scene.put({"a/0": "only", "a/1": "new", "b/1": "old"})
+    scene.transfer(command, "--overwrite")
+    history = scene.ctl("history", scene.prefix + selection[0], *selection[1:])
+    assert (" rollback " in history.splitlines()[-1]) == (command == "cp")
+    if command == "mv":
+        (flag,) = re.findall(r"mv SOURCE DESTINATION (--revert=\d+)", history)
+        scene.transfer("mv", flag)
+        assert scene.keys == {"a/0": "only", "a/1": "new", "b/1": "old"}
+
+
+def test_the_undo_of_a_copy_keeps_a_key_whose_source_goes_after_the_preview(scene):
+    scene.put({"a/0": "zero", "a/1": "one"})
+    output = scene.transfer("cp")
+    scene.before_write(lambda: scene.put({"a/0": None}))
+    scene.undo(output, code=1)
+    assert scene.keys == {"b/0": "zero", "a/1": "one"}
+
+
 def test_the_undo_of_a_copy_keeps_a_rewritten_key_and_an_only_copy(scene):
     scene.put(TEN)
     scene.before_write(lambda: scene.put({"a/3": "changed", "a/4": None}))

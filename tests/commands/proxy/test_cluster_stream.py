@@ -5,6 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from etcdpy.api.rpc.services.watch_packs import pack
 from etcdpy.client import Settings
 from etcdpy.commands.proxy.grpc import cluster_stream, watches
 from etcdpy.commands.proxy.grpc.client_watches import ClientWatches
@@ -156,8 +157,12 @@ def revisions_of(response):
 def test_events_that_arrive_before_a_round_share_a_response(run):
     async def scenario(proxy):
         responses = await proxy.watch(b"k")
+        stream, watch_id = proxy.watches[b"k"]
+        packs = []
         for revision in (101, 102, 103):
-            respond(*proxy.watches[b"k"], events=[put_event(b"k", revision)])
+            response = pb.WatchResponse(header={}, watch_id=watch_id, events=[put_event(b"k", revision)])
+            packs.append(pack(response.SerializeToString()))
+        stream.on_response(pb.WatchResponse.FromString(b"".join(packs)))
         response = await responses.get()
         assert (response.header.revision, revisions_of(response)) == (103, [101, 102, 103])
 

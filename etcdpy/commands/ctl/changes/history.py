@@ -92,6 +92,10 @@ class History:
 
         return self.selection.read(read, PAGE_NAMES_MAX if keys_only else 0)
 
+    def count(self, revision: int) -> int:
+        """Return the number of keys at a revision."""
+        return self._count(revision).count
+
     def has(self, revision: int) -> bool:
         """Return whether a past revision can be read."""
         try:

@@ -124,7 +124,7 @@ def find_forbidden_write(history: History, plan: Plan, limits: Limits) -> Change
 
     first, last = plan.pending_bounds()
     # One range is quicker, but covers other keys too. Its refusal would set off an alert in an audit log.
-    if not _may_be_restricted(history.client.settings) and may_write(
+    if not may_be_restricted(history.client.settings) and may_write(
         [Change(0, first, WriteKind.DELETE, 0, 0, b"")], b"" if first == last else last + b"\0"
     ):
         return None
@@ -146,7 +146,8 @@ def _permission_probe(write: Change, end: bytes) -> pb.RequestOp:
     return _deletion(write.key, end)
 
 
-def _may_be_restricted(settings: Settings) -> bool:
+def may_be_restricted(settings: Settings) -> bool:
+    """Return whether a client with these settings may lack the permission for some keys."""
     if settings.user:
         return settings.user != "root"
     return bool(settings.token or (settings.tls and settings.tls.cert))

@@ -57,6 +57,7 @@ class Change(NamedTuple):
     """A planned write. `mod_revision` comes from the baseline, and is 0 if the key did not exist then.
 
     `partner` is a write to another key that must be in the same transaction, such as the deletion of a move.
+    With the action NONE, it only requires that its key is unchanged.
     """
 
     id: int
@@ -69,9 +70,14 @@ class Change(NamedTuple):
     partner: Change | None = None
 
     @property
-    def writes(self) -> tuple[Change, ...]:
+    def parts(self) -> tuple[Change, ...]:
         """This write, followed by its partner if it has one."""
         return (self,) if self.partner is None else (self, self.partner)
+
+    @property
+    def writes(self) -> tuple[Change, ...]:
+        """The parts that change a key."""
+        return tuple(part for part in self.parts if part.action is not WriteKind.NONE)
 
 
 class Plan:
@@ -209,8 +215,11 @@ def transaction(changes: Sequence[Change]) -> pb.TxnRequest:
     """
     request = pb.TxnRequest()
     for change in changes:
+        for part in change.parts:
+            request.compare.add(key=part.key, target=pb.Compare.MOD, mod_revision=part.mod_revision)
+            if change.partner is not None:
+                request.failure.add(request_range=pb.RangeRequest(key=part.key, keys_only=True))
         for write in change.writes:
-            request.compare.add(key=write.key, target=pb.Compare.MOD, mod_revision=write.mod_revision)
             operation = request.success.add()
             if write.action is WriteKind.DELETE:
                 operation.request_delete_range.key = write.key
@@ -218,6 +227,4 @@ def transaction(changes: Sequence[Change]) -> pb.TxnRequest:
                 operation.request_put.key = write.key
                 operation.request_put.value = write.value
                 operation.request_put.lease = write.lease
-            if change.partner is not None:
-                request.failure.add(request_range=pb.RangeRequest(key=write.key, keys_only=True))
     return request

@@ -13,7 +13,7 @@ from etcdpy.client import rpcs
 from etcdpy.client.errors import CompactedError, PermissionDenied
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.changes.history import History, Selection
-from etcdpy.commands.ctl.changes.plan import KeyState
+from etcdpy.commands.ctl.changes.plan import Change, KeyState, WriteKind
 from etcdpy.commands.ctl.kube.kinds import BUILT_IN
 from etcdpy.commands.ctl.kube.layout import DEFAULT_PREFIX, KUBE_SYSTEM, Layout
 from etcdpy.commands.ctl.kube.objects import recognize
@@ -82,7 +82,7 @@ def plan_undo(client: CommandClient, plan: TransferPlan, run: RunRevisions, base
     has_kubernetes = cache(partial(_has_kubernetes, client))
     states = [(transfer.source, run.before), (transfer.source, baseline)]
     states += [(transfer.destination, revision) for revision in (run.before, run.last, baseline)]
-    for _, (source, source_now, replaced, latest, now) in _by_name(client, states):
+    for name, (source, source_now, replaced, latest, now) in _by_name(client, states):
         written = latest if source is None else _skip_later_versions(client, latest, run)
         if written is None or written.mod_revision not in run:
             continue
@@ -99,7 +99,10 @@ def plan_undo(client: CommandClient, plan: TransferPlan, run: RunRevisions, base
                 state = KeyState.KEPT
             elif state is KeyState.MODIFIED:
                 plan.note_conflict(written.key, (target, now))
-            plan.add_write(restoration, None, state)
+            # If the source goes between the preview and the write, the copy is the only one.
+            source_key = transfer.source.key + name
+            source_revision = 0 if source_now is None else source_now.mod_revision
+            plan.add_write(restoration, Change(0, source_key, WriteKind.NONE, source_revision, 0, b""), state)
             continue
         if source is None or source_now == source or content(written) != content(source):
             continue  # this write was no move

@@ -74,7 +74,7 @@ class TransferPlan(Plan):
         super().__init__()
         self._database.executescript(_SCHEMA)
         self.transfer = transfer
-        self.writes_per_change = 2 if transfer.is_move else 1
+        self.writes_per_change = 2 if transfer.is_move or transfer.reverted else 1
         self.bystanders = 0
         self.sources_left = 0
         self.changed_key = b""

@@ -95,7 +95,7 @@ class TransferReport(PlanReport):
     def unknown_advice(self) -> str:
         """Return how to undo a run whose last transaction may still commit."""
         transfer = self.plan.transfer
-        # `history` suggests a rollback of what it shows. In a move's destination, that deletes the only copy.
+        # `history` suggests a rollback of what it shows, which is harmless only in a move's source.
         written = transfer.source if transfer.is_move else transfer.destination
         command = cluster_command(self.history.client.options, "history", written)
         advice = f"If it commits, this shows its revision for `{transfer.command} --revert`:\n  {command}"
@@ -202,7 +202,7 @@ class UndoReport(TransferReport):
         if change is None:
             return
         partner = change.partner
-        if partner is None or partner.action is WriteKind.DELETE or b"\0" in change.key:
+        if partner is None or partner.action in (WriteKind.DELETE, WriteKind.NONE) or b"\0" in change.key:
             raise oversized_error(change)
         # After the first step, the two keys are as if `cp` had run instead of `mv`.
         copy_back = self._key_command("cp", partner.key, destination=change.key)
