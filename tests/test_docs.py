@@ -14,8 +14,6 @@ PAGES = sorted(path.relative_to(ROOT) for folder in FOLDERS for path in ROOT.glo
 PATH = re.compile(r"`((?:tests|benchmarks|examples|etcdpy|docs|protos)/[\w./*-]+)")
 FUNCTION_LINK = re.compile(r"\[`([\w.]+)`\]\(((?:\.\./)*etcdpy/[\w/]+\.py)\)")
 PAGE_LINK = re.compile(r"\]\(([\w./-]+\.md|(?=#))(?:#([\w-]+))?\)")
-# Marks a page that exists only because earlier releases link to it.
-SIGNPOST = "<!-- signpost -->"
 
 
 def matches(pattern: re.Pattern[str]) -> list[tuple[Path, Any]]:
@@ -46,12 +44,7 @@ def test_linked_pages_exist() -> None:
 def test_index_lists_every_page() -> None:
     linked = {f"docs/{target}" for target, _ in PAGE_LINK.findall((ROOT / "docs" / "README.md").read_text())}
     unlisted = {page.as_posix() for page in PAGES if page.parts[0] == "docs"} - linked
-    assert {page for page in unlisted if SIGNPOST not in (ROOT / page).read_text()} == {"docs/README.md"}
-
-
-def test_links_skip_the_signposts() -> None:
-    targets = {ROOT / page.parent / target for page, (target, _) in matches(PAGE_LINK) if target}
-    assert [target for target in targets if SIGNPOST in target.read_text()] == []
+    assert unlisted == {"docs/README.md"}
 
 
 @cache
@@ -70,7 +63,6 @@ def definitions(path: Path) -> frozenset[str]:
 
 
 def anchors(text: str) -> set[str]:
-    """Return the anchors that a repository page makes of the headings, and explicit ones."""
+    """Return the anchors that a repository page makes of the headings."""
     headings = re.findall(r"(?m)^#+ (.+)$", text)
-    made = {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
-    return made | set(re.findall(r'id="([\w-]+)"', text))
+    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}

@@ -6,12 +6,10 @@ import pytest
 
 from tests.manual import shell
 from tests.manual.page import ROOT, BadPage, script_of
-from tests.test_docs import SIGNPOST
 
 PAGES = [ROOT / "docs" / "start.md", *sorted((ROOT / "docs" / "operate").glob("*.md"))]
-SIGNPOSTS = tuple(page.stem for page in PAGES if SIGNPOST in page.read_text())
 ON_NODES = ("undelete",)  # tests/kubernetes runs its commands
-TEXTS = {page.stem: page.read_text() for page in PAGES if page.stem not in SIGNPOSTS + ON_NODES}
+TEXTS = {page.stem: page.read_text() for page in PAGES if page.stem not in ON_NODES}
 SLOW = "<!-- slow -->"
 
 

@@ -2,8 +2,8 @@
 
 The new folder `tests/releases/NAME` gets `surface.txt` (what the release offers and no earlier one did),
 `files.tar.xz` (a data directory and a snapshot), `contents.json` (what the release read from them),
-`version.txt`, `links.txt` (its links to the manual), two backup archives in `plain-backup` and
-`encrypted-backup`, and the directories after a recovery in `recovery`.
+`version.txt`, two backup archives in `plain-backup` and `encrypted-backup`, and the directories after a
+recovery in `recovery`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import tempfile
 from pathlib import Path
 
 from etcdpy import __version__
-from tests.releases import manual_links, stored_archive, stored_data, stored_recovery, surface
+from tests.releases import stored_archive, stored_data, stored_recovery, surface
 
 
 def main() -> None:
@@ -33,7 +33,6 @@ def main() -> None:
     (folder / "contents.json").write_text(json.dumps(contents, indent=1) + "\n")
     surface.write(folder / "surface.txt", facts.difference(*earlier))
     (folder / "version.txt").write_text(f"{__version__}\n")
-    (folder / "links.txt").write_text("".join(f"{link}\n" for link in manual_links.current_links()))
     stored_archive.record(folder / "plain-backup", (False, False))
     stored_archive.record(folder / "encrypted-backup", (True, True))
     stored_recovery.record(folder / "recovery")
