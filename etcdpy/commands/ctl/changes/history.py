@@ -94,7 +94,10 @@ class History:
 
     def count(self, revision: int) -> int:
         """Return the number of keys at a revision."""
-        return self._count(revision).count
+        request = pb.RangeRequest(
+            key=self.selection.start, range_end=self.selection.end, revision=revision, count_only=True
+        )
+        return self.client.try_call(rpcs.RANGE, request).count
 
     def has(self, revision: int) -> bool:
         """Return whether a past revision can be read."""
