@@ -33,7 +33,7 @@ def result():
         for factor, more in ((1, {}), (1.1, {}), (50, {3: 2000}))
     ]
     return {
-        "machine": {"cores": 2},
+        "machine": {"cores": 2, "cpu": "a CPU", "python": "3.11.7"},
         "names": {REFERENCE: "etcd", CANDIDATE: "etcdpy"},
         "rounds": [{"seconds": 0.5, "errors": [], "samples": one} for one in rounds],
     }

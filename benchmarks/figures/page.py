@@ -58,10 +58,11 @@ def sections(result: dict[str, Any]) -> dict[str, str]:
 def _run(result: dict[str, Any]) -> str:
     rounds = result["rounds"]
     seconds = " to ".join(dict.fromkeys(f"{end(one['seconds'] for one in rounds):g}" for end in (min, max)))
-    machine = ", ".join(f"{name}: {value}" for name, value in result["machine"].items())
+    machine = result["machine"]
+    place = f"{machine['cores']} cores of {machine['cpu']}, with Python {machine['python']}"
     errors = sum(len(one["errors"]) for one in rounds)
     failed = f" **Failed runs: {errors}.**" if errors else ""
-    return f"There were {len(rounds)} rounds, in which each run took {seconds} s ({machine}).{failed}"
+    return f"There were {len(rounds)} rounds of {seconds} s for each run, on {place}.{failed}"
 
 
 def _cores(result: dict[str, Any], comparisons: list[Comparison]) -> str:

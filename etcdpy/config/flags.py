@@ -445,12 +445,16 @@ class SecurityFlags:
     tls_min_version: str = flag(STRING, "TLS1.2", "Minimum TLS version: TLS1.2 or TLS1.3.")
     tls_max_version: str = flag(STRING, "", "Maximum TLS version (empty is the highest supported one).")
     cors: tuple[str, ...] = flag(
-        ORIGINS, ("*",), "Allowed origins for cross-origin resource sharing, separated by commas (* is all)."
+        ORIGINS,
+        ("*",),
+        "Allowed origins for cross-origin resource sharing, separated by commas (* is all). Web pages of "
+        "other sites can use a loopback port only if this is set; setting * allows all of them.",
     )
     host_whitelist: tuple[str, ...] = flag(
         HOST_NAMES,
         ("*",),
-        "Acceptable host names in HTTP requests without TLS, separated by commas (empty or * is all).",
+        "Acceptable host names in HTTP requests without TLS, separated by commas (empty or * is all). "
+        "Web pages of these hosts can use a loopback port if this is set; setting * allows all of them.",
     )
 
 

@@ -18,8 +18,6 @@ from etcdpy.client.settings import SettingsArguments
 from tests.support.groups import needs
 
 ROOT = Path(__file__).resolve().parents[2]
-# What the pages leave to their readers.
-GIVEN = "endpoint: str = ''\n"
 # gevent and grpcio have no types.
 UNTYPED = re.compile(r"^(from|import) gevent", re.MULTILINE)
 MISTAKES = """\
@@ -86,7 +84,7 @@ def installed(name):
 
 @pytest.mark.parametrize("checker", [installed(name) for name in CHECKERS])
 def test_examples_are_accepted_and_mistakes_are_not(checker, tmp_path):
-    files = {f"page_{name}.py": GIVEN + code for name, code in programs() if code}
+    files = {f"page_{name}.py": code for name, code in programs() if code}
     files |= {"mistakes.py": MISTAKES, "unused.py": UNUSED}
     assert {"page_client_session.py", "page_recipes_session.py", "page_testing_7.py"} <= set(files)
     for name, code in files.items():

@@ -18,6 +18,8 @@ from tests.manual import api_reference
 
 DIRECTORY = Path(__file__).resolve().parents[2] / "docs" / "reference"
 COMMAND = "python -m tests.manual.reference"
+# Passing etcd's default `*` for these turns off a protection, so the table must not suggest it.
+UNSET_DIFFERS = ("cors", "host-whitelist")
 
 
 def pages() -> dict[str, str]:
@@ -57,7 +59,7 @@ def _server():
 
 
 def _server_flag(flag):
-    default = flag.value_type.format(flag.default)
+    default = "" if flag.name in UNSET_DIFFERS else flag.value_type.format(flag.default)
     key = {flag.name: "", None: " Not in a config file."}.get(flag.file_key, f" Key: `{flag.file_key}`.")
     return f"`--{flag.name}`", f"`{default}`" if default else "", flag.help.replace("*", r"\*") + key
 

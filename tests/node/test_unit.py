@@ -18,7 +18,7 @@ ARCHIVE = "file:///mnt/backup/etcdpy"
 
 def test_service_survives_a_crash_a_rotation_and_a_recovery_by_root(node):
     def paste(commands):
-        prefix = "cd /root; export ETCDPY_PURE=1 PATH=$PATH:/opt/etcdpy/bin\n"
+        prefix = "cd /root; export PATH=$PATH:/opt/etcdpy/bin\n"
         return node.control("guest", "bash", "-c", prefix + commands)
 
     def repeat(commands):
@@ -28,7 +28,7 @@ def test_service_survives_a_crash_a_rotation_and_a_recovery_by_root(node):
     repeat("systemctl is-active multi-user.target")
     paste("cp -r /src/{deploy,etcdpy,pyproject.toml,setup.py,README.md,LICENSE} .")
     paste(f"echo ETCD_AUDIT_LOG_PATH={AUDIT_LOG} >/etc/default/etcdpy")
-    paste(INSTALL)
+    paste(INSTALL.replace("ETCDPY_PURE=0", "ETCDPY_PURE=1"))  # the node has no compiler
     paste("etcdpyctl put greeting hello")
 
     paste(MAKE_DIRECTORY)
