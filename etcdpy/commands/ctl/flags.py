@@ -287,6 +287,9 @@ TRANSFER: Final = (
     Flag("overwrite", False, "Replace destination keys that have another value or lease"),
     Flag("skip-existing", False, "Leave such keys and their sources alone, and write the others"),
     Flag("unchanged-since", 0, "With --overwrite, keep destination keys written after this revision"),
+    Flag(
+        "include-locks", False, "Also write leased keys that look like locks, such as service registrations"
+    ),
     Flag("revert", "", "Undo the run that has printed these revisions (17, 17-20 or 17-20,23)"),
     *CONFIRMATION,
 )

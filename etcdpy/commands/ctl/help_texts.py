@@ -227,6 +227,7 @@ If a destination key has another value or lease, it needs --overwrite or --skip-
 
 A value keeps its lease, and expires with it. The preview names such keys. The locks and elections of etcd,
 etcdpy, etcd3gw and Patroni are recognized: cp skips them, and mv writes nothing while one is held.
+A service registration that is named after its lease looks the same, and needs --include-locks.
 Stop the holder of any other lock first, or a second client can get it.
 
 A large prefix needs several transactions; if the command is interrupted, run it again. With --overwrite,

@@ -228,6 +228,17 @@ def test_a_held_lock_is_neither_moved_nor_copied(scene, hold):
     scene.transfer("mv")
 
 
+@both_commands
+def test_a_flag_includes_a_registration_that_looks_like_a_lock(scene, command):
+    lease = scene.client.call(rpcs.LEASE_GRANT, pb.LeaseGrantRequest(TTL=600)).ID
+    scene.client.put(f"{scene.prefix}a/{lease:x}", "address", lease=lease)
+    scene.refuse("--include-locks", command, f"{scene.prefix}a/{lease:x}", f"{scene.prefix}c", "-y")
+    output = scene.transfer(command, "--include-locks")
+    assert scene.contents[b"b/%x" % lease] == (b"address", lease)
+    scene.undo(output)
+    assert scene.keys == {f"a/{lease:x}": "address"}
+
+
 @pytest.mark.parametrize(
     "key", [b"/locks/job", b"/service/db/leader", b"job/ff", b"jobs.queue/slots/3/owner"]
 )
@@ -487,11 +498,12 @@ def test_an_undo_ignores_a_key_that_the_run_did_not_write(scene, command, value,
 
 @both_commands
 @pytest.mark.parametrize("selection", [["b/", "--prefix"], ["b/0"]])
-def test_the_history_of_a_destination_suggests_no_rollback_of_a_move(scene, command, selection):
+def test_the_history_of_a_destination_warns_against_the_rollback_of_a_move(scene, command, selection):
     scene.put({"a/0": "only", "a/1": "new", "b/1": "old"})
     scene.transfer(command, "--overwrite")
     history = scene.ctl("history", scene.prefix + selection[0], *selection[1:])
-    assert (" rollback " in history.splitlines()[-1]) == (command == "cp")
+    assert " rollback " in history.splitlines()[-1]
+    assert ("removes the last copy" in history) == (command == "mv")
     if command == "mv":
         (flag,) = re.findall(r"mv SOURCE DESTINATION (--revert=\d+)", history)
         scene.transfer("mv", flag)

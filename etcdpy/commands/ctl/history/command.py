@@ -82,14 +82,13 @@ def _add_undo_commands(past: History, cluster: ClusterChanges, found: Findings, 
     # destination would remove the value's last copy.
     if found.changes[0].is_put:
         has_deleted = None if needs_archive else _has_deleted_other_keys(past, revision)
-        undo_of_move = f"`{NAME} mv SOURCE DESTINATION --revert={revision}`"
         if has_deleted:
             found.notes.append(
-                f"Revision {revision} has also deleted keys that are not selected, so a rollback of only "
-                f"these could remove the last copy of a value. Undo a move with {undo_of_move}."
+                f"Warning: revision {revision} has also deleted keys that are not selected, and the rollback "
+                "below does not restore those. If it was a move, the rollback removes the last copy of the "
+                f"values; use `{NAME} mv SOURCE DESTINATION --revert={revision}` instead."
             )
-            return
-        if has_deleted is None:
+        elif has_deleted is None:
             found.notes.append(f"If `mv` wrote revision {revision}, a rollback does not restore its source.")
     target = Target(revision - 1, found.timeline if needs_archive else "")
     found.revert_command = revert_command(past, revision, revision, *archive_flags(options, target.timeline))

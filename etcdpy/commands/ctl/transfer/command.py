@@ -162,7 +162,8 @@ def _check_plan(plan: TransferPlan, options: Options) -> None:
         route = f"{key_label(source.key + lock.removeprefix(destination.key))} -> {key_label(lock)}"
         raise CommandError(
             f"{route} involves the key of a lock or an election, which works only under its own name; "
-            "stop the clients that use it, and wait until they release it or its lease ends"
+            "stop the clients that use it, and wait until they release it or its lease ends. "
+            "If it is no lock, pass --include-locks"
         )
     is_decided = options.is_set("skip-existing") or options.is_set("overwrite")
     if (existing := plan.count(KeyState.KEPT)) and not is_decided:

@@ -40,6 +40,7 @@ def plan_transfer(client: CommandClient, plan: TransferPlan, baseline: int) -> N
     """Plan a write for each source key at the baseline. Raises CommandError or EtcdError."""
     transfer = plan.transfer
     has_kubernetes = cache(partial(_has_kubernetes, client))
+    spares_locks = not client.options.is_set("include-locks")
     states = [(transfer.source, baseline), (transfer.destination, baseline)]
     for name, (source, existing) in _by_name(client, states):
         if source is None:
@@ -56,7 +57,7 @@ def plan_transfer(client: CommandClient, plan: TransferPlan, baseline: int) -> N
         else:
             is_newer = 0 < transfer.unchanged_since < existing.mod_revision
             state = KeyState.PENDING if client.options.is_set("overwrite") and not is_newer else KeyState.KEPT
-        if state is KeyState.PENDING and (is_lock(source) or is_lock(existing)):
+        if state is KeyState.PENDING and spares_locks and (is_lock(source) or is_lock(existing)):
             state = KeyState.LOCK
         deletion = plan_write(source.key, None, source) if transfer.is_move else None
         plan.add_write(plan_write(key, source, existing), deletion, state, existing.lease if existing else 0)

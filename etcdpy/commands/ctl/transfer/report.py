@@ -38,7 +38,7 @@ class TransferReport(PlanReport):
         KeyState.LEASED: ("expired", "expired", "Skipped, because the lease has ended"),
         KeyState.MODIFIED: ("modified", "modified", "Skipped, because of another client's change"),
         KeyState.KEPT: ("existing", "exists", "Skipped, because the destination has another value or lease"),
-        KeyState.LOCK: ("locks", "lock", "Skipped, because a lock works only under its own name"),
+        KeyState.LOCK: ("locks", "lock", "Skipped without --include-locks, because it looks like a lock"),
     }
     done = "Copied"
     incomplete = "The copy is incomplete"
@@ -52,7 +52,8 @@ class TransferReport(PlanReport):
         options = history.client.options
         if options.is_set("overwrite"):
             flag = f"--unchanged-since={plan.transfer.unchanged_since or baseline}"
-            self.resume_command = self._command("--overwrite", flag, *(["--yes"] * options.is_set("yes")))
+            repeated = [f"--{name}" for name in ("include-locks", "yes") if options.is_set(name)]
+            self.resume_command = self._command("--overwrite", flag, *repeated)
             self.resume_advice = f"To continue, and keep newer writes:\n  {self.resume_command}"
             self.restart_advice = f"run the command again with {flag}"
         if plan.transfer.is_move:
