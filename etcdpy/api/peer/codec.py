@@ -1,5 +1,8 @@
 """Encoders and decoders for the two kinds of Raft stream.
 
+Members send each other Raft messages over long-lived HTTP responses. A peer may be etcd, so the bytes are in
+etcd's format.
+
 A `message` stream is a sequence of length-prefixed messages. A `msgapp` stream (codec v2) is a compact form
 for appends, which are most of the traffic: if an append continues where the previous one ended, only its
 entries and the commit index are sent. Both ends track the term and index of that position.
@@ -48,6 +51,8 @@ class AppEncoder:
 
     def __init__(self) -> None:
         self.heartbeat = _APP_HEARTBEAT
+        # The position after the previous append. `AppDecoder` tracks the same two numbers, so a compact frame
+        # can omit them.
         self._term = 0
         self._index = 0
 
@@ -74,7 +79,11 @@ def _with_length(body: bytes) -> bytes:
 
 
 class _Input:
-    """Buffer of undecoded stream bytes. Chunks are joined only once, when enough have arrived."""
+    """Buffer of undecoded stream bytes.
+
+    A large message arrives in many chunks. Appending each chunk to one buffer would copy the earlier bytes
+    again and again. So chunks are joined only once, when enough have arrived.
+    """
 
     def __init__(self) -> None:
         self._data = b""
@@ -165,7 +174,8 @@ class AppDecoder:
         self._input = _Input()
         self._term = 0
         self._index = 0
-        # State of the partially read frame: its first byte, its entry count, and the entries read so far.
+        # A frame can end in a later chunk. These fields keep what was read of it: its first byte, its entry
+        # count, and its entries so far.
         self._kind = b""
         self._count: int | None = None
         self._entries: list[Entry] = []

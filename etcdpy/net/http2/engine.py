@@ -36,7 +36,8 @@ _SHUTDOWN_PING: Final = b"\0drain\0\0"
 _KEEPALIVE_PING: Final = b"\0alive\0\0"
 
 FRAMES_UNLIMITED: Final = 1 << 31
-# A SETTINGS frame counts as one more wasted frame for this many bytes or open streams, since it visits each.
+# Applying SETTINGS visits each setting and each open stream, so a flood of them costs more than other frames.
+# It counts as one more wasted frame (see `_count_waste`) for this many bytes or open streams.
 _SETTINGS_COST_STEP: Final = 64
 
 _FrameMethod = Callable[[int, int, bytes, int, int], None]
@@ -89,10 +90,11 @@ class Engine:
         )
         self._cache = RequestCache(decoder, limits.header_list_bytes_max, limits.header_fields_max)
         self._block: HeaderBlock | None = None
+        # The highest stream id that the peer has used. It never decreases, and a new stream must be above it.
         self._last_stream_id = 0
         self._streams_max = limits.streams_max
         # Flood protection and timeouts.
-        self._wasted_frames = 0
+        self._wasted_frames = 0  # since the last stop for a flood; below `Limits.wasted_frames_max`
         self._pings = PingPolicy(limits)
         self._keepalive = Keepalive(limits)
         self._are_settings_acknowledged = False
@@ -196,7 +198,7 @@ class Engine:
         """End all streams after the transport was closed; `on_reset` is called for each."""
         self.close(ErrorCode.CANCEL, "connection lost")
         self.sender.output.clear()
-        # Break the reference cycles through the frame methods.
+        # The tables hold bound methods, which refer back to the engine. Break these cycles to free it now.
         self._table = ()
         self._usual_table = ()
         self._handler.detach()
@@ -246,7 +248,10 @@ class Engine:
             self._fail(ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too_many_pings"))
 
     def excuse_pause(self, seconds: float) -> None:
-        """Exclude from all timeouts a time in which the caller did not read, or did not run at all."""
+        """Exclude from all timeouts a time in which the caller did not read, or did not run at all.
+
+        The peer's frames may have been waiting in the socket meanwhile, so the delay is not its fault.
+        """
         self._paused_seconds += seconds
         self._preface_deadline += seconds
         self._control_deadline += seconds
@@ -340,7 +345,11 @@ class Engine:
         self.sender.drop_stream(stream_id, StreamState.RESET_BY_US, code)
 
     def _count_waste(self, frames_count: int = 1) -> None:
-        """Count work that serves no request, and stop parsing at `Limits.wasted_frames_max`."""
+        """Count work that serves no request, and stop parsing at `Limits.wasted_frames_max`.
+
+        Frames such as PRIORITY or an early RST_STREAM cost the peer almost nothing. Without this limit, a
+        flood of them could take all of the server's time.
+        """
         self._wasted_frames += frames_count
         if self._wasted_frames >= self._limits.wasted_frames_max:
             self._wasted_frames = 0
@@ -416,7 +425,8 @@ class Engine:
         if verdict is Verdict.ACCEPT:
             return True
         if verdict is Verdict.IGNORE:
-            # Ordinary requests often end with a late RST_STREAM or WINDOW_UPDATE.
+            # A RST_STREAM or WINDOW_UPDATE often crosses our end of the stream, so only the other types count
+            # as a flood.
             if frame_type in (DATA, HEADERS):
                 self._count_waste()
         elif verdict is Verdict.STREAM_ERROR_CLOSED:
@@ -554,7 +564,8 @@ class Engine:
         length_and_type = read_u32(data, position)
         window = self.sender.peer_window_initial
         if length_and_type == 4 << 8 | WINDOW_UPDATE and size - position >= 13 + 9:
-            # Clients based on gRPC's C core enlarge the stream's window before they send the body.
+            # Clients based on gRPC's C core send a WINDOW_UPDATE between HEADERS and DATA. Accept it here, or
+            # none of their requests would take the fast path.
             increment = read_u32(data, position + 9)
             window += increment
             if read_u32(data, position + 5) != stream_id or not increment or window > WINDOW_MAX:
@@ -736,7 +747,8 @@ class Engine:
         if not has_sent:
             self._count_waste()
             if self._pings.is_violated:
-                # The next `receive_data` closes the connection, unless the caller first excuses a pause.
+                # PINGs that waited during a pause of the server seem too frequent. So do not close yet: the
+                # next `receive_data` does that, unless the caller first excuses a pause.
                 self.stop_parsing()
 
     def _on_goaway(self, flags: int, stream_id: int, data: bytes, start: int, end: int) -> None:

@@ -38,7 +38,9 @@ if TYPE_CHECKING:
 # A stream that requires a leader is aborted after this many consecutive checks without a leader. The checks
 # are one election timeout apart, so a single election does not abort the stream.
 LEADERLESS_CHECKS_MAX: Final = 3
-# Ended streams are forgotten before the next check if a list has doubled, and grown by this many more.
+# Streams do not report their end to the two trackers below, and many short ones can end between two checks.
+# So a tracker also drops its ended streams whenever its size exceeds twice that after the last cleanup, plus
+# this number.
 ENDED_STREAMS_MAX: Final = 256
 
 
@@ -94,7 +96,11 @@ Observe = Callable[[Method, Call, bytes], Observation | None]
 
 
 class LeaderRequirement:
-    """Ends streams with `hasleader` in their metadata when this member has had no leader for some time."""
+    """Ends streams with `hasleader` in their metadata when this member has had no leader for some time.
+
+    A member that is cut off from its cluster receives no writes, so its watches would stay open and silent. A
+    client sends `hasleader` to get an error instead, and can then try another member.
+    """
 
     def __init__(self, member: RoutedMember) -> None:
         self._member = member
@@ -128,7 +134,11 @@ class LeaderRequirement:
 
 
 class DataStreams:
-    """Ends the open streams of a member that can no longer serve its data, so that their clients move on."""
+    """Ends the open streams of a member that can no longer serve its data, for example after damage.
+
+    `Router.start` refuses only new calls. Without this class, a watch that began earlier would keep its
+    client on this member.
+    """
 
     def __init__(self, member: RoutedMember) -> None:
         self._member = member
@@ -244,7 +254,8 @@ class Router:
             if metadata and member.state.auth.is_enabled and self._wait_for_token(method, call, data):
                 return
             client = call.client
-            # Check the cheap counters first, so that most RPCs skip the slow read of `method.writes`.
+            # A client with too many writes in flight has to wait, but reading `method.writes` is slow. These
+            # cheap counters show that most RPCs cannot be affected, so they skip that read.
             if (
                 client.waiting
                 or client.write_bytes * client.shared.writers >= WRITE_BYTES_MAX
@@ -265,7 +276,11 @@ class Router:
             call.observation = self.observe(method, call, data)
 
     def _check_not_aside(self, method: Method) -> None:
-        """Raise Unprocessed if this member has stepped aside. A call that has waited is checked again."""
+        """Raise Unprocessed if this member has stepped aside, so that the client retries on another member.
+
+        A member *steps aside* if its data is damaged or wrong, and a healthy member can serve instead. That
+        can happen while a call waits, so this check is repeated after each wait.
+        """
         member = self._member
         refusal = member.guard.refusal if member.is_damaged else None
         if isinstance(refusal, Damaged) and not method.while_damaged:
@@ -307,7 +322,8 @@ class Router:
             call.resume_reading()
 
         if not method.kind.has_one_request:
-            call.pause_reading()  # until the method has set `on_message`
+            # The method has not set `on_message` yet, so a message that is delivered now would be lost.
+            call.pause_reading()
         self._member.confirm_read(start_call)
         return True
 

@@ -33,29 +33,36 @@ if TYPE_CHECKING:
 # The transport's write buffer limit, above which the engine is paused. It can be small: the kernel's buffer
 # keeps the network busy, and data left in the engine's queues is shared between connections.
 WRITE_BUFFER_BYTES: Final = 16 * 1024
-# A smaller write size, used while the transports' write buffers together hold a lot of memory.
+# Bytes stay in a transport's buffer until the client reads them. While these buffers together hold a lot of
+# memory, a flush takes only this much from the engine's queues.
 SHORT_WRITE_BYTES: Final = 16 * 1024
-# After writing this many queued bytes across all connections, we yield to the event loop.
+# Writing all queued responses at once could block the event loop for long. After this many queued bytes
+# across all connections, the rest waits for the next iteration.
 TURN_WRITE_BYTES_MAX: Final = 1024 * 1024
-# Per-connection limits for one event loop iteration: frames or TLS records processed (a small request counts
-# as one frame), response bytes queued, and bytes read. After a socket read of `TURN_BYTES_MAX` we pause
-# reading, because uvloop would immediately read again.
+# One busy connection must not keep the event loop from the others. These are its limits for one iteration, a
+# *turn*: frames or TLS records processed (a small request counts as one frame), response bytes queued, and
+# bytes read. After a socket read of `TURN_BYTES_MAX` we pause reading, because uvloop would immediately read
+# again.
 TURN_FRAMES_MAX: Final = 256
 TURN_RESPONSE_BYTES_MAX: Final = 1024 * 1024
 TURN_BYTES_MAX: Final = 240_000
-# When memory for requests is low, we stop reading from a connection that has waiting writes or abandoned
-# calls. We check again every `PAUSE_S`, and read from it at least every `PAUSE_S_MAX`.
+# Each request that we read takes memory until its work ends. When that memory is low, we stop reading from a
+# connection that already has waiting writes or abandoned calls. We check again every `PAUSE_S`, and read from
+# it at least every `PAUSE_S_MAX`.
 PAUSE_S: Final = 0.02
 PAUSE_S_MAX: Final = 1.0
-# A connection counts as delayed if we did not read it for this long between two ticks.
+# The port aborts requests that arrive too slowly, unless the server itself was slow to read them. That
+# applies to a connection that we did not read for this long between two ticks.
 DELAYED_S_MIN: Final = 0.5
 # Approximate memory of an idle HTTP/2 connection with its transport.
 CONNECTION_BYTES: Final = 12 * 1024
 # The memory that an ended stream leaves behind, because dictionaries do not shrink.
 ENDED_STREAM_BYTES: Final = 128
-# A tick recounts only connections above this size, which saves its time if thousands are idle.
+# Recounting the memory of thousands of idle connections would make each tick slow. So a tick recounts only
+# the connections above this size.
 RECOUNTED_BYTES_MIN: Final = 8 * 1024
-# If its requests grow by more than this, a connection is counted at once.
+# To save time, the port counts the memory of several connections together, some time after they have received
+# data. A connection whose requests have grown by more than this is counted at once.
 UNCOUNTED_BYTES_MAX: Final = 1 << 20
 
 
@@ -122,20 +129,26 @@ class Connection(asyncio.Protocol):
         self._is_in_engine = False
         """Whether an engine call is in progress. The code that made the call flushes the output."""
         self._is_over_budget = False
+        """Whether reading is paused because the connection has used up its turn, or has to wait."""
         self._is_continuing = False
         """Whether a callback is pending that continues to parse or read."""
         self._flood_budget = FloodBudget()
         self._paused_at = inf
-        """The start of the pause in reading that has not been excused yet. Infinite if there is none."""
+        """Since when the server has not read this socket (see `_excuse_pauses`). Infinite while it reads."""
         self._port_paused_s = port.paused_s
+        """The port's total of pauses when this connection last excused them."""
         self._delayed_s = 0.0
         self.delayed_at = -inf
         """The last tick before which we did not read for `DELAYED_S_MIN`."""
         self._unread_stream_bytes = 0
+        """The part of `grpc.request_bytes` that stands for streams whose calls have ended."""
         self._streams_peak = 0
+        """The most streams that were open at once. The dictionaries of streams still have that size."""
         self.counted_bytes = 0
         self.is_flush_scheduled = False
+        """Whether the connection is in the port's `FlushQueue`, which must hold it at most once."""
         self.is_in_backlog = False
+        # This connection's part of `Backpressure.socket_bytes`: its transport's buffer, while that is full.
         self._socket_bytes = 0
         self._closed_at: float | None = None
 
@@ -202,11 +215,14 @@ class Connection(asyncio.Protocol):
         if engine is None or grpc is None:
             return
         if engine.has_more and engine.is_congested:
-            # `resume_writing` continues. The client causes this pause, so it is not excused.
+            # The client does not read our control frames, and parsing more would add to them.
+            # `resume_writing` continues once it reads. The client causes this pause, so its timeouts keep
+            # running.
             self._is_continuing = False
             self._paused_at = inf
         elif grpc.should_pause and self._loop.time() < engine.received_at + PAUSE_S_MAX:
-            # Limit the pause: the waiting writes may depend on WINDOW_UPDATE frames still in the socket.
+            # The waiting writes may depend on WINDOW_UPDATE frames that are still in the socket. An unlimited
+            # pause could then be a deadlock, so the condition above limits it.
             if grpc.abandoned_bytes:
                 grpc.client.drop_ended_calls()
             self._loop.call_later(PAUSE_S, self._continue)
@@ -224,7 +240,11 @@ class Connection(asyncio.Protocol):
             self.data_received(b"")
 
     def _take_flooded_turn(self) -> None:
-        """Take a turn as a scheduler step, and charge its CPU time if the flood goes on."""
+        """Take a turn as a scheduler step, and charge its CPU time if the flood goes on.
+
+        A flood is a burst of frames that serve no request, such as resets. As scheduler steps, all flooding
+        connections share one time slice (see `floods`).
+        """
         engine = self._engine
         grpc = self.grpc
         if engine is None or grpc is None:
@@ -251,7 +271,11 @@ class Connection(asyncio.Protocol):
             self.transport.resume_reading()
 
     def _excuse_pauses(self, now: float) -> None:
-        """Exclude from all timeouts the time in which the server did not run or did not read this socket."""
+        """Exclude from all timeouts the time in which the server did not run or did not read this socket.
+
+        A client would otherwise be closed for a delay that the server has caused. For example, its answer to
+        a PING may be waiting in the socket.
+        """
         port = self._port
         seconds = port.paused_s - self._port_paused_s
         self._port_paused_s = port.paused_s
@@ -288,7 +312,11 @@ class Connection(asyncio.Protocol):
             self._accept_http2()
 
     def _accept_http2(self) -> None:
-        """Start HTTP/2, after a delay if this member sends its clients away (see `redirection`)."""
+        """Start HTTP/2, after a delay if this member is refusing its clients' calls.
+
+        A refused client reconnects at once, and gRPC retries a call only once. The delay keeps the new
+        connection from being ready, so that the retry goes to another member (see `redirection`).
+        """
         if self._port.router.sends_clients_away:
             self._is_delayed = True
             self.transport.pause_reading()
@@ -314,7 +342,8 @@ class Connection(asyncio.Protocol):
             grpc.certificate_name = self._certificate_name
         limits = port.http2_limits
         if grpc.serves_http:
-            # etcd serves such a port with Go's HTTP server, which has no ping policy.
+            # On such a port etcd uses Go's HTTP server, which does not limit how often a client pings. A
+            # client that works with etcd must not be closed for its pings here.
             limits = replace(limits, ping_interval_seconds=0.0, ping_interval_idle_seconds=0.0)
         engine = Engine(grpc, limits, now=self._loop.time(), memory=port.backpressure.memory)
         self._engine = engine
@@ -378,7 +407,10 @@ class Connection(asyncio.Protocol):
             self._port.report.ended(reason, grpc.client.address, grpc.client.user, fault.reason)
 
     def close_unread(self) -> None:
-        """Close this connection because the total size of unread responses is over the limit."""
+        """Close this connection because the total size of unread responses is over the limit.
+
+        Responses take memory until their client reads them, so a client that stops reading could exhaust it.
+        """
         engine = self._engine
         grpc = self.grpc
         assert engine is not None and grpc is not None, "a connection without responses"  # noqa: PT018
@@ -422,7 +454,8 @@ class Connection(asyncio.Protocol):
             self._set_socket_bytes(0)
             self.grpc.add_request_bytes(-self._unread_stream_bytes)
             cancel_in_steps(self.grpc, list(self.grpc.calls.values()))
-            # Break reference cycles to free the buffers now.
+            # The engine, the calls and this connection refer to each other. Without this, their buffers would
+            # stay in memory until the garbage collector runs.
             self._engine = None
             self.grpc = None
 
@@ -548,10 +581,10 @@ class Flushable(Protocol):
 class FlushQueue:
     """Batches the flushes of connections that have data to write.
 
-    One Raft processing round completes requests on many connections. Each connection is queued once, however
-    many of its RPCs have completed, and all are flushed together at the end of that round or in the next
-    event loop iteration. Connections with more queued data than fits in one write go into the *backlog*,
-    which is served round-robin.
+    A write to a socket is a system call, and one Raft processing round completes many requests on many
+    connections. So each connection is queued once, however many of its RPCs have completed, and all are
+    flushed together at the end of that round or in the next event loop iteration. Connections with more
+    queued data than fits in one write go into the *backlog*, which is served round-robin.
 
     Attributes:
         written_bytes: bytes from the engines' queues that connections have written in the current round.
@@ -617,6 +650,7 @@ def _unread_stream_bytes(engine: Engine, grpc: GrpcConnection) -> int:
 
 
 def _shrink(table: dict[int, Any]) -> None:
+    """Free a dictionary's unused space. Python does not do that when entries are removed."""
     entries = list(table.items())
     table.clear()
     table.update(entries)

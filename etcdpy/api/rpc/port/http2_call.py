@@ -1,7 +1,7 @@
 """One gRPC call on an HTTP/2 stream: turns DATA into messages, and responses and statuses into frames.
 
-A call has no task or queue of its own. A unary response is three frames with pre-encoded headers and
-trailers.
+Every RPC creates one of these objects, so it has to be cheap. A call therefore has no task or queue of its
+own, and a unary response is three frames with pre-encoded headers and trailers.
 """
 
 from __future__ import annotations
@@ -36,13 +36,16 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.request_headers import Route
     from etcdpy.api.rpc.port.http2_calls import GrpcConnection
 
-# Stream messages sent in one event loop iteration are batched. A batch of this size is flushed immediately.
+# Each piece of data costs time in the engine, so the stream messages of one event loop iteration are passed
+# to it as one batch. A batch of this size is passed on immediately.
 BATCH_BYTES: Final = 16 * 1024
 LARGE_REPLY_BYTES: Final = 16 * 1024
-# Maximum request messages of one stream that are delivered per scheduler step.
+# One read from the socket can contain thousands of small request messages. A scheduler step delivers at most
+# this many of one stream, so that other clients are served in between.
 MESSAGES_PER_STEP: Final = 8
 
-# The prefixes of short messages, by size. Their first byte, 0, means uncompressed.
+# gRPC puts five bytes before each message: 0 for uncompressed, and the size. These are the prefixes of short
+# messages, by size, so that most replies need not encode one.
 _PREFIXES: Final = [size.to_bytes(PREFIX_BYTES, "big") for size in range(1024)]
 _RESPONSE: Final = prepare_headers([(":status", "200"), ("content-type", "application/grpc")])
 _OK: Final = prepare_headers([("grpc-status", "0"), ("grpc-message", "")])
@@ -59,7 +62,8 @@ _NOT_ENDED: Final = 0
 _ENDED: Final = 1
 _DELIVERED: Final = 2
 
-# States for receiving a message that is larger than its stream's window.
+# A message that is larger than its stream's window arrives only if we enlarge the window. We do that after
+# its memory is reserved, so until then it waits at the client. These are the states of such a message.
 _NO_LARGE_MESSAGE: Final = 0
 _AWAITS_MEMORY: Final = 1
 _HAS_MEMORY: Final = 2
@@ -107,7 +111,8 @@ class Http2Call(Call):
         self.on_half_close = None
         self.on_cancel = None
         self.on_writable = None
-        self.counts = route.counts if is_whole else UNCOUNTED  # replaced when the handler is invoked
+        # The metrics count a call only once its handler is invoked, which replaces `UNCOUNTED`.
+        self.counts = route.counts if is_whole else UNCOUNTED
         self.started_at = 0.0
         self.request = b""
         self.response = None
@@ -117,18 +122,19 @@ class Http2Call(Call):
         self.stream_id = stream_id
         self.reader: MessageReader | None = None
         """Buffers undelivered request data: a partial message, or all data received while paused."""
+        # This call's part of `GrpcConnection.request_bytes`. `_end` subtracts exactly this.
         self.request_bytes = 0
         self.is_paused = False
         self._connection = connection
         self._batch: list[bytes] | None = None
         self._batch_bytes = 0
-        self._joinable: bytes | None = None
+        self._joinable: bytes | None = None  # the last message from `send_joinable`
         self._closed = False
         self._request_state = _DELIVERED if is_whole else _NOT_ENDED
         self._is_working = False
         """Whether a scheduler step is pending to deliver the next messages."""
         self._receiving = _NO_LARGE_MESSAGE
-        self._remains: Remains | None = None
+        self._remains: Remains | None = None  # set by `_abandon`; releases its count when the call is freed
         self._sent_headers = False
         self._unsent_bytes = 0
         """Bytes remaining in a long reply whose length prefix has already been sent."""
@@ -158,7 +164,8 @@ class Http2Call(Call):
     def _deliver_next(self) -> None:
         """Deliver at most one uncompressed message immediately, and leave the rest to the scheduler.
 
-        A few bytes of input can cause a lot of work, either as many messages or through compression.
+        A few bytes of input can cause a lot of work, either as many messages or through compression. Doing
+        all of it here would keep the event loop from the other clients.
         """
         if self._deliver_messages(1, inflate=False):
             self._is_working = True
@@ -293,7 +300,11 @@ class Http2Call(Call):
         Call.abort(self, error)
 
     def _abandon(self) -> None:
-        """Keep counting the request while its service may still be working on it."""
+        """Keep counting the request while its service may still be working on it.
+
+        A cancelled call frees its stream at once, but its proposal or read lives on. A client that keeps
+        sending and cancelling requests would otherwise escape the limits on streams and memory.
+        """
         method = self.route.method
         if method is None or self.counts is UNCOUNTED:
             return
@@ -429,7 +440,11 @@ class Http2Call(Call):
             self.flush_batch()
 
     def send_joinable(self, message: bytes) -> None:
-        """Append to the last message of the batch if that is joinable too, or else add a new one."""
+        """Append to the last message of the batch if that is joinable too, or else add a new one.
+
+        This is for messages whose concatenation is a valid message, such as the watch packs for our gRPC
+        proxy. Each message costs the proxy time, so fewer messages help it keep up.
+        """
         batch = self._batch
         if batch is not None and batch[-1] is self._joinable:
             earlier = batch.pop()
@@ -543,7 +558,10 @@ class Http2Call(Call):
             self.observation.ended(error)
 
     def memory_of(self, size: int, part: object) -> int:
-        """Return `size`, or 0 if `part` is already queued on any connection."""
+        """Return the memory that queuing `part` adds: `size`, or 0 if some connection has queued it already.
+
+        Many watchers can receive the same bytes object, and it takes memory only once.
+        """
         return 0 if self.client.memory.holds(part) else size
 
     @property

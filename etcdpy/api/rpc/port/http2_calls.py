@@ -45,8 +45,9 @@ __all__ = [
     "Http2Call",
 ]
 
-# Above this many bytes of unfinished requests, a connection's stream windows shrink to `NARROW_WINDOW_BYTES`.
-# The connection window stays open, so small requests get through while large requests wait at the client.
+# A client can start many large requests at once, and each takes memory until it has finished. Above this many
+# bytes of unfinished requests, a connection's stream windows shrink to `NARROW_WINDOW_BYTES`. The connection
+# window stays open, so small requests get through while large requests wait at the client.
 REQUEST_BACKLOG_BYTES: Final = 8 << 20
 
 
@@ -88,7 +89,7 @@ class GrpcConnection:
         self.shared = port.backpressure
         self.client = Client(port.backpressure, peer)
         self.request_bytes = 0
-        """Bytes of all unfinished requests."""
+        """Bytes of all unfinished requests. Each change is also made to `shared.request_bytes`."""
         self.work = port.work
         self.schedule_flush = schedule_flush
         """Must be called after output has been added to the engine."""
@@ -98,9 +99,9 @@ class GrpcConnection:
         self.batching_calls: list[Http2Call] = []
         """Calls with batched messages that have not been passed to the engine yet."""
         self.abandoned_calls = 0
-        """The calls that have ended before their work."""
+        """The number of calls that were cancelled or have expired, but whose work still runs."""
         self.abandoned_bytes = 0
-        """Their part of `request_bytes`."""
+        """The part of `request_bytes` that those abandoned calls still hold."""
         self.http = Http2Requests()
         # TLS connections also serve HTTP. The connection sets these after the handshake.
         self.serves_http = False
@@ -184,7 +185,8 @@ class GrpcConnection:
             if base is None:
                 headers.memo = route
             return route, route.timeout_s
-        # Only the timeout differs from the headers of other requests, so the route can be shared.
+        # A client sends the time that is left until its deadline, so that header differs in each request. The
+        # other headers are those of `base`, so the route that is cached there can be used.
         if isinstance(base.memo, Route):
             timeout_s = parse_timeout(field[1])
             if timeout_s is not None:
@@ -220,7 +222,11 @@ class GrpcConnection:
             self.http.feed(stream_id, b"", True)
 
     def on_reset(self, stream_id: int, code: int) -> None:
-        """Cancel the RPC or HTTP request whose stream was reset. See also `cancel_in_steps`."""
+        """Cancel the RPC or HTTP request whose stream was reset.
+
+        A closed connection resets all its streams at once, and cancelling thousands of calls would block the
+        event loop. So if there are many, `cancel_in_steps` cancels them later.
+        """
         call = self.calls.get(stream_id)
         if call is None:
             self.http.cancel(stream_id)

@@ -1,4 +1,15 @@
-"""The KV service (etcdserverpb.KV): Range, RangeStream, Put, DeleteRange, Txn and Compact."""
+"""The KV service (etcdserverpb.KV): Range, RangeStream, Put, DeleteRange, Txn and Compact.
+
+A write is checked here, and then proposed to Raft. A read is served from this member's store, and a
+linearizable read first waits until Raft confirms that the store is up to date.
+
+Three more things can delay a request here:
+
+- The database is *cold*: it is larger than memory, so a read could block the event loop on the disk. A
+  thread then *fetches* the request's pages first.
+- Memory for responses is short. A read then waits for *admission*, in a queue for its estimated size.
+- No peer could repair this member. A write then waits for a check (see `KV._propose_reading`).
+"""
 
 from __future__ import annotations
 
@@ -148,7 +159,12 @@ class KV(Service):
     def _start_stream(
         self, call: Call, request: RangeRequest, size: int | None = None, is_fetched: bool = False
     ) -> None:
-        """Start a RangeStream, or queue it. `size` is its estimated size if it has waited for admission."""
+        """Start a RangeStream, or arrange to be called again after a fetch or after admission.
+
+        Args:
+            size: the estimated size of the response if the call has waited for admission, otherwise None.
+            is_fetched: whether its pages have been fetched.
+        """
         if self._member.state.auth.is_enabled:
             check_read(self._member, call, request.key, request.range_end)
         if self._member.is_damaged:
@@ -169,7 +185,9 @@ class KV(Service):
         decoded = fast_decode_txn(data)
         if decoded is not None and member.config.max_txn_ops >= COMPARES_MAX:
             self._check_space(decoded)
-            is_cold = member.state.backend.is_cold  # looking for a bad entry would read from the disk
+            # `_compares_bad_entry` reads the index, which could block on the disk if the database is cold.
+            # `_propose_reading` fetches the pages before it makes that check.
+            is_cold = member.state.backend.is_cold
             if is_cold or member.is_damaged or decoded.compares_values or self._compares_bad_entry(decoded):
                 self._propose_reading(call, "txn", decoded, data)
             else:
@@ -188,7 +206,12 @@ class KV(Service):
             self._propose_reading(call, "txn", txn, encode_canonical(request), done)
 
     def _compares_bad_entry(self, request: DecodedTxn) -> bool:
-        """Return whether `Guard.check_request` would find a wrong index entry that applying would trust."""
+        """Return whether the Txn compares a key whose index entry is damaged, and applying would not notice.
+
+        A compare takes a key's revisions and version from the index, so a wrong entry could select the wrong
+        branch. A member with peers verifies the entry while it applies the Txn, and halts until a peer has
+        repaired it. A single member cannot be repaired, so it has to find the entry before it proposes.
+        """
         store = self._member.state.store
         if not store.checks_compares:
             for compare in request.compares():
@@ -205,7 +228,11 @@ class KV(Service):
         done: Done | None = None,
         is_fetched: bool = False,
     ) -> None:
-        """Propose a write. The last copy first checks that it can read what the write needs."""
+        """Propose a write, after a check if this member has no peers or has found damage in its database.
+
+        A member that cannot read a record while it applies an entry has to halt. Without a healthy peer,
+        nothing can repair it. So it first reads what the write will need, and damage fails only this request.
+        """
         member = self._member
         if self.refuses_write(call):
             return

@@ -3,13 +3,14 @@
 The watch hub encodes events once for all watchers. A response consists of a header, the watch ID and those
 encoded events.
 
-Events are not queued for slow clients. While a stream has too many unsent bytes, or the server is low on
-memory, `deliver` refuses events and the hub remembers each watcher's position. When the stream can send
-again, it resumes delivery from the hub. The responses to a client's requests cannot be deferred in this way,
-so a backed-up stream stops reading requests.
+Queuing events for a slow client would take unlimited memory. So while a stream has too many unsent bytes, or
+the server is low on memory, `deliver` refuses events and the hub remembers each watcher's position. When the
+stream can send again, it resumes delivery from the hub. The responses to a client's requests cannot be
+deferred in this way, so a backed-up stream stops reading requests.
 
-The hub has to read refused events from the store again. So a stream that has accepted one response of a
-catch-up pass also accepts the others, as far as memory allows.
+The hub has to read refused events from the store again, in a *catch-up pass* that serves many watchers at
+once. If a stream took only the first responses of each pass, the same revisions would be read again and
+again. So a stream that has accepted one response of a pass also accepts the others, as far as memory allows.
 """
 
 from __future__ import annotations
@@ -41,8 +42,8 @@ if TYPE_CHECKING:
 # A client with more unsent bytes than this counts as slow. This is several times the typical flow-control
 # window, but small compared with the largest response.
 PENDING_BYTES_MAX: Final = 1024 * 1024
-# All watches of a stream may get a batch at the same moment, which says nothing about the client's speed.
-# While memory is plentiful, the limit is therefore at least this much for each watch.
+# All watches of a stream may get a batch at the same moment, and then even a fast client has many unsent
+# bytes. While memory is plentiful, the limit is therefore at least this much for each watch.
 PENDING_BYTES_PER_WATCH: Final = 256 * 1024
 # Each queued response costs our gRPC proxy time, however small it is. A watcher that is refused gets several
 # revisions in one response later, so the limit for the proxy is low.
@@ -51,7 +52,8 @@ PROXY_PENDING_BYTES_MAX: Final = 128 * 1024
 # fragmented.
 GRPC_OVERHEAD_BYTES: Final = 512 * 1024
 
-# Event batches above this size are shared, not copied per response. The fragment size is always larger.
+# Joining the events to a response's header copies them once for each watcher. Above this size they are sent
+# as a separate part, which all watchers share. Smaller batches never need fragments.
 COPIED_BYTES_MAX: Final = SMALL_BYTES
 # Event batches above this size are sent as parts, because joining them would take over a millisecond.
 JOINED_BYTES_MAX: Final = 2 * 1024 * 1024
@@ -97,16 +99,20 @@ class WatchStream:
         self._watchers: dict[int, Watcher] = {}
         self._next_id = 0
         self._progress_requests = 0
+        """The progress requests without an answer. The hub has at most one of them at a time."""
         self._is_reading = True
         self._shared = call.client.shared
         if call.client.watches is None:
             call.client.watches = WatchConnection()
         self._reads_packs = PACKS_METADATA in call.metadata
         self._slow_bytes = PROXY_PENDING_BYTES_MAX if self._reads_packs else PENDING_BYTES_MAX
+        # Whether `deliver` has refused events for a slow client. If so, `_on_writable` must resume the hub.
         self._has_refused = False
-        self._origin: object = None  # that of the last accepted response of a catch-up pass
+        self._origin: object = None
+        """The `EncodedEvents.origin` of the last catch-up pass from which a response was accepted."""
         self._awaits_memory = False
         self._has_waited = False
+        """Whether the stream has just waited for memory. This holds for one check of `_has_memory`."""
         self._is_open = False
         self._fragment_bytes = member.config.max_request_bytes + GRPC_OVERHEAD_BYTES
         self._session: Session | None = None
@@ -121,7 +127,11 @@ class WatchStream:
         self._call.on_writable = self._on_writable
 
     def _find_session(self) -> None:
-        """Let the stream outlive its simple token's TTL, because a client cannot give it a new token."""
+        """Find the session of the stream's simple token, which does not expire with the token.
+
+        A simple token expires after its TTL, but a client can send a token only when it opens a stream.
+        Without the session, a long-lived stream could no longer create watches.
+        """
         token = token_of(self._call)
         if self._session is None and token is not None:
             self._session = self._member.state.auth.session_of(token)
@@ -192,7 +202,9 @@ class WatchStream:
 
         Permissions are checked only here: a later change does not end a watch.
         """
-        self._find_session()  # without a quorum, the stream may have started before its login was applied
+        # Without a quorum, a stream can start before this member has applied its login. `start` has then
+        # found no session, so look again.
+        self._find_session()
         try:
             info = auth_info(self._member, self._call, self._session)
             # An empty key means the smallest key. Pass `range_end` exactly as the client sent it: an
@@ -281,19 +293,28 @@ class WatchStream:
             return True
         if events.origin is None or events.origin is not self._origin:
             return False
-        # `pending_bytes` counts shared events once for each watch, so the memory in use is the limit here.
+        # Watches share the bytes of their events, but `pending_bytes` counts them once for each watch. It
+        # overstates the memory, so the memory that is really in use decides here.
         shared = self._shared
         if shared.memory.used + events.size <= shared.short_bytes // 2:
             return True
         return self._memory_of(events) == 0
 
     def _memory_of(self, events: EncodedEvents) -> int:
-        """Return the memory that sending events adds. Joining their fields makes a new copy of each."""
+        """Return the memory that sending events adds, which is 0 if another response has queued their bytes.
+
+        This must look at the buffer that `_send_large` will queue: the joined events, or the separate fields
+        if they are too large to join.
+        """
         largest = events.data if events.size <= JOINED_BYTES_MAX else events.largest_part
         return self._call.memory_of(events.size, largest)
 
     def _pending_bytes_max(self) -> int:
-        """Return the stream's limit. It takes at most half of the memory that is left before any pressure."""
+        """Return the unsent bytes above which this stream counts as slow.
+
+        The limit grows with the number of watches, but one stream must not use up the shared memory. Queued
+        bytes reduce `spare_bytes`, so a stream stops at half of the memory that was spare.
+        """
         spare_bytes = self._shared.short_bytes - self._shared.memory.used
         return max(PENDING_BYTES_MAX, min(len(self._watchers) * PENDING_BYTES_PER_WATCH, spare_bytes))
 
