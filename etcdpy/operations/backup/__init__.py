@@ -1,8 +1,12 @@
 """Continuous backup and point-in-time recovery, in a directory or an object store.
 
-An *archive* has one *timeline* for each history of a cluster. A timeline consists of *bases* (full snapshots)
-and *segments* (runs of committed raft entries). A restore opens the newest base before the requested moment
-and replays the segments after it with the member's own apply code. `docs/formats.md` describes the files.
+A periodic snapshot loses all writes since it was taken, and cannot return to the moment before a mistake. So
+members also upload their committed log every few seconds.
+
+A restore or a recovery gives a cluster a new history, in which the same index means another entry. An
+*archive* therefore has one *timeline* for each history. A timeline consists of *bases* (full snapshots) and
+*segments* (runs of committed raft entries). A restore opens the newest base before the requested moment and
+replays the segments after it with the member's own apply code. `docs/formats.md` describes the files.
 
 Invariants:
 

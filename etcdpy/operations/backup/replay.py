@@ -1,4 +1,9 @@
-"""Rebuilds the state of a cluster at a given moment from a base and the archived entries after it."""
+"""Rebuilds the state of a cluster at a given moment from a base and the archived entries after it.
+
+The archive has a full snapshot, a *base*, only now and then. For any other *moment* (a revision, an index or
+a time), the entries after a base have to be applied again. Entries have no time, so each *segment* of the log
+also has *marks*, which give the time and the revision at some of its indexes.
+"""
 
 from __future__ import annotations
 
@@ -115,6 +120,9 @@ def apply_segment(
 ) -> Mark:
     """Apply entries of a segment. Return the first mark at or after the last applied entry.
 
+    A replay that differs from what the member did would silently restore wrong data. So the resulting
+    revision is checked against the one that the member has recorded in the mark.
+
     Raises:
         DamagedError: an entry cannot be applied, or the resulting revision differs from the recorded one.
     """
@@ -180,7 +188,8 @@ def _choose_without(error: DamagedError, timeline: TimelineCatalog, moment: Mome
         choice = choose_files(timeline, moment)
     except NotRestorableError:
         choice = None
-    # A restore by time must not silently fall back to an earlier moment.
+    # Without the damaged file, a time can resolve to an earlier entry than before. That would silently
+    # restore an earlier moment, so fail instead.
     if choice is None or is_repeated or (failed.mark is not None and choice.last_index != failed.last_index):
         raise NotRestorableError(f"{error}\n{timeline.describe()}") from error
     return choice

@@ -1,4 +1,12 @@
-"""Collects observations of a cluster in a fixed number of steps, each querying all members in parallel."""
+"""Collects observations of a cluster in a fixed number of steps, each querying all members in parallel.
+
+Doctor runs when members may be down, and each of those costs a timeout. In parallel steps, these timeouts do
+not add up with the number of members.
+
+The user names the *given* endpoints. The other members are found through the URLs that they *advertise* in
+the member list. Such a URL may be wrong or unprotected, so it never gets the password, and gets the token
+only after a check.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +50,8 @@ if TYPE_CHECKING:
     from etcdpy.operations.doctor.sources import Access, Source
     from etcdpy.proto import rpc_pb2 as pb
 
-# Delay before members that disagree are examined again. Members retry a failed dial every 100 ms.
+# Members can disagree for a moment in a healthy cluster, for example while one reconnects. So they are
+# examined again after this delay. Members retry a failed dial every 100 ms.
 SETTLE_S: Final = 0.5
 WITHHELD: Final = "its URL is less protected than the given endpoints, so the login was not sent there"
 
@@ -54,7 +63,11 @@ def gather(access: Access, local: Source | None = None) -> Observations:
 
 
 def may_receive_token(url: str, given_urls: Sequence[str]) -> bool:
-    """Return whether an advertised URL protects a token as well as some endpoint that the user gave."""
+    """Return whether an advertised URL protects a token as well as some endpoint that the user gave.
+
+    A token is as good as a login. A user who gave only TLS or local endpoints does not expect it to cross the
+    network in plain text.
+    """
     if url.startswith(("https:", "unixs:")):
         return True
     plain = [given_url for given_url in given_urls if not given_url.startswith(("https:", "unixs:"))]
@@ -69,7 +82,8 @@ class _Examination:
         self._stack = stack
         self._given: list[Visit] = []
         self._own: list[Visit] = []  # given and discovered endpoints of the examined cluster
-        self._found: dict[int, Visit | None] = {}  # by member id
+        self._found: dict[int, Visit | None] = {}
+        """By member id, for each member that was listed so far. None if it advertises no client URL."""
         self._accounts: dict[Visit, Accounts | str] = {}
         self._cluster_id = 0
         self._token = ""
@@ -107,7 +121,8 @@ class _Examination:
         else:
             hashes = hash_all(present)
             hash_problem = ""
-        # These come last, because revisions can be compared only while the applied indexes stand still.
+        # Revisions can be compared only between members at the same applied index. Each test write adds an
+        # entry to the log and so moves those indexes, which is why the writes come last.
         threads.map_at_once(Visit.try_write, present)
         if self._access.hash_timeout_s is not None and not self._access.hashes_only_if_cheap:
             self._accounts = read_accounts(present, self._access.hash_timeout_s)
@@ -174,7 +189,10 @@ class _Examination:
         return Failure(Cause.LOGIN_REQUIRED) if refusals == {TEXT_USER_EMPTY} else None
 
     def _log_in_alone(self, visit: Visit) -> None:
-        """Get a token from an endpoint that refuses the first one, as the other side of a split does."""
+        """Log in separately at an endpoint that has refused the shared token.
+
+        In a split cluster, the token from one side is unknown on the other. Doctor has to examine both.
+        """
         if visit.contact.refusal in (TEXT_INVALID_TOKEN, TEXT_OLD_AUTH_REVISION):
             with suppress(EtcdError):  # the report has the refusal
                 visit.token = _fetch_token(replace(self._access.settings, endpoints=(visit.contact.url,)))
@@ -246,7 +264,10 @@ class _Examination:
         )
 
     def _peer_dialers(self, member: pb.Member) -> list[Dialer]:
-        """Return a dialer for each valid peer URL, unless it is local to another machine."""
+        """Return a dialer for each valid peer URL that can be reached from here.
+
+        A loopback URL of a remote member would lead to this machine instead, so it is left out.
+        """
         is_here = any(is_local(visit.contact.url) for visit in self._given)
         dialers = []
         for url in member.peerURLs:
@@ -289,7 +310,10 @@ def _wrong_url(url: str, detail: str, other_cluster_id: int = 0) -> Visit:
 
 
 def _of_main_cluster(visits: list[Visit]) -> list[Visit]:
-    """Return the visits to the cluster that has the most endpoints. On a tie, the first cluster wins."""
+    """Return the visits to the cluster that has the most endpoints. On a tie, the first cluster wins.
+
+    The given endpoints may belong to different clusters by mistake, and only one cluster is examined.
+    """
     ids = {visit: visit.contact.status.header.cluster_id for visit in visits if visit.contact.status}
     main = max(ids.values(), key=list(ids.values()).count, default=0)
     return [visit for visit in visits if ids.get(visit, main) == main]
@@ -306,7 +330,11 @@ def _list_members(connected: list[Visit]) -> str:
 
 
 def _best_list(visits: list[Visit]) -> tuple[pb.Member, ...]:
-    """Return the member list that most members confirmed, or else the list with the highest applied index."""
+    """Return the member list that most members confirmed, or else the list with the highest applied index.
+
+    A member that lags or is cut off has an outdated list. A list is *confirmed* if its member has completed a
+    linearizable read.
+    """
     contacts = [visit.contact for visit in visits if visit.contact.lists_itself]
     views = [contact.view for contact in contacts if contact.is_confirmed]
 

@@ -1,4 +1,13 @@
-"""The decisions about a member that starts after a recovery. All functions are pure."""
+"""The decisions about a member that starts after a recovery. All functions are pure.
+
+`recover` builds a new cluster on the premise that the old quorum is gone for good. If the old members return
+after all, two clusters serve the same clients. Stopping a running side could stop the one that has the
+clients' writes, so these rules only end a member's start. To *fence* a member is to refuse all its starts
+until the operator acts.
+
+A recovery leaves a `Record` of what it has replaced. Clusters with the same flags have the same cluster id,
+so only a *history*, which adds a unique id, identifies a cluster well enough for a fence.
+"""
 
 from __future__ import annotations
 
@@ -32,8 +41,8 @@ def check_premise(cluster_id: int, record: Record, other: Report) -> Verdict:
         any other recovery of it            REFUSE                          REFUSE
         anything else                       GO_ON                           GO_ON
 
-    A fence advises joining the other cluster. The revision matters, because the replaced data can be that of
-    an empty bootstrap.
+    A fence advises joining the other cluster, so that cluster must be the better one. Its revision matters,
+    because the replaced data can be that of a cluster that has bootstrapped empty by mistake.
     """
     if other.cluster_id == cluster_id:
         return Verdict.GO_ON
@@ -45,7 +54,11 @@ def check_premise(cluster_id: int, record: Record, other: Report) -> Verdict:
 
 
 def find_grown_timeline(record: Record, revisions: Mapping[str, int]) -> str:
-    """Return a timeline that is now beyond all sources, which fences the recovered member, or ""."""
+    """Return a backup timeline with a higher revision than the recovery has read, or "".
+
+    Such a timeline shows that the old cluster has writes which the recovery lacks. That fences the recovered
+    member.
+    """
     return next((name for name, known in record.archived.items() if revisions.get(name, 0) > known), "")
 
 
@@ -65,7 +78,11 @@ def check_old_member(tail: LogTail, peer: Report, *, has_had_leader: bool) -> Ve
 
 
 def replaces(record: Record | None, other: Report) -> bool:
-    """Return whether a member may be an old one. This is enough for a report, but not for a fence."""
+    """Return whether `other` may be a member of a cluster that the recovery has replaced.
+
+    This compares only cluster ids or member ids, which an unrelated cluster can share. That is enough for a
+    report, but not for a fence.
+    """
     if record is None:
         return False
     is_in_snapshot = UNKNOWN_HISTORY in record.histories and other.member_id in record.member_ids
@@ -89,7 +106,9 @@ def is_read(tail: LogTail, logs: Iterable[LogTail]) -> bool:
 def count_unread(tail: LogTail, logs: Iterable[LogTail]) -> int:
     """Return at most how many writes of `tail` are in none of these logs, for a report.
 
-    A member that has lagged for long shares nothing that `is_read` could compare, but is no cause for alarm.
+    A member that has lagged for long shares no write with the end of another log, so `is_read` can prove
+    nothing about it. That is no cause for alarm. Unlike `is_read`, this function therefore assumes that a log
+    of the same history and members has the writes up to its commit index.
     """
     return _writes_after(tail, max((_shared_index(tail, log, log.committed) for log in logs), default=0))
 
@@ -116,8 +135,9 @@ def _shared_index(tail: LogTail, log: LogTail, assumed_index: int = 0) -> int:
     ]
     if shared:
         return max(shared)
-    # A lagging log, or a snapshot, has none of the described writes. But one leader has written all entries
-    # of a term. `--force-new-cluster` is the exception, and it changes the members.
+    # A lagging log, or a snapshot, shares no request id with the other, so compare terms instead. One leader
+    # has written all entries of a term, so two logs that have the term agree up to where it ends in the
+    # shorter one. `--force-new-cluster` breaks that rule, but it also changes the members.
     if not (tail.history.is_same(log.history) and tail.members and tail.members == log.members):
         return 0
     ends = [min(index, log.terms.get(term, 0)) for term, index in tail.terms.items()]

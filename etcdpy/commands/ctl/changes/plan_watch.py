@@ -1,8 +1,12 @@
 """Watches all writes after the baseline and records them in the plan.
 
-A transaction's comparison detects every change to a key, with one exception: a key that was created and then
-deleted looks as if it never existed. Only a watch detects that case. The watch also reveals what an
-interrupted run wrote, and the outcome of a transaction whose response was lost.
+The *plan* lists the keys that a command will change, as they were at one revision, the *baseline*. Other
+clients keep writing, and their writes must not be overwritten. So each transaction compares the revisions of
+its keys with those at the baseline.
+
+That comparison detects every change to a key, with one exception: a key that was created and then deleted
+looks as if it never existed. Only a watch detects that case. The watch also reveals what an interrupted run
+wrote, and the outcome of a transaction whose response was lost.
 """
 
 from __future__ import annotations
@@ -27,10 +31,11 @@ if TYPE_CHECKING:
 
 # Interval between progress requests. We repeat them because the server ignores them while the watch lags.
 PROGRESS_INTERVAL_S: Final = 0.1
-# How long to wait for more events after a progress notification. Before etcd 3.5.13, the notification can
-# overtake events. etcd sends events to a lagging watch every 100 ms.
+# A progress notification should mean that all earlier events have arrived, but before etcd 3.5.13 it can
+# overtake them. So we wait this long for more events. etcd sends events to a lagging watch every 100 ms.
 OVERTAKEN_S: Final = 0.3
-# Minimum wait before a watch counts as stalled. This gives keepalive time to disconnect from a frozen member.
+# A watch on a frozen member is silent until keepalive closes its connection, and then it resumes. To leave
+# time for that, a watch counts as stalled only after at least this long.
 SILENCE_S_MIN: Final = 30.0
 # The limits of `_needs_fragments`.
 SMALL_CHANGE_BYTES: Final = 1024
@@ -39,6 +44,9 @@ LARGE_CHANGES_BYTES_MAX: Final = 64 << 20
 
 class Attempt:
     """An unanswered transaction, and the writes to its keys that the watch has reported.
+
+    If the response to a transaction is lost, the transaction may or may not have been applied. The watch
+    shows which: an applied transaction appears as one revision that has all of its writes.
 
     Attributes:
         first_writes: the revision of the first reported write to each key.
@@ -49,8 +57,10 @@ class Attempt:
         self._mod_revisions = {change.key: change.mod_revision for change in changes}
         self.first_writes: dict[bytes, int] = {}
         self.is_lost = False
-        self._failing_keys: set[bytes] = set()  # their comparisons are false now
+        self._failing_keys: set[bytes] = set()
+        """The keys whose comparisons are false now. While there is one, the transaction cannot succeed."""
         self._matches: Counter[int] = Counter()
+        """By revision, the number of writes that could be this transaction's."""
 
     def record(self, event: Event, *, is_restored: bool) -> None:
         """Record a watch event, ignoring keys that are not in this transaction."""
@@ -61,8 +71,10 @@ class Attempt:
                 self._failing_keys.add(pair.key)
             else:
                 self._failing_keys.discard(pair.key)
-            # If the key was already written after the baseline, our comparison can succeed only if the key
-            # was absent at the baseline and has since been deleted again.
+            # Another client may write the same value, so a matching event need not be ours. Ours requires a
+            # true comparison. For a key that existed at the baseline, only the first write after it
+            # qualifies. For an absent key, any write that creates it does, because the key may have been
+            # deleted again.
             if is_restored and (is_first if mod_revision else pair.version == 1):
                 self._matches[pair.mod_revision] += 1
 
@@ -71,7 +83,10 @@ class Attempt:
         return next(iter(self._mod_revisions))
 
     def may_commit_after(self, revision: int) -> bool:
-        """Return whether this can take effect after `revision`, up to which all writes are recorded."""
+        """Return whether this can take effect after `revision`, up to which all writes are recorded.
+
+        A request that has timed out may still be committed later, unless one of its comparisons is false.
+        """
         return self.is_lost and (not self._failing_keys or max(self._matches, default=0) > revision)
 
     def find_revision(self) -> int:
@@ -105,7 +120,8 @@ class PlanWatch:
             key=selection.start, range_end=selection.end, start_revision=baseline + 1, fragment=fragment
         )
         self._watch = ResumingWatch(history.client, request, renews_token=True, is_limited=False)
-        self._written_revisions: set[int] = set()  # from the first attempt on
+        self._written_revisions: set[int] = set()
+        """The revisions with a deletion or a put without a lease, from the first attempt on."""
         self._progress_revision = 0
         self._last_event_at = 0.0
         self._error: EtcdError | sqlite3.Error | None = None
@@ -151,7 +167,10 @@ class PlanWatch:
                 self.lock.wait_for(lambda: self.revision >= current, PROGRESS_INTERVAL_S)
 
     def has_other_writes(self, own_revisions: Collection[int]) -> bool:
-        """Return whether other clients have written between the first and the last of these revisions."""
+        """Return whether other clients have written between the first and the last of these revisions.
+
+        The command that undoes this run reverts that whole range of revisions, so the user needs a warning.
+        """
         first = min(own_revisions)
         last = max(own_revisions)
         return any(
@@ -187,7 +206,8 @@ class PlanWatch:
             for attempt in self.attempts:
                 attempt.record(event, is_restored=is_restored)
         if response.events:
-            # If this response is a fragment, its last revision may be incomplete.
+            # A fragment can end in the middle of a revision. Its last revision then does not count as
+            # recorded, so subtract 1 (`fragment` is a bool).
             self.revision = response.events[-1].kv.mod_revision - response.fragment
             self._last_event_at = time.monotonic()
         else:
@@ -195,10 +215,11 @@ class PlanWatch:
 
 
 def _needs_fragments(plan: Plan) -> bool:
-    """Return whether to watch with fragments, which save memory.
+    """Return whether to ask the server to split large watch responses into fragments.
 
-    etcd's time for a fragment grows with the square of its events, up to minutes. Another client can delete
-    many small keys at any time, so only a plan with many bytes in large changes accepts that risk.
-    If such a plan also has thousands of small keys, resuming it can need a `--command-timeout` of minutes.
+    Without fragments, a response with many large values takes much memory. But etcd's time for a fragment
+    grows with the square of its events, up to minutes, and another client can delete many small keys at any
+    time. So only a plan with many bytes in large changes accepts that risk. If such a plan also has thousands
+    of small keys, resuming it can need a `--command-timeout` of minutes.
     """
     return sum(size for size in plan.pending_sizes() if size >= SMALL_CHANGE_BYTES) > LARGE_CHANGES_BYTES_MAX

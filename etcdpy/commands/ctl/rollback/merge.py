@@ -1,4 +1,9 @@
-"""The three-way merge of `rollback --revert`, from the keys before some revisions, after them, and now."""
+"""The three-way merge of `rollback --revert`, from the keys before some revisions, after them, and now.
+
+Reverting some revisions must not discard what was written after them. So a key gets its old value back only
+if it still has the value that those revisions left. The merge compares values and not revisions, because an
+earlier undo gives a key a new revision, and would look like another client's write.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +32,8 @@ def merge(
         while upcoming is not None and upcoming.key < key:
             upcoming = next(nows, None)
         now = upcoming if upcoming is not None and upcoming.key == key else None
-        # `add` skips a key if one of the two versions has a lease.
+        # A key with a lease is never written. `add` reports it as leased if one of the two versions that it
+        # gets has a lease, so it must get `now` in that case, even if the key was modified.
         if content(now) == new or (now is not None and now.lease):
             plan.add(key, before, now)
         else:

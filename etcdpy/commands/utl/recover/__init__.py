@@ -1,7 +1,11 @@
 """The command `recover`, which builds a new single-member cluster from the best of several sources.
 
-It takes the best base, applies the newest log that provably continues it, and passes the result to the writer
-in `new_member`. Only a corrupt database that nothing can replace is salvaged.
+After the loss of a quorum, the remaining data directories, snapshots and backup archives each end at another
+point. These are the *sources*. Picking one by hand can silently lose writes that only the others have.
+
+The command takes the best *base*, which is a complete database, and applies the newest log that provably
+continues it. It passes the result to the writer in `new_member`. Only a corrupt database that nothing can
+replace is salvaged.
 
 Invariants:
 

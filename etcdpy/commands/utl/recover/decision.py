@@ -1,10 +1,15 @@
 """Chooses the source of a recovery. All functions are pure.
 
-A source *covers* another if it provably has every write of the other that may have been acknowledged. The
-choice must cover all other logs, directly or through a third one.
+The sources (data directories, backup archives and snapshots) each end at another point, and a wrong choice
+loses writes that clients saw succeed. A source *covers* another if it provably has every write of the other
+that may have been acknowledged. The choice must cover all other logs, directly or through a third one. If no
+source does, the operator has to choose.
 
 A later term alone proves nothing. An entry that a leader has replaced on one member can still be committed by
 the next leader (figure 8 of the Raft paper). Only a committed entry supersedes another.
+
+A *forced* member is one that was started with `--force-new-cluster`. It has removed its peers and committed
+entries without a quorum, so Raft's guarantees do not hold between its log and theirs.
 """
 
 from __future__ import annotations
@@ -72,6 +77,8 @@ class _Pair:
 
     own: Facts
     other: Facts
+    # Whether they provably come from one bootstrap or restore. Clusters with the same flags have the same ids
+    # and first entries, so this needs a shared history id, timeline or request.
     is_related: bool
     shared: int
     difference: int
@@ -121,7 +128,10 @@ def are_related(own: Facts, other: Facts) -> bool:
 
 
 def is_superseded(old: Facts, recovered: Facts, record: Record) -> bool:
-    """Return whether a recovery has kept all that a source has, so that its result is the better source."""
+    """Return whether an earlier recovery has kept all that `old` has, which makes `old` redundant.
+
+    `recovered` is the result of that recovery, and `record` is what it has noted there.
+    """
     kept = [log for log in record.logs if log.is_kept and log.history.cluster_id == old.cluster_id]
     is_known = not old.is_end_unknown and old.revision is not None and old.revision <= record.revision
     return bool(kept) and is_known and is_read(old.tail, kept) and not recovered.damage
@@ -130,8 +140,8 @@ def is_superseded(old: Facts, recovered: Facts, record: Record) -> bool:
 def belong_together(own: Facts, other: Facts) -> bool:
     """Return whether there is evidence that two sources come from one cluster.
 
-    A snapshot has no cluster id and no log. It must list a member of the other source, and be further in
-    the log if it is further in revisions.
+    Logs can be compared entry by entry, but a snapshot has no cluster id and no log. So it needs weaker
+    evidence: the two sources share a member, and the one with the higher revision is not behind in the log.
     """
     if Kind.SNAPSHOT not in (own.kind, other.kind):
         return are_related(own, other)
@@ -200,9 +210,11 @@ def _confirm(best: Facts, sources: Sequence[Facts], base: Facts | None = None, i
 
 
 def _diverges(snapshot: Facts, log: Facts, stored_revision: int) -> bool:
-    """Return whether a directory has reached a snapshot's revision by other writes.
+    """Return whether a directory's log contradicts a snapshot, although its revision may be as high.
 
-    A deposed leader does so with entries that were never committed, and a forced member with its own.
+    Equal revisions do not prove equal writes. A deposed leader can reach the snapshot's revision with entries
+    that were never committed, and a forced member with its own. Choosing that directory would lose the
+    snapshot's writes.
     """
     if log.member_id not in snapshot.members or not snapshot.entries:
         return False
@@ -228,17 +240,22 @@ def _highest(sources: Sequence[Facts]) -> Facts:
 
 
 def _rank(source: Facts) -> tuple[int, int, bool]:
-    # A directory is verified before it is chosen. Damage in an archive may appear only during its restore.
+    # On a tie, prefer a directory. It is checked for damage before it is chosen, whereas damage in an archive
+    # may appear only during its restore.
     return source.last_term, source.last_index, source.kind is Kind.DIRECTORY
 
 
 def _compare(own: Facts, other: Facts) -> _Pair:
     is_related = bool(own.history_id) and own.history_id == other.history_id
-    # A description has too few requests to show this, if the archive lags.
+    # A request that both logs contain normally shows that they are related. But the description of a remote
+    # directory has the contents of only its last entries, which a lagging archive may lack. So it also counts
+    # if the described member has uploaded to the archive's timeline.
     is_related |= any(
         first.archived_in == second.timeline != "" for first, second in ((own, other), (other, own))
     )
-    # After `--force-new-cluster`, both sides use the same terms and indexes for different entries.
+    # In Raft, entries with the same index and term are equal. After `--force-new-cluster`, however, both
+    # sides use the same terms and indexes for different entries. The sign of that is a directory that no
+    # longer lists the other's member.
     trusts_terms = not (_excludes(own, other) or _excludes(other, own))
     shared = 0
     for index in sorted(own.entries.keys() & other.entries.keys()):
@@ -252,7 +269,9 @@ def _compare(own: Facts, other: Facts) -> _Pair:
             shared = index
     following = own.entries.get(other.last_index + 1)
     if trusts_terms and following is not None and following.term == other.last_term:
-        shared = other.last_index  # one leader has written both entries
+        # Even without a common index, our log continues the other if its next entry has the other's last
+        # term. One leader has then written both entries.
+        shared = other.last_index
     return _Pair(own, other, is_related, shared, 0)
 
 
@@ -328,7 +347,8 @@ def _supersedes(pair: _Pair) -> bool:
     index = pair.difference
     if not other.committed <= pair.shared < index <= own.committed:
         return False
-    # `--force-new-cluster` commits without a quorum.
+    # An entry that a quorum has committed proves that the other log's entry was never acknowledged. But
+    # `--force-new-cluster` commits without a quorum, so any sign of it voids the proof.
     return not (
         _excludes(own, other)
         or own.entries[index].term == other.entries[index].term
@@ -356,7 +376,8 @@ def _explain(best: Facts, pairs: Sequence[_Pair]) -> Decision:
     if not pair.difference or not pair.shared:
         reason = f"the logs of {names} do not overlap. {best.name} looks newer, but that cannot be proved"
         return Decision(Code.NO_OVERLAP, reason, recommended=recommended)
-    # A later term does not show that the other writes were never acknowledged.
+    # The log with the later term need not be the better one: the other log's writes may have been
+    # acknowledged. So recommend the other log, but only if choosing it gives up no write.
     gives_up_nothing = len(pairs) == 2 and not (best.writes_after(pair.shared) or other.damage)
     return Decision(
         Code.OTHER_WRITES,

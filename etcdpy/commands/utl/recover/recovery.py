@@ -1,4 +1,13 @@
-"""The steps of `recover`: open the sources, choose one, build the member, and report."""
+"""The steps of `recover`: open the sources, choose one, build the member, and report.
+
+`decision` makes the choice from facts. This module gathers those facts, and keeps the new revision above all
+that clients may have seen. If a revision were used twice, watches and caches would miss changes without an
+error. Clients may have seen revisions that no source has, so the new one is the highest known revision plus a
+large *bump* (`--bump-revision`).
+
+A *description* is a file that stands in for a data directory on another machine. With `--in-place`, the new
+member replaces an old one, whose data is *set aside*. `--go-back` undoes that.
+"""
 
 from __future__ import annotations
 
@@ -74,7 +83,9 @@ class Recovery:
         self._archives: list[ArchiveSource] = []
         self._snapshots: list[SnapshotSource] = []
         self._replaced: Replaced | None = None
+        """The old data that `--in-place` replaces. None without that flag."""
         self._rejected: set[int] = set()
+        """The ids of the clusters that `--go-back` has set aside. Only `--choose` can select their data."""
 
     @contextmanager
     def opened(
@@ -112,7 +123,11 @@ class Recovery:
             self._report.show_other_member(source.member_name or f"{source.facts.member_id:x}")
 
     def show_description(self) -> None:
-        """Describe the only source, if it is a directory. It may be one that cannot be chosen unasked."""
+        """Add the description of the only source to the JSON report, if that source is a directory.
+
+        Another machine can then compare this directory with its own sources. That is useful even if this
+        directory cannot be chosen without `--choose`.
+        """
         if len(self._sources) == len(self._directories) == 1 and self._report.is_json:
             (directory,) = self._directories
             self._verify(directory)
@@ -126,7 +141,8 @@ class Recovery:
         try:
             with ExitStack() as stack:
                 source, decision, loaded = self._load(staging.data_dir, stack)
-                # The changes of a salvage have taken revisions, which can be more than a small bump.
+                # A salvage writes its corrections as new revisions. There can be more of them than a small
+                # `--bump-revision` adds, and the new revision must be above them too.
                 revision = max(self._new_revision(source, loaded.revision), loaded.data.last_record + 1)
                 data = loaded.data if root_hash is None else with_root_password(loaded.data, root_hash)
                 data = self._with_parent_timeline(data, source)
@@ -147,13 +163,15 @@ class Recovery:
         details.seek(0)
         records = [old.member for old in self._old_data() if old.member is not None]
         records += [member for directory in self._directories for member in directory.members]
-        # A member with a new peer URL has probably moved, so its old client URL leads nowhere, or elsewhere.
+        # The report suggests a client URL from the old records of this member. A member with a new peer URL
+        # has probably moved, so its old client URL leads nowhere, or to another server.
         local = cluster.local
         unmoved = [
             old for old in records if old.name == local.name and set(old.peer_urls) == set(local.peer_urls)
         ]
         urls = [url for member in unmoved for url in member.client_urls]
-        # With `--from-wal-dir`, the member's usual flag would lead to its old log.
+        # The report prints the command that starts the new member. With `--from-wal-dir`, the member's usual
+        # `--wal-dir` would lead to its old log, so the command has to name the new one.
         wal_dir = str(self._layout.wal_dir) if options.texts("from-wal-dir") else options.text("wal-dir")
         fenced = removed if scope is not None and scope.replaced else None
         client_url = urls[0] if urls else ""
@@ -188,7 +206,10 @@ class Recovery:
     def _without_own(
         self, descriptions: list[DescriptionSource], names: Sequence[str], stack: ExitStack
     ) -> list[DescriptionSource]:
-        """Return the descriptions of other members. This member's directory takes the place of its own."""
+        """Return the descriptions of other members. If one describes this member, open its directory instead.
+
+        A description has no keys, so only the directory itself can be built from.
+        """
         own = find_own_data(self._layout)
         if not descriptions or own is None or is_bbolt(own.backend):
             return descriptions
@@ -234,7 +255,11 @@ class Recovery:
         return has_auth
 
     def _load(self, scratch_dir: Path, stack: ExitStack) -> tuple[Source, Decision, Loaded]:
-        """Load the best data. Only loading reads all files of an archive, so it can change the choice."""
+        """Choose the best source and load its data.
+
+        Damage in an archive may appear only now, because only loading reads all its files. The damage is then
+        added to the facts, and the choice is made again.
+        """
         while True:
             source, decision = self._choose()
             self._check_unknown_revisions(source.facts)
@@ -259,7 +284,8 @@ class Recovery:
         decision = self._decide()
         verified: set[str] = set()
         while True:
-            # Damage matters only in the sources that are used, and the search for it reads all keys.
+            # The search for damage reads all keys, so verify only the sources that would be used. Damage can
+            # change the choice, so repeat until the chosen sources are verified.
             needs_all = decision.chosen is None or self._options.is_set("dry-run")
             needed = [name for name in self._sources if needs_all or name in (decision.chosen, decision.base)]
             if verified.issuperset(needed):
@@ -279,12 +305,18 @@ class Recovery:
         return chosen, decision
 
     def _with_parent_timeline(self, data: MemberData, chosen: Source) -> MemberData:
-        """Record how much of an archive a directory shares. Its member knew only a lower bound, if any."""
+        """Note in the new data up to which index the chosen directory equals an archive's timeline.
+
+        The new cluster starts its own timeline in the archive, and names the old timeline and this index as
+        its origin. The old member knew only how far it had seen the archive, which may be too low, or knew
+        nothing. The comparison of the two logs gives a better index.
+        """
         for archive in self._archives if chosen in self._directories else ():
             if index := last_shared_request(chosen.facts, archive.facts):
                 notes = dict(data.backup_notes)
                 origin = Origin(archive.facts.timeline, index).encode()
-                # A forced member also shares entries with its timeline's parent, but must name its own.
+                # A forced member has started a timeline of its own, but its log also shares entries with that
+                # timeline's parent. So a timeline that the data names already must stay.
                 if notes.get(ORIGIN_KEY, origin).startswith(archive.facts.timeline.encode()):
                     return replace(data, backup_notes=(notes | {ORIGIN_KEY: origin}).items())
         return data
@@ -336,7 +368,11 @@ class Recovery:
                 snapshot.facts = replace(snapshot.facts, continued_by=names)
 
     def _decide(self) -> Decision:
-        """Choose, but leave it to the operator to return to a cluster that `--go-back` has set aside."""
+        """Choose a source, with an exception for clusters that `--go-back` has set aside.
+
+        Such a cluster can have the newest data, but the operator has already rejected it once. So it is used
+        only if `--choose` names it.
+        """
         decision = self._decide_by_writes()
         requested = self._options.text("choose")
         if decision.chosen is not None:
@@ -373,7 +409,11 @@ class Recovery:
         return decision
 
     def _contenders(self) -> list[Facts]:
-        """Leave out the sources of an earlier recovery whose result is a source too, as in a repetition."""
+        """Return the sources to choose from, without those that an earlier recovery has fully kept.
+
+        If `recover` is repeated, its first result is a source beside the old ones. They have different
+        cluster ids, so `decide` would refuse to choose.
+        """
         results = [(source.facts, source.record) for source in self._members_data if source.record]
         return [old for old in self._facts() if not any(is_superseded(old, *result) for result in results)]
 
@@ -396,7 +436,10 @@ class Recovery:
         raise CommandError(f"cannot decide, so nothing was built: {decision.reason}")
 
     def _find_scope(self, scratch_dir: Path | None) -> Scope | None:
-        """Return the clusters to replace. A drill has none, because its cluster is still in use."""
+        """Return the clusters that the new one replaces, or None without `--in-place`.
+
+        A recovery into another directory may be a drill. Its cluster is still in use, and must not be fenced.
+        """
         if self._replaced is None:
             return None
         scope = Scope(
@@ -415,7 +458,12 @@ class Recovery:
             check_stopped(self._replaced.members.urls)
 
     def _check_successor(self) -> None:
-        """Refuse if a fenced directory proves that a later cluster has served, and nothing shows how far."""
+        """Refuse if the sources predate an earlier recovery whose cluster may have served clients.
+
+        A directory is *fenced* when its member has found that a recovered cluster has replaced its own. That
+        cluster began one bump above the old revisions. If no source has its data, the same bump would use its
+        revisions again.
+        """
         for directory in (*self._members_data, *self._unlisted):
             is_known = self._highest_revision() > directory.facts.revision_max + REVISION_MARGIN // 2
             if not directory.is_fenced or is_known:
@@ -483,8 +531,13 @@ class Recovery:
                 )
 
     def _check_unknown_revisions(self, chosen: Facts) -> None:
-        """Refuse if a restore may have raised the unreadable revision of another cluster's directory."""
-        # A script lists all members, and nobody reads its warnings before they start.
+        """Refuse if a directory that is not chosen may have a far higher revision than any that is known.
+
+        A restore can raise the revision by any amount. If the revision of a restored directory cannot be
+        read, the default bump may not get above it.
+        """
+        # Data that is not a source usually causes only a warning. But `--other-member` comes from a script,
+        # and nobody reads its warnings before the members start. So that data is checked too.
         unlisted = self._unlisted if self._options.texts("other-member") else []
         for source in (*self._members_data, *unlisted):
             other = source.facts
@@ -498,12 +551,15 @@ class Recovery:
                 )
 
     def _new_revision(self, chosen: Source, reached: int) -> int:
-        # Only the replay shows a directory's exact revision, which a snapshot may exceed.
+        """Return the new member's revision. `reached` is the revision of the loaded data."""
+        # Until its log was replayed, a directory's revision was only an upper bound. The exact one may be
+        # below that of a snapshot, so make the decision again.
         chosen.facts = replace(chosen.facts, revision=reached, pending_writes=0)
         self._require_choice(self._decide())
         highest = self._highest_revision()
         if "bump-revision" not in self._options.given:
-            # Data is set aside for a recovered cluster, which may have served, and be lost by now.
+            # Data that was set aside shows that an earlier recovery has begun a cluster one bump above it.
+            # That cluster may have served clients and be lost by now, so stay above its revisions too.
             kept = [source for source in (*self._members_data, *self._unlisted) if not source.in_use]
             highest = max([highest, *(source.facts.revision_max + REVISION_MARGIN for source in kept)])
         revision = highest + self._options.number("bump-revision")
@@ -527,7 +583,7 @@ def errors_of(name: str) -> Iterator[None]:
     """Turn the errors of reading a source into a CommandError that names it."""
     try:
         yield
-    except SettingError as error:  # an invalid URL may contain a password
+    except SettingError as error:  # without `name`, because an invalid URL may contain a password
         raise CommandError(str(error), EXIT_BAD_ARGUMENTS) from error
     except (BackupError, bolt.CorruptFile, CorruptStore) as error:
         raise CommandError(f"{name}: {error}") from error

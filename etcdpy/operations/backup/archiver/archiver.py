@@ -1,5 +1,9 @@
 """Decides when a member uploads segments and base snapshots, and when it prunes.
 
+If only the leader uploaded, the backup would stop whenever the leader alone cannot reach the store. So any
+member can upload. The one that does so at present is the *uploader*. A *round* reads the end of the archive,
+and then uploads what is due.
+
 Members do not coordinate. When a member's oldest change is due, it reads the end of the archive and uploads
 what is still missing. A change is due after one interval on the member that wrote the last segment, and
 slightly later on the other members, starting with the leader. Another member therefore takes over if the
@@ -40,19 +44,23 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.format import BaseManifest, Mark, Period, SegmentHeader, Timeline
     from etcdpy.raft.messages import Entry
 
-# Age of an unarchived change, in upload intervals, at which a member takes over the upload. The three
-# constants apply to a new leader (whose predecessor may have been the uploader), to any other leader, and to
-# the followers in id order.
+# If the uploader fails, another member must take over, but not all of them at once. These are the ages of an
+# unarchived change, in upload intervals, at which a member takes over. The three constants apply to a new
+# leader (whose predecessor may have been the uploader), to any other leader, and to the followers in id
+# order.
 NEW_LEADER_AGE = 0.2
 LEADER_AGE = 1.25
 MEMBER_AGES = (1.35, 1.45, 1.5, 1.55)
+# Upload intervals until a failed round is repeated, or a timeline without a base is listed again.
 RETRY = 0.4
+# Upload intervals between two listings of a timeline that has a base.
 LIST_EVERY = 12
 CLAIM_RETRY_S = 1.0
-# Number of upload intervals that a member waits for its peers before it closes a gap or makes the first base.
+# A peer may have the entries that this member lacks, or may be making the first base. So a member waits this
+# many upload intervals before it closes a gap or makes that base itself.
 PATIENCE = 2
-# A member also takes over when its backlog fills this fraction of the memory limit, because reading entries
-# back from disk is slower.
+# Each member keeps its unarchived entries in memory up to a limit, and reading them back from disk is slower.
+# So a member also takes over when its backlog fills this fraction of that limit.
 TAKEOVER_SHARE = 0.75
 
 
@@ -82,14 +90,19 @@ class Archiver:
         self.survey: Survey | None = None
         self._started_at = member.clock()
         self._advanced_at = self._started_at
+        """When this member found its timeline, or last saw that a peer had extended it."""
         self._retry_at = -math.inf
+        """No round is due before this time. It is infinite once `finish` has completed."""
         self._search_at = -math.inf
         self._list_at = -math.inf
         self._listed_at = -math.inf
         self._uploaded_at = -math.inf
         self._looked_bytes = 0
-        self._lacking: tuple[int, float] | None = None  # (last index before the gap, time first seen)
+        """The backlog's `added_bytes` at the start of the last round."""
+        self._lacking: tuple[int, float] | None = None
+        """The last index before entries that this member cannot upload, and when it first noticed that."""
         self._finishing: tuple[int, Callable[[], None]] | None = None
+        """During `finish`: the index that has to be archived, and the callback."""
 
     @property
     def is_uploader(self) -> bool:
@@ -115,7 +128,8 @@ class Archiver:
     def _tick(self, now: float) -> None:
         self._freshness.tick(now)
         if self._wall_clock.tick():
-            # Propose an entry, so that a new segment records the clock step.
+            # The wall clock was set back, so a restore by time must not trust some timestamps. Only a segment
+            # can record that, and an idle cluster writes none. So propose an entry.
             self._environment.publishing.propose(lambda _: None)
         self.backlog.tick()
         self._maybe_begin()
@@ -143,7 +157,7 @@ class Archiver:
 
     @property
     def lacks_recipient(self) -> bool:
-        """Whether this member has no recipient, although the archive is encrypted."""
+        """Whether the archive is encrypted, but this member has no `--backup-recipient` to encrypt for."""
         if self._environment.archive.recipients:
             return False
         is_declined = "backup-recipient" in self._member.config.declined
@@ -152,7 +166,10 @@ class Archiver:
 
     @property
     def lacks_retention(self) -> bool:
-        """Whether this member uses a remembered retention because `--backup-retention` is not set."""
+        """Whether this member keeps an earlier, longer retention because `--backup-retention` is not set.
+
+        Otherwise a forgotten flag would prune files that the operator wants to keep.
+        """
         return self.backlog.notes.settings.retention_s > self._member.config.backup_retention_s
 
     def finish(self, done: Callable[[], None]) -> None:
@@ -233,8 +250,8 @@ class Archiver:
     def _base_at(self) -> float:
         """Return when this member next lists the archive in order to make a requested base or repair damage.
 
-        All members may detect damage at the same time. The uploader repairs it immediately in `tick`, and
-        each of the other members waits for a different delay.
+        All members may detect a damaged file at the same time, and one new base is enough to replace it. The
+        uploader makes it immediately in `tick`, and each of the other members waits for a different delay.
         """
         if self._upkeep.is_making_base:
             return math.inf
@@ -284,7 +301,8 @@ class Archiver:
     def _maybe_begin(self) -> None:
         """Start archiving once the entry that publishes this member's URLs is applied.
 
-        No other history contains that entry, so it identifies a new timeline.
+        Clusters with the same flags have the same ids and first entries, so those cannot identify a timeline.
+        No other history contains this entry, so it can.
         """
         if self._lifecycle.phase is Phase.WAITING and self._environment.publishing.is_published:
             self._lifecycle.advance("published")
@@ -325,7 +343,9 @@ class Archiver:
         lists = needs_base or clock() >= self._list_at
         survey = await self._look(lists=lists)
         if takes_over and not lists and clock() >= self._upload_at():
-            survey = await self._look(lists=True)  # the uploader may have continued after a gap
+            # The archive seems to lag. But the uploader may have continued after a gap, and only a listing
+            # shows such segments. Check that before taking over.
+            survey = await self._look(lists=True)
         is_late = clock() - self._advanced_at > PATIENCE * self._environment.interval_s
         is_due = clock() >= self._upload_at()
         self._freshness.is_new_leader &= not is_due
@@ -369,7 +389,8 @@ class Archiver:
             lists = True
             self._search_at = now + environment.limits.check_s
         if self.survey is not None and self.survey is not before and self.survey.timeline == found.timeline:
-            found = replace(found, base=self.survey.base)  # this member has made a base meanwhile
+            # This member has made a base while the thread was reading, and `found` may predate it.
+            found = replace(found, base=self.survey.base)
         self._accept(found)
         assert self.survey is not None, "a timeline was accepted"
         if lists:
@@ -399,7 +420,8 @@ class Archiver:
         else:
             end = max(before.end, found.end, key=lambda position: position.index)
             if found.end.index == end.index and found.end.header is not None:
-                end = found.end  # the earlier segment may have been pruned
+                # Two segments can end at one index, and pruning may have deleted the one that we knew.
+                end = found.end
             found = replace(found, end=end)
             if end.index > before.end.index and not is_own_work:
                 self._lifecycle.advance("a peer has uploaded")
@@ -409,6 +431,7 @@ class Archiver:
         base_index = 0 if found.base is None else found.base.index
         notes.inherit_retention(found.retention_s)
         if notes.place and notes.place.is_in(timeline) and base_index < notes.base_index and not is_own_work:
+            # This member has seen a newer base in this timeline before, so that base is gone.
             name = names.manifest_name(timeline.id, notes.base_index)
             self._audit.add(Damage(name, "is missing or damaged", max(found.end.index, notes.base_index)))
         if found.base is not None or not self.is_uploader:
@@ -449,8 +472,8 @@ class Archiver:
         if not await self._timelines.is_own(Survey(before.timeline, end), before):
             self._leave_timeline(before.timeline)
             return
-        # The store may have kept another member's segment instead. That segment has different timestamps even
-        # if it has the same entries.
+        # If another member has created this segment first, `header` is that of its file, and it is now the
+        # uploader. Its entries may be the same as ours, but its timestamps differ, so compare those.
         is_own_work = header.last_index == marks[-1].index and header.marks[-1].time_ns == max(
             mark.time_ns for mark in (*marks, *(before.end.header.marks if before.end.header else ()))
         )
@@ -459,7 +482,11 @@ class Archiver:
             self._audit.add(damage)
 
     def _close_gap(self, survey: Survey, reason: str) -> None:
-        """Start a base to skip over entries that this member lacks, unless a peer uploads them first."""
+        """Start a base to skip over entries that this member lacks, unless a peer uploads them first.
+
+        The archive's next entries may be gone from this member's log, for example after it has received a
+        snapshot. No segment can then continue the archive, but a new base can.
+        """
         member = self._member
         index = survey.end.index
         if self._lacking is None or self._lacking[0] != index:
@@ -492,8 +519,9 @@ def _write_segment(
     previous = survey.end.header
     environment.check_room(environment.limits.segment_bytes)
     accounts_index = None if previous is None else previous.accounts_index
-    # An entry raises the revision by at most one, and logins and account changes do not raise it. So if every
-    # entry raised the revision, there are no logins or account changes to search for.
+    # Logins are left out of the archive, and the header names the last change of accounts. Searching for both
+    # takes time. An entry raises the revision by at most one, and these two kinds do not raise it. So if
+    # every entry raised the revision, there is nothing to search for.
     if marks[-1].revision - survey.end.revision != len(entries):
         accounts_index = last_account_change(entries) or accounts_index
         entries = without_logins(entries)

@@ -1,5 +1,8 @@
 """Turns observations into a report. Each rule is a pure function that yields findings and skipped checks.
 
+The rules make no requests, so each can be tested with made-up observations. A rule that lacks its facts must
+yield `Unchecked`, because silence would read as a passed check.
+
 To add a rule, list it in `RULES`, add its finding code to `doctor/pages.py`, and add a row to the manual.
 """
 
