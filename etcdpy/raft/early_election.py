@@ -1,5 +1,8 @@
 """Early elections: replace a leader whose process has exited, without waiting for the election timeout.
 
+Followers normally detect a dead leader only by an election timeout of silence, and no write succeeds
+meanwhile. If the leader's port refuses connections, the caller of this package knows much sooner.
+
 When the caller reports that the leader is gone, the followers take turns, in ID order, to send a pre-vote
 with the context `CAMPAIGN_EARLY`. They remain followers meanwhile, so a false report is harmless. A member
 votes before its election timeout only if the request has that context and the member's own caller has also
@@ -23,7 +26,8 @@ from .messages import CAMPAIGN_EARLY, CAMPAIGN_TRANSFER, Message, MessageType, R
 if TYPE_CHECKING:
     from .core import Core
 
-# Ticks that a member waits before sending its own early pre-vote, after granting one to another candidate.
+# A member that has granted an early pre-vote would compete with that candidate if it sent its own. So it
+# waits for this many ticks first.
 YIELD_TICKS: Final = 2
 
 
@@ -45,7 +49,9 @@ class EarlyElection:
         self.guard_ticks = 0
         self.postponed_transfer: Message | None = None
         self.turn = 0
+        """Ticks since the report. It selects one follower at a time, so that the vote is not split."""
         self.yield_ticks = 0
+        """Ticks for which this member still skips its turns (see `YIELD_TICKS`)."""
 
     def leader_found(self) -> None:
         """Withdraw the report that the leader is gone."""
@@ -87,7 +93,11 @@ def take_turn(core: Core) -> bool:
 
 
 def overrides_lease(core: Core, request: Message) -> bool:
-    """Return whether a vote request may bypass the leader lease because the leader is gone."""
+    """Return whether a vote request may bypass the leader lease because the leader is gone.
+
+    The *leader lease* makes a member ignore vote requests for an election timeout after the leader's last
+    message. It would block every early election.
+    """
     return request.context == CAMPAIGN_EARLY and core.early.is_leader_gone
 
 
@@ -95,10 +105,12 @@ def ignores(core: Core, request: Message) -> bool:
     """Return whether a vote request must be ignored because of an early election."""
     early = core.early
     if request.context != CAMPAIGN_EARLY:
-        # A failed early election leaves members without a leader. Regular candidates must still wait for the
-        # election timeout.
+        # A member without a leader normally votes at once, and a failed early election leaves members without
+        # one. But the old leader may still renew leases, and only the winner of an early election allows for
+        # that. So a regular candidate must still wait for the election timeout.
         return early.guard_ticks > 0 and request.context != CAMPAIGN_TRANSFER
-    # If two members with equal logs send early pre-votes at the same time, the lower ID wins.
+    # Two members with equal logs may send early pre-votes at the same time. If each granted the other's, they
+    # could split the vote. So the lower ID wins.
     return (
         early.is_polling
         and request.type is MessageType.PRE_VOTE

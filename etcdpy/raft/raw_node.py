@@ -1,5 +1,8 @@
 """`RawNode`, the interface of the raft package. Input is method calls; output is one `Ready` at a time.
 
+The package does no I/O and reads no clock, so that tests can reproduce every sequence of events. A `Ready`
+lists the I/O that the caller has to do instead.
+
 The caller calls `ready()`, saves, sends and applies the result, and then calls `advance(ready)`. In between
 it may call `step`, `propose` and `tick`, so messages do not wait for the disk. Their effects appear in the
 next `Ready`.
@@ -100,7 +103,10 @@ class RawNode:
         log.applied = max(min(applied, log.committed), snapshot.index)
         log.applying = log.applied
         self._outstanding: Ready | None = None
+        """The `Ready` that the caller is processing. There is at most one, from `ready` until `advance`."""
         self._outstanding_votes: list[Message] = []
+        """This member's votes for itself in that `Ready`. They count only once they are saved."""
+        # The soft and hard state as last returned in a `Ready`. The next one has them only if they differ.
         self._soft_state = SoftState(self._core.leader, self._core.role)
         self._hard_state = HardState(hard_state.term, hard_state.vote, hard_state.commit)
 
@@ -160,7 +166,11 @@ class RawNode:
         return core.tracker.conf_state()
 
     def adopt_configuration(self, conf_state: ConfState) -> None:
-        """Switch to the configuration of a later committed entry, as a restart with that state would."""
+        """Switch to the configuration of a later committed entry, as a restart with that state would.
+
+        A repair installs a peer's database without changing the log. That database may already contain
+        configuration changes that this member has not applied.
+        """
         core = self._core
         changes = [ConfChange(ConfChangeType.ADD_NODE, id_) for id_ in conf_state.voters]
         changes += [ConfChange(ConfChangeType.ADD_LEARNER_NODE, id_) for id_ in conf_state.learners]
@@ -178,7 +188,12 @@ class RawNode:
         self._core.step(Message(MessageType.READ_INDEX, entries=[Entry(0, 0, EntryType.NORMAL, context)]))
 
     def read_index_alone(self) -> int:
-        """Return the read index if this leader is the only voter. If this returns 0, use `read_index`."""
+        """Return the read index if this leader is the only voter. If this returns 0, use `read_index`.
+
+        A leader normally asks a quorum whether it still leads, but an only voter cannot have been replaced.
+        It must still have committed an entry in its own term, because its commit index may be outdated until
+        then.
+        """
         core = self._core
         log = self._core.log
         if core.role is not Role.LEADER or not core.tracker.is_only_voter(core.id):
@@ -194,7 +209,11 @@ class RawNode:
         self._core.step(Message(MessageType.FORGET_LEADER))
 
     def forget_silent_leader(self) -> None:
-        """Forget a leader that has sent nothing for an election timeout. A voter campaigns instead."""
+        """Forget a leader that has sent nothing for an election timeout.
+
+        A voter forgets its leader when it campaigns. A learner never campaigns, so it would report the old
+        leader for as long as it is cut off.
+        """
         if self._core.election_elapsed >= self._core.config.election_ticks:
             self.forget_leader()
 
@@ -383,7 +402,10 @@ class RawNode:
 
     @property
     def is_leader_without_transfer(self) -> bool:
-        """Whether this member is the leader, and has sent no TIMEOUT_NOW in this term."""
+        """Whether this member is the leader, and has sent no TIMEOUT_NOW in this term.
+
+        TIMEOUT_NOW tells the target of a transfer to campaign at once, so it may take over at any time.
+        """
         return self._core.role is Role.LEADER and not self._core.has_sent_timeout_now
 
     @property

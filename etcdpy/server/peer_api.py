@@ -68,9 +68,11 @@ class PeerApi:
         self.member_id = member.member_id
         self.cluster_id = member.cluster_id
         self.history_id = member.history_id
-        # By member: True while a database is being sent for its repair, and False after that has failed.
+        # A member with a damaged database asks repeatedly for a copy of ours. By its id: True while the copy
+        # is being sent, and False from a failed transfer until its next request.
         self._is_repairing: dict[int, bool] = {}
-        # The peer URLs of the members whose records have none (see `repair.stand_in`).
+        # A member that cannot open its database may know only the ids of its peers (see `repair.stand_in`).
+        # These are the peer URLs that such peers have sent with their requests.
         self.reported_urls: dict[int, tuple[str, ...]] = {}
 
     # Raft.
@@ -124,7 +126,7 @@ class PeerApi:
         return (
             message.to == self.member_id
             and not self.is_removed(message.from_)
-            and not self.member.state.damage.is_stalled  # closing the old file would wait for its flush
+            and not self.member.state.damage.is_stalled  # replacing the file would wait for its hung flush
             and (message.context != REPAIR_CONTEXT or repair.wants_database_of(message.from_))
         )
 
@@ -156,7 +158,9 @@ class PeerApi:
         if self.health(index) is not Health.HEALTHY or member_id not in self.member.state.membership:
             return False
         self._is_repairing[member_id] = True
-        # No leader has this term, so Raft would ignore the message if a downgraded member passed it on.
+        # The database travels as a Raft snapshot message, but Raft must not install it. A receiver that was
+        # downgraded meanwhile does not know `REPAIR_CONTEXT`, and would pass it to Raft. With a term that no
+        # leader has, Raft ignores it.
         kind = MessageType.SNAP
         term = BOOTSTRAP_TERM
         send(RaftMessage(kind, to=member_id, from_=self.member_id, term=term, context=REPAIR_CONTEXT))
@@ -183,7 +187,11 @@ class PeerApi:
             self.member.on_failure(PermanentlyRemoved())
 
     def stop_beside_restore(self, peer_urls: str) -> None:
-        """Stop this empty founder, because a peer has reported an origin. Raft gets no further input."""
+        """Stop this member, which has bootstrapped empty, because a peer was restored from a backup.
+
+        The restore has probably missed this member. A majority of such members would serve an empty cluster,
+        so Raft gets no further input.
+        """
         config = self.member.config
         peer = f"its peer at {peer_urls}" if peer_urls else "a peer"
         error = BootstrapError(missed_restore(config.data_dir, config.wal_dir, peer))
@@ -203,8 +211,9 @@ class PeerApi:
         """Return the body of GET /etcdpy/founding."""
         member = self.member
         node = member.node
-        # A member restored from a backup has the same term and index as a founding member, but it has a
-        # snapshot.
+        # A joining member asks whether this cluster has been used yet. A member restored from a backup has
+        # the same term and last index as an unused founder. Only its snapshot, which moves `first_index`,
+        # tells them apart.
         is_unused = (
             node.term == BOOTSTRAP_TERM
             and node.first_index == 1
@@ -251,10 +260,11 @@ class PeerApi:
     # Requests that only the leader handles.
 
     def renew_lease(self, data: bytes, done: Respond) -> None:
-        """Handle POST /leases. Call `done(status, body)`.
+        """Handle POST /leases, a renewal that another member has forwarded. Call `done(status, body)`.
 
-        The renewal is never forwarded a second time; the sender retries instead. Otherwise a newly elected
-        leader would keep forwarding the renewal to itself.
+        A newly elected leader cannot renew leases until it has applied its first entry. If it forwarded the
+        renewal to the leader, it would keep sending it to itself. So a renewal is never forwarded a second
+        time, and the sender retries instead.
         """
         try:
             request = pb.LeaseKeepAliveRequest.FromString(data)

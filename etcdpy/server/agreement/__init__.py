@@ -1,7 +1,9 @@
 """Members compare their keys with each other, so that one that has gone wrong is noticed and not copied.
 
 A member cannot see all of its own faults: after a stale page, bad memory or a bug it writes wrong records
-with right checksums. Nothing of a comparison goes into the Raft log.
+with right checksums. Only a comparison with its peers finds those. A member that a majority contradicts is
+*outvoted*, and *steps aside*: it refuses its clients, so that they use another member. Nothing of a
+comparison goes into the Raft log.
 
     trail          the revision and a running digest after each applied entry; compared every second or two
     sum_scans      a digest of all stored checksums, for what was applied before a start or a snapshot

@@ -88,8 +88,11 @@ class Applier:
         self._auth = auth
         self._index = 0
         self._needs_response = True
+        # Whether the current request fits the quota. If not, it is still applied, because sizes differ
+        # between members. Only its result becomes an error.
         self._fits = True
         self._write: SteppedWrite | None = None
+        """The request that is partly applied. It is set exactly while `is_busy` is true."""
         self.is_busy = False
         self.kind_name = ""
         self.rows = 0
@@ -162,7 +165,8 @@ class Applier:
             self._needs_response = needs_response
             response = kind.apply(request)
         except CorruptStore as damage:  # not named `error`: in compiled code, a variable has only one type
-            # This is fatal: if this member rejected the request, it would miss a write that its peers apply.
+            # Only this member has the damage, so its peers apply the request. If it rejected the request, its
+            # data would differ from theirs. So raise an error that stops it from applying entries.
             raise damaged(self._store.backend.path, str(damage)) from damage
         except (ServerError, MvccError, LeaseError, AuthError) as error:
             return self._finish(kind, None, error)
@@ -231,7 +235,8 @@ class Applier:
         return response
 
     def _delete_range(self, request: DecodedDelete) -> Response | None:
-        # Only the general path can look up an empty key, which no correct member proposes.
+        # No correct member proposes an empty key, but any committed entry has to be applied. Only the general
+        # path can look such a key up.
         if request.range_end or request.prev_kv or not request.key:
             self._begin_steps().delete_range(request, needs_response=self._needs_response)
             return None
@@ -270,7 +275,8 @@ class Applier:
 
     def _compaction(self, request: pb.CompactionRequest) -> Message:
         self._store.compact(request.revision)
-        # etcd reads a key at this point. Count one range so that the metric matches etcd's.
+        # etcd reads a key during a compaction, and counts that as a range. Count one too, so that the metric
+        # matches etcd's.
         self._store.metrics.ranges += 1
         return pb.CompactionResponse()
 

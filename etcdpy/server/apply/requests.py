@@ -1,8 +1,9 @@
 """Encodes and decodes `InternalRaftRequest`, the data of a normal log entry.
 
-A request arrives serialized in canonical form (`rpc.grpc.request_decoding`) and becomes one field of the
-internal request, so it only needs to be wrapped. Fields are written in ascending order, as in etcd: a request
-with a field number below 100 comes before the header (field 100), and any other comes after it.
+Every write passes through here, so decoding a request only to encode it again would be costly. A request
+arrives serialized in canonical form (`rpc.grpc.request_decoding`) and becomes one field of the internal
+request, so it only needs to be wrapped. Fields are written in ascending order, as in etcd: a request with a
+field number below 100 comes before the header (field 100), and any other comes after it.
 
 Every member, including the proposer, applies what `decode_entry` returns for the entry's bytes, so all
 members apply the same request. Entries from etcd and from earlier releases may use any valid encoding.
@@ -87,6 +88,8 @@ def decode_entry(data: bytes) -> tuple[str, Any, AuthInfo] | None:
     try:
         return kind, decode_body(kind, body), info
     except DecodeError:
+        # etcd accepts requests that the protobuf library rejects, such as strings that are not UTF-8. Once
+        # one is committed, every member has to apply it.
         return kind, convert_request(kind, decode_lenient(REQUEST_TYPES[kind], body)), info
 
 

@@ -1,5 +1,8 @@
 """Applies writes that may change many keys (range deletes, Txns, lease revocations) in steps.
 
+One entry can delete a million keys. Applying it at once would block heartbeats and lease renewals, but
+readers must not see half of it either.
+
 A request that writes more rows than fit in one step is *staged* (`Store.begin_staging`). Its states and
 transitions:
 
@@ -46,8 +49,8 @@ if TYPE_CHECKING:
 # one. Long steps would also delay forwarded lease renewals: a renewal needs several event loop iterations on
 # two members, and each iteration runs one step while those members apply the entry.
 STAGED_ROWS_MAX: Final = 256
-# Fewer rows than this never pause for the disk. Compactions wait while an entry is paused, so a backlog of
-# small transactions would starve them.
+# A step also ends once it has waited for the disk, but not before this many rows. Compactions wait while an
+# entry is paused, so they would starve if each entry in a backlog of small transactions paused.
 SLOW_ROWS_MIN: Final = 12
 # A deleted key counts as this many rows if its value is returned, because that may be read from the disk.
 PREVIOUS_VALUE_ROWS: Final = 8
@@ -89,7 +92,9 @@ class SteppedWrite:
         self._txn: WriteTxn = store.begin()
         self._steps: _WriteSteps[Response] | None = None
         self._may_pause = True
+        """False once an unstaged write begins. Readers would see its partial writes during a pause."""
         self._is_staged = False
+        """Whether the store has a staged view. That view is active only inside `resume`."""
         self.needs_flush = False
         self.rows = 0
 
@@ -134,7 +139,8 @@ class SteppedWrite:
             self._publish()
             response = cast("Response", end.value)
         except CorruptStore as error:
-            # Rejecting the request would publish its partial writes, so make the member exit without a flush.
+            # The request may be partly written, and rejecting it would publish that part. So raise an error
+            # after which the member flushes nothing more.
             raise damaged(self._store.backend.path, str(error)) from error
         except (ServerError, MvccError, LeaseError):
             self._publish()

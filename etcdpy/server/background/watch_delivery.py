@@ -1,4 +1,7 @@
-"""Runs the watch hub: sends each batch of events when it is due (`state.mvcc.watch_pauses`), and times it."""
+"""Runs the watch hub: sends each batch of events when it is due (`state.mvcc.watch_pauses`), and times it.
+
+The hub has no clock, timer or scheduler of its own, so this module supplies them.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,8 @@ class WatchDelivery:
         self._times = times
         self._timer = timer
         self._ticked_at = -inf
-        self._timers_at: list[float] = []  # when the running timers fire, the earliest last
+        # When the running timers fire, the earliest last. A new one is set only if it fires before them all.
+        self._timers_at: list[float] = []
         self._measured_responses = 0
         self._measured_events = 0
         hub.on_unsynced = scheduler.job("watches", self._catch_up, lambda: hub.slow_watchers).wake
@@ -45,8 +49,12 @@ class WatchDelivery:
 
     def tick(self, now: float, tick_s: float) -> None:
         """Send the progress responses that are due. Call this every `tick_s` seconds."""
-        self.deliver()  # an entry that fails leaves the events of the earlier ones behind
-        # The tick after a late one comes sooner. It counts in full, or a response would wait for another.
+        # Events are normally delivered after each batch of entries. If an entry fails, that is skipped, and
+        # the events of the earlier entries are still waiting.
+        self.deliver()
+        # The tick after a late one comes sooner than `tick_s`. By the real time, a progress interval could
+        # then end just after that tick, and its response would wait for one more. So each tick counts in
+        # full.
         self._ticked_at = max(now, self._ticked_at + tick_s)
         started = self._clock()
         ended = self._hub.tick(self._ticked_at)
@@ -73,5 +81,6 @@ class WatchDelivery:
 
     def _on_timer(self, due_at: float) -> None:
         self._timers_at.remove(due_at)
-        # A timer can fire a little early, because the event loop rounds to milliseconds.
+        # A timer can fire a little early, because the event loop rounds to milliseconds. By the clock, the
+        # batch would then not be due yet.
         self._flush(max(self._clock(), due_at))

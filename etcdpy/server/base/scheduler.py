@@ -31,8 +31,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 SLICE_S: Final = 0.003
-# The free iterations end after this many iterations or this fraction of a slice, whichever comes first.
-# Otherwise a flood of requests could starve the long-running work.
+# Free iterations run no long work, so a flood of requests could starve it. They therefore end after this many
+# iterations or this fraction of a slice, whichever comes first.
 FREE_ITERATIONS_MAX: Final = 6
 FREE_SHARE: Final = 1 / 3
 # Database rows (including tombstones) or in-memory items per step. Writing this many keys takes 5 to 10 ms,
@@ -146,8 +146,11 @@ class Scheduler:
         self._long_calls = Work(LONG_CALLS)
         self.kinds = [self._calls, self._long_calls]
         self._turns: deque[Work] = deque()
+        """The kinds that have queued steps, each once. The first one has the running or the next slice."""
         self._is_scheduled = False
-        self._spent_s = 0.0  # time spent in `run` since the last slice
+        # The time spent in `run` since the last slice. Steps that run at once must not block the event loop
+        # for longer than a slice either.
+        self._spent_s = 0.0
         self._free_iterations = 0
         self._free_until = 0.0
         self._longest_name = ""

@@ -1,7 +1,8 @@
 """A cluster member: its Raft node, its replicated state, and the requests that are waiting for Raft.
 
-Requests arrive through `propose` and `confirm_read`, which queue them and wake the Raft loop
-(`server.loop.raft_loop`). The loop passes them to Raft and applies the committed entries.
+Requests that arrive together should share one log write and one sync, so they do not go to Raft directly.
+`propose` and `confirm_read` queue them and wake the Raft loop (`server.loop.raft_loop`). The loop passes them
+to Raft and applies the committed entries.
 
 A member holds no references to the Raft loop, the background tasks or the peers.
 """
@@ -52,7 +53,8 @@ if TYPE_CHECKING:
     from etcdpy.server.core.linearizable_reads import ReadDone
     from etcdpy.server.core.state import State
 
-# Memory limit for proposals that Raft has not accepted yet. Above it, new proposals are rejected.
+# Proposals pile up while there is no leader, or while the member is behind. Above this many bytes that Raft
+# has not accepted yet, new proposals are rejected.
 WAITING_BYTES_MAX: Final = 128 << 20
 
 
@@ -93,7 +95,8 @@ class Member:
     """One member of a cluster. `server.runtime` and `embed` connect it to the disk, network and clock.
 
     Attributes:
-        applied_index: index of the last applied entry; `applied_term` is its term.
+        applied_index: index of the last entry that is completely applied. It never decreases, and never
+            exceeds the commit index. `applied_term` is its term.
         is_learner: whether this member is a non-voting learner.
         is_read_replica: whether it is a learner that serves all requests (`--learner-serves-clients`).
         is_short_of_disk: whether each new write must be checked against the free disk space.
@@ -176,9 +179,11 @@ class Member:
     def is_confirmed_leader(self) -> bool:
         """Whether this member is the leader and any successor will honor a lease renewal confirmed now.
 
-        This is false during a leadership transfer, because the target may take over at any time. A new leader
-        extends all leases to cover this member's renewals, but a Go member cancels the extension of a lease
-        when it renews that lease itself.
+        A renewal is not in the log, so a successor does not know of it. It extends all leases instead, which
+        covers the renewals up to an election timeout after this leader's last contact with a quorum.
+
+        This is false during a leadership transfer. The target may take over at any time, and a Go member
+        cancels the extension of a lease when it renews that lease itself.
         """
         return self.node.is_leader_without_transfer and self.quorum_contact.is_recent()
 
@@ -213,8 +218,8 @@ class Member:
         if self.is_stopped:
             done(Result(error=Stopped()))
             return
-        # Revocations may bypass the limit, because unrevoked leases and their keys use memory and add to the
-        # load.
+        # Under overload, leases that cannot be revoked would keep their keys and add to the load. So
+        # revocations may bypass the limit.
         if (
             self.inbox.request_bytes > WAITING_BYTES_MAX
             and not as_leader
@@ -224,13 +229,15 @@ class Member:
             return
         encoded = wrap_request(kind, data, self.request_ids.next_encoded(), info.username, info.revision)
         if len(encoded) > self.config.max_request_bytes:
-            self.metrics.requests.observe(kind, 0.0)  # etcd counts it as a success
+            self.metrics.requests.observe(kind, 0.0)  # etcd's metrics count this rejection as a success
             done(Result(error=RequestTooLarge()))
             return
         self.inbox.pending.add(PendingProposal(encoded, done, self.clock()))
         if as_leader:
             self.inbox.decisions.append((self.led_term, encoded))
         elif kind == "authenticate" and self.state.membership.may_include_3_5:
+            # etcd up to 3.5.2 derives another token from a login's entry than later releases do. With three
+            # entries, all members accept the same token (see `repeated_logins`).
             for copy in repeat_login(encoded):
                 self.inbox.add_request(copy)
         else:
@@ -266,8 +273,9 @@ class Member:
     def propose_as_leader(self, kind: str, message: Message, done: Done = ignore_result) -> None:
         """Propose a request that only the leader may make, such as revoking an expired lease.
 
-        The proposal is tied to the current term. If this member is not the leader of that term when the
-        proposal reaches Raft, it fails with `LeaderChanged`. It is never forwarded to another leader.
+        A former leader's decision may be outdated: its successor may have renewed that lease. So the proposal
+        is tied to the current term, and is never forwarded. If this member is not the leader of that term
+        when the proposal reaches Raft, it fails with `LeaderChanged`.
         """
         data = message.SerializeToString()
         self.propose(kind, data, done, self.state.auth.root, as_leader=True)
@@ -358,7 +366,9 @@ class Member:
         self._is_alone = self.node.is_alone
         self.is_learner = self.member_id in self.node.conf_state.learners
         self.is_read_replica = self.is_learner and self.config.learner_serves_clients
-        # A wrong index entry halts the member in the middle of an entry, which only a peer can repair.
+        # A damaged index entry could give a Txn's compare the wrong result. Finding it while the Txn is
+        # applied halts the member, and only a peer can repair that. So only a member with peers checks then.
+        # A single member checks before it proposes.
         self.state.store.checks_compares = len(self.state.membership) > 1
 
     # Failures and shutdown.
@@ -412,7 +422,9 @@ class Member:
         if is_alone:
             damage.maybe_move(Cause.NO_HEALTHY_PEER)
         elif not finding.is_record:
-            self.halt()  # reads do not notice this damage, so an entry could have a different result here
+            # A damaged record fails its checksum when it is read. Other damage, as in the index, goes
+            # unnoticed, so applying an entry could give another result here than on the peers.
+            self.halt()
 
     def halt(self) -> None:
         """Stop applying entries and flushing, until the damaged database is replaced. Raft continues."""

@@ -1,5 +1,9 @@
 """Uses the clock to decide whether a leader may confirm a lease renewal without contacting a quorum.
 
+Renewals are not in the log, and only the leader knows a lease's deadline. A leader that was replaced without
+noticing could confirm a renewal while its successor lets the lease expire. Asking a quorum for each renewal
+would prevent that, but costs a round trip.
+
 If a quorum has acknowledged a heartbeat sent at time T, any successor is elected after T. A successor,
 including a Go member, extends each lease by at least one election timeout beyond its TTL. That covers every
 renewal that this leader confirms before T plus one election timeout, provided that all members use the same
@@ -29,6 +33,7 @@ class QuorumContact:
         # expired.
         self._marks: deque[tuple[int, float]] = deque(maxlen=2 * election_ticks)
         self._recent_until = 0.0
+        """One election timeout after the newest mark whose round is known to be confirmed."""
 
     def mark(self) -> None:
         """Record the current time for the next heartbeat round. A leader calls this before each tick."""

@@ -35,10 +35,12 @@ if TYPE_CHECKING:
     Job = Callable[[], None]
     Done = Callable[[Exception | None], None]
 
-# On a busy disk, writing megabytes can block for tens of milliseconds even without a sync.
+# On a busy disk, writing megabytes can block for tens of milliseconds even without a sync. So the event loop
+# itself writes only appends up to this size.
 INLINE_BYTES_MAX: Final = 512 << 10
-# A write changes the file's timestamp, so it blocks once ext4's journal has run into a stalled disk. The
-# event loop therefore writes only if the previous job began, and ended, within this time.
+# Even a write to the page cache can block: it changes the file's timestamp, which waits if ext4's journal has
+# run into a stalled disk. A sync that has just succeeded shows that the disk works. The event loop therefore
+# writes only if the previous job began, and ended, within this time.
 RECENT_S: Final = 0.05
 
 
@@ -60,7 +62,10 @@ class LogWrite:
     """A job that appends entries and hard state to the log.
 
     It can run in one step (`__call__`), or in two with an asynchronous sync between them (`begin`, `end`).
-    An unchanged hard state is repeated, because only that record shows recovery where an append ends.
+
+    After a crash, damage in the last append is a harmless torn write, but damage in an earlier one loses
+    acknowledged entries. Only a hard state record shows where an append ends. So each append has one, even if
+    the state is unchanged.
     """
 
     __slots__ = ("_entries", "_log", "_state")
@@ -121,6 +126,7 @@ class RaftStorage:
         self._files = files
         self._snapshots_max = snapshots_max
         self._unsaved: HardState | None = None
+        """A hard state that differs from the saved one only in its commit index. The next job saves it."""
 
     @property
     def segment_room(self) -> tuple[int, int]:
@@ -147,7 +153,8 @@ class RaftStorage:
 
         def append() -> None:
             self._log.forget_entries()
-            # The WAL reader ignores the snapshot until this hard state marks it as committed.
+            # After a crash, the WAL reader ignores a snapshot that is beyond the saved commit index. So the
+            # snapshot takes effect only with this hard state.
             self._log.append(entries, encoded, sync=True)
 
         return self._snapshot_job(snapshot, append)
@@ -244,9 +251,12 @@ class LogWriter:
         # The job that the kernel is syncing, its callback, and the start time of the sync.
         self._syncing: tuple[LogWrite, Done, float] | None = None
         self._after_sync: list[tuple[Job, Done]] = []
+        """Jobs that were submitted during the kernel's sync. The thread gets them only after it has ended."""
+        # The jobs whose `done` has not been called. The event loop may write to the log only while this is 0.
         self._unfinished = 0
         self._jobs: queue.SimpleQueue[tuple[Job, Done] | None] = queue.SimpleQueue()
         self._failure: Exception | None = None
+        """The first failure of a job. It is never cleared, and no job runs after it."""
         self._thread = threading.Thread(target=self._run, name="etcdpy-wal", daemon=True)
         self._thread.start()
 

@@ -42,10 +42,12 @@ if TYPE_CHECKING:
 # How long a member keeps running after applying its own removal. This lets it respond to the client that
 # removed it, and lets its peers learn that the removal is committed.
 REMOVED_STOP_DELAY_S: Final = 1.0
-# Request kinds for which building the response can cost much more than performing the writes.
+# For these kinds, building the response can cost much more than the writes. Only the member whose client is
+# waiting builds it.
 _READING_KINDS: Final = frozenset({"txn", "delete_range"})
 _ACCOUNT_KINDS: Final = ACCOUNT_KINDS  # compiled code looks up an imported name at each use
-# Each 4 KiB of entry data counts as one extra row in the step budget.
+# A large entry takes longer to apply, even if it changes only one row. So each 4 KiB of entry data counts as
+# one extra row in the step budget.
 _ROW_BYTES_SHIFT: Final = 12
 _NAME: Final = "entries"
 
@@ -58,7 +60,7 @@ class CommittedEntries:
         on_step: called after entries were applied outside a Raft loop turn.
 
     Attributes:
-        waiting: the queued entries.
+        waiting: the queued entries, without a gap. The first has the index after `Member.applied_index`.
         rows_left: the remaining row budget. It is reset at each Raft loop turn and each scheduler step.
         queued_bytes: the size of the entries added during the running flush, or since the member has stopped
             applying them. The Raft loop resets it.
@@ -84,7 +86,9 @@ class CommittedEntries:
         self._budget = StepBudget()  # of the current step
         self.queued_bytes = 0
         self.awaits_flush = False
-        self._may_derive_history_id = True  # cached, so that later batches skip a lookup in uncompiled code
+        # A copy of `history_id.is_deriving`, which stays false once it is false. It saves each later batch a
+        # slow lookup in uncompiled code.
+        self._may_derive_history_id = True
         # The backend already contains the entries up to this index. Replaying them after a restart only
         # advances the applied index.
         self._covered_index = member.state.backend.consistent_index
@@ -125,12 +129,13 @@ class CommittedEntries:
         if self._member.is_stopped:  # a fetch may end after the database was closed
             return False
         lessor = self._member.state.lessor
-        if lessor.is_loading:  # after a snapshot
+        if lessor.is_loading:  # a snapshot's leases are loaded in steps, and entries may need them
             lessor.load_some()
             return True
         if self._member.node.has_unsaved_snapshot:
-            # The snapshot includes these entries, and Raft already uses its configuration. Raft delivers no
-            # more committed entries until the snapshot is saved.
+            # A received snapshot is being saved. It includes the waiting entries, and Raft already uses its
+            # configuration, so they must not be applied. Raft delivers no more committed entries until the
+            # snapshot is saved.
             return False
         self.rows_left = self._member.scheduler.rows_max
         has_more = self._apply_some()
@@ -149,7 +154,9 @@ class CommittedEntries:
         if not damage.is_healthy and not damage.applies_entries:
             return False
         ready_index = UNLIMITED
-        # A fetch may read more than its entries, and LMDB can crash on a damaged page.
+        # A fetch reads the entries' pages in a thread, so that applying does not wait for the disk. It may
+        # read more than the entries need, and LMDB can crash on a damaged page. So there are no fetches once
+        # damage is known.
         if member.state.backend.is_cold and waiting and not damage.is_found:
             backend = member.state.backend
             hub = member.state.hub
@@ -173,7 +180,7 @@ class CommittedEntries:
         except Exception as error:
             if not member.report_damage(error):
                 raise
-            member.halt()  # the entry stays first in the queue
+            member.halt()  # the entry stays first in the queue, to be applied after the repair
             return False
         finally:  # also runs if an entry fails, because the backend contains the earlier ones
             self.rows_left = budget.rows_left
@@ -187,10 +194,14 @@ class CommittedEntries:
         return bool(waiting) and not self.awaits_flush
 
     def _skip_to_configuration(self) -> None:
-        """Let a halted member campaign, which Raft forbids while a configuration change is unapplied.
+        """Apply the waiting configuration changes of a halted member, and skip the entries before them.
 
-        The member may have the only complete log. Skipping the other entries is safe, because a halted
-        state is never flushed or served, and only a database that contains them can replace it.
+        A member with a damaged database halts: it applies no entries until a peer repairs it. Raft forbids a
+        campaign while a configuration change is unapplied. If this member has the only complete log, no other
+        can win, and the cluster would have no leader.
+
+        Skipping the other entries is safe, because a halted state is never flushed or served, and only a
+        database that contains them can replace it.
         """
         member = self._member
         changes = [entry for entry in self.waiting if entry.type]
@@ -231,7 +242,8 @@ class CommittedEntries:
         elif entry.data:
             return self._apply_request(entry)
         elif member.is_leader and entry.term == member.raft_term and not member.state.lessor.is_primary:
-            # This is the first entry of this leader's term. From now on, this member manages lease expiry.
+            # A new leader's first entry is empty. Once that is applied, so are all grants and revocations of
+            # earlier terms. From now on, this member manages lease expiry.
             member.state.lessor.promote(member.clock(), member.lease_extension_s)
         return True
 
@@ -302,7 +314,9 @@ class CommittedEntries:
                 lambda: None if proposal is None else proposal.done(result)
             )
         elif proposal is None:
-            if isinstance(result.response, LargeTxnResponse):  # the proposal timed out between steps
+            if isinstance(result.response, LargeTxnResponse):
+                # The proposal has timed out between two steps. Nothing will read the response, so release
+                # what it holds.
                 result.response.close()
         elif kind == "compaction" and request.physical and error is None:
             self._background.compactions.when_finished(

@@ -1,5 +1,8 @@
 """Fails proposals that have timed out, and fails proposals early if they were lost in a leader change.
 
+A leader change can lose a proposal without any error. Its client would then wait for the whole request
+timeout, although the loss can be proved much sooner.
+
 A proposal that Raft accepted in an earlier term is either in the log before the new leader's first entry, or
 not in the log at all. If it is still pending after this member has applied that first entry, it is lost.
 There is one exception: a former leader that is still running forwards late proposals, for example after a
@@ -38,12 +41,16 @@ class LostProposals:
         self._member = member
         self._connections = connections
         self._pending = member.inbox.pending
+        # The terms in which Raft accepted this member's proposals, oldest first, until `check` settles them.
         self.terms = member.inbox.terms
         self._lost: deque[bytes] = deque()
         self._job = member.scheduler.job(_NAME, self._fail_some, self._lost.__len__)
 
     def received(self, message: Message) -> None:
-        """Record a message from a peer. Call this only while `terms` is not empty."""
+        """Record the time of a message from the newest term's leader. The grace period counts from it.
+
+        Call this only while `terms` is not empty.
+        """
         term = self.terms[-1]
         if message.from_ == term.leader and message.term == term.number:
             term.heard_at = self._member.clock()

@@ -1,9 +1,10 @@
 """Drives Raft: passes it requests, messages and ticks, then saves, sends and applies its output.
 
-Raft returns its output as one `Ready` at a time. While the new entries of a `Ready` are being saved, its
-committed entries are applied, and new requests accumulate for the next `Ready`. A leader sends its messages
-before the save finishes (Raft thesis, section 10.2.1). A follower sends them afterwards, because they
-acknowledge that the entries are on its disk.
+Raft does no I/O itself, and returns its output as one `Ready` at a time. A save takes much longer than the
+rest, so other work overlaps with it. While the new entries of a `Ready` are being saved, its committed
+entries are applied, and new requests accumulate for the next `Ready`. A leader sends its messages before the
+save finishes (Raft thesis, section 10.2.1). A follower sends them afterwards, because they acknowledge that
+the entries are on its disk.
 """
 
 from __future__ import annotations
@@ -39,19 +40,23 @@ if TYPE_CHECKING:
     from etcdpy.server.loop.ticker import Ticker
     from etcdpy.server.repair.stalls import RecentStalls
 
-# Backpressure: new proposals wait while more than this many committed entries are unapplied.
+# Raft can commit entries faster than the member applies them, and they wait in memory. So new proposals wait
+# while more than this many committed entries are unapplied.
 UNAPPLIED_ENTRIES_MAX: Final = 5000
-# If a follower has more unapplied entries than this, it drops incoming appends to limit the size of its log.
+# The leader needs only a quorum, so it does not wait for a slow follower. A follower with more unapplied
+# entries than this drops incoming appends to limit the size of its log.
 UNAPPLIED_ENTRIES_OF_FOLLOWER_MAX: Final = scale_to_memory(20_000, 100_000)
 # A heartbeat is late when this many intervals have passed since the previous heartbeat.
 LATE_HEARTBEATS: Final = 2
-# New writes are held back while more than this many operations are queued behind the running flush.
+# Applied writes stay in memory until a flush stores them, and only one flush runs at a time. New writes are
+# held back while more than this many operations are queued behind the running flush.
 OVERLOAD_OPERATIONS: Final = scale_to_memory(40_000, 400_000)
 # The same limit for bytes. Entries stay in memory until a flush allows a Raft snapshot, and a restart loads
 # them again, so both would grow for as long as a flush stalls.
 OVERLOAD_BYTES: Final = scale_to_memory(2 << 20, 24 << 20)
-# A follower drops incoming appends at this higher limit, because the leader has to send them again. A leader
-# that has stalled or halted holds back forwarded writes there, until another member leads.
+# A follower can limit its memory only by dropping appends, which the leader has to send again. So it does
+# that only at this higher limit. Above it, a leader that has stalled or halted also holds back forwarded
+# writes, until another member leads.
 OVERLOAD_BYTES_OF_FOLLOWER: Final = scale_to_memory(3 << 20, 128 << 20)
 # Work that blocks the event loop for longer than this is logged.
 BLOCKED_S: Final = 0.1
@@ -107,7 +112,9 @@ class RaftLoop:
         self._election_ticks = member.config.election_ticks
         self._reported_index = member.applied_index  # last index reported to Raft and the background tasks
         self._saving: Ready | None = None
+        """The `Ready` that the disk is saving. While it is set, no other `Ready` is taken from Raft."""
         self._saving_since = 0.0
+        # A follower's messages from that `Ready`. They claim that it is on disk, so they wait for the save.
         self._held_messages: Sequence[Message] = ()
         self.on_turn_end: Callable[[], None] = lambda: None
         member.wakeup.listen(partial(call_soon, self._run_turn))
@@ -141,11 +148,14 @@ class RaftLoop:
             and kind is MessageType.HEARTBEAT
             and message.from_ == node.leader
         ):
-            return  # each read causes a heartbeat, whose responses would pile up while the save hangs
+            # This member's save has hung for an election timeout, and it sends nothing until the save ends.
+            # Each linearizable read causes a heartbeat, so the responses would pile up in memory.
+            return
         else:
             node.step(message)
             if kind is MessageType.HEARTBEAT_RESP or kind is MessageType.APP_RESP:
-                # Most responses that come after the quorum's leave nothing to do.
+                # The leader acts as soon as a quorum has responded. The responses of the other followers
+                # usually change nothing, and need not cost a turn.
                 if not node.has_ready() and not node.lagging_followers:
                     return
             elif kind is MessageType.HEARTBEAT and message.from_ == self._leader:
@@ -184,16 +194,21 @@ class RaftLoop:
         else:
             node.tick()
         member.inbox.pending.expire(now, self._lost.timeout_error)
-        # After a sleep the CPU's caches are cold, so even a call that does nothing is worth avoiding.
+        # An idle process sleeps between ticks and wakes with cold CPU caches. Even a call that does nothing
+        # is then costly, so the conditions are checked here.
         if self._lost.terms:
             self._lost.check()
         if self._forwarded.held:
-            self._forwarded.release()  # a slow save has no turns, and slowed proposals would expire
+            # Held proposals are normally released in a turn, but there are no turns during a slow save. They
+            # would expire meanwhile.
+            self._forwarded.release()
         member.reads.expire(now)
         if (context := member.reads.retry(now)) is not None:
             node.read_index(context)
         member.check_transfers(now)
-        if member.is_read_replica:  # or it would look healthy, and keep its watchers, while it is cut off
+        # A learner never campaigns, so it would keep its leader while it is cut off. A read replica would
+        # then look healthy, and its watchers would not move to another member.
+        if member.is_read_replica:
             member.node.forget_silent_leader()
         self._background.tick(now)
         is_watched = self._flush.state is not _FlushState.NORMAL
@@ -209,10 +224,13 @@ class RaftLoop:
         """
         member = self._member
         member.skipped_ticks += 1
-        self._request_read_index(member.reads.next_round(now))  # only a round can time out
+        # Reads time out only once they are in a round, and rounds normally begin in a turn. There are no
+        # turns during the save, so the reads would wait without a limit.
+        self._request_read_index(member.reads.next_round(now))
         if not member.is_leader:
-            # A change of leader is reported by the next `Ready`. Keep-alives would wait for it until their
-            # leases had expired, although they can be forwarded now.
+            # A new leader is normally reported by the next `Ready`, which cannot come during the save.
+            # Keep-alives would wait for it until their leases had expired, although they can be forwarded
+            # now.
             member.state.lessor.demote()
             member.reads.end_leader_checks()
             self._peers.calls.leader_changed(member.leader_id)
@@ -232,7 +250,8 @@ class RaftLoop:
         """Check the running flush, and decide whether forwarded writes must wait for another leader."""
         flush = self._flush
         flush.check()
-        # The longer deadline of a large flush must not raise the limit on memory.
+        # A large flush gets more time before it counts as stalled, and forwarded writes would fill the memory
+        # meanwhile. So this uses `is_stuck`, which ignores the extra time.
         self._forwarded.is_blocked = flush.is_queue_full and self._member.is_leader and flush.is_stuck
 
     def _count_late_heartbeats(self, now: float) -> None:
@@ -328,7 +347,8 @@ class RaftLoop:
         """Complete a `Ready` that has been saved."""
         member = self._member
         if ready.snapshot is not None:
-            # The state may only be replaced after the snapshot is recorded in the WAL.
+            # If the database were replaced before the WAL records the snapshot, a crash could leave it ahead
+            # of the log. So a snapshot is applied only here, after the save.
             self.apply(ready)
         member.node.advance(ready, member.applied_index)
         if member.applied_index > self._reported_index:
@@ -407,7 +427,9 @@ class RaftLoop:
                 self._request_read_index(member.reads.retry(now, at_once=True))
             self._leader = soft_state.leader
         if member.is_leader:
-            member.quorum_contact.mark()  # a read may start a heartbeat round before the first tick
+            # `QuorumContact` needs a time from before each heartbeat round. Ticks record those, but a read
+            # may start a round before this leader's first tick.
+            member.quorum_contact.mark()
         else:
             member.state.lessor.demote()
         if soft_state.leader:
@@ -416,7 +438,11 @@ class RaftLoop:
 
 
 class _FlushState(Enum):
-    """The result of the last check. Each state but `NORMAL` needs a later check, which ends it."""
+    """The result of the last check of the flush.
+
+    A tick skips the check on an idle member. It never skips it in a state other than `NORMAL`, because only a
+    check ends such a state.
+    """
 
     NORMAL = auto()
     WATCHED = auto()  # a flush has lasted from one check to the next, or the member is not healthy
@@ -424,7 +450,12 @@ class _FlushState(Enum):
 
 
 class _FlushMonitor:
-    """Follows the backend's running flush: what queues up behind it, and how long it holds back writes."""
+    """Follows the backend's running flush: what queues up behind it, and how long it holds back writes.
+
+    A *flush* writes the applied entries to the database file, in a thread. Entries that are applied meanwhile
+    stay in memory, so a slow flush must slow down the writers. A flush that holds them back for too long has
+    *stalled*, and a leader then tries to hand over to a member with a better disk.
+    """
 
     def __init__(
         self, member: Member, committed: CommittedEntries, stalls: RecentStalls, tick_s: float
@@ -436,8 +467,9 @@ class _FlushMonitor:
         self._election_ticks = member.config.election_ticks
         self.state = _FlushState.NORMAL
         self._flushed_batches = 0  # the backend's count at the last check
-        self._counted_flush = -1  # that count when `queued_bytes` last restarted for a flush
-        self._held_ticks = 0  # for how long the running flush has held back writes
+        # The backend's count of flushes when `count_queued_bytes` last began to count for a new one.
+        self._counted_flush = -1
+        self._held_ticks = 0  # the ticks for which the running flush has held back writes
         self._extra_ticks = 0  # by how much the size of that flush extends its deadline
         self._flush_bytes = 0  # an estimate: the size of the entries that had queued up before it began
 
@@ -454,7 +486,9 @@ class _FlushMonitor:
     def count_queued_bytes(self) -> int:
         """Return the size of the entries that wait for the running flush, or for the member to resume.
 
-        Large values can fill a small member's memory between two ticks, so each batch checks this.
+        Large values can fill a small member's memory between two ticks, so each batch checks this. The first
+        call during a new flush also resets `committed.queued_bytes`, because that flush writes the entries
+        that were counted so far.
         """
         state = self._member.state
         backend = state.backend
@@ -473,8 +507,8 @@ class _FlushMonitor:
         state = self._member.state
         committed = self._committed
         backend = state.backend
-        # Skip backpressure on a full volume: the NOSPACE alarm blocks writes, and the proposal that raises
-        # the alarm must get through.
+        # On a full volume the flush cannot finish. Holding back writes would also hold back the proposal that
+        # raises the NOSPACE alarm. So skip backpressure there, and let that alarm block the writes.
         has_room = backend.lack_of_room is None
         is_same_flush = has_room and backend.is_flushing and backend.flushed_batches == self._flushed_batches
         committed.queued_bytes = self.count_queued_bytes()
@@ -500,8 +534,9 @@ class _FlushMonitor:
         if not self._held_ticks:
             extra_s = extra_flush_s(member.state.backend.frozen_operations, self._flush_bytes)
             self._extra_ticks = int(extra_s / self._tick_s)
-        # While the log stalls too, only the other members can tell whether their disks are better. If they
-        # are, they elect a new leader, so that time does not count towards a hand-over.
+        # A stalled flush makes a leader hand over, which helps only if another member's disk is better. If
+        # the log stalls too, this member is silent, and peers with working disks elect a new leader anyway.
+        # If they do not, their disks have stalled as well. So that time is not counted.
         if member.skipped_ticks <= self._election_ticks // 2:
             self._held_ticks += 1
 

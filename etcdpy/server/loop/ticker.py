@@ -45,6 +45,7 @@ class Ticker:
         self._due_at = 0.0  # when the next tick is due
         self._expected_at = 0.0  # when it should run: at `_due_at`, or with the next heartbeat
         self._fires_at = 0.0
+        """When `_timer` fires. While ticks are deferred, that is a grace period after `_expected_at`."""
         self.is_deferring = False
         self.riders: list[PeriodicActions] = []
 
@@ -65,7 +66,9 @@ class Ticker:
         """Let the next tick wait for the next heartbeat. Call this when the leader's heartbeat arrives."""
         now = self._clock()
         if self.is_deferring and self._fires_at >= now + self._interval_s:
-            return  # each linearizable read causes a heartbeat, and must not cost a new timer too
+            # The timer is late enough already. Each linearizable read causes a heartbeat, and setting a new
+            # timer for each would be costly.
+            return
         if self._timer is not None and now < self._due_at:
             self.is_deferring = True
             self._expected_at = now + self._interval_s
@@ -88,7 +91,8 @@ class Ticker:
     def _on_timer(self) -> None:
         self._timer = None
         self.is_deferring = False
-        # A timer can fire a little early, because the event loop rounds to milliseconds.
+        # A timer can fire a little early, because the event loop rounds to milliseconds. By the clock, the
+        # tick would then not be due yet.
         if self._run_due(max(self._clock(), self._fires_at)):
             self._expected_at = self._due_at
             self._set_timer(self._due_at, self._clock())
@@ -102,9 +106,9 @@ class Ticker:
                 self.is_deferring = False
                 return False
             self._expected_at = max(self._expected_at, now)  # count each delay once
-            # Missed ticks are not replayed after a process pause, because they would depose the leader. The
-            # next tick may revoke leases, so wait at least half an interval. That leaves time to read the
-            # messages that arrived during the pause.
+            # After a pause of the process, many ticks are overdue, and the messages of that time are still
+            # unread. Replaying the ticks would depose the leader, so they are dropped. Even the next tick
+            # could revoke leases whose renewals are unread, so it waits at least half an interval.
             ended_at = self._clock()
             if ended_at > self._fires_at + half_s:
                 self._due_at = max(self._due_at, ended_at + half_s)

@@ -1,5 +1,8 @@
 """Finds damage in the member's database, and replaces the database with that of a healthy member.
 
+A disk can damage a member's database while its peers still have the same data intact. Without a repair, an
+operator would have to remove the member and add it again.
+
     repair            the task that gathers the facts for the next three modules, and acts on their decisions
     source_decisions  pure: may a database be requested, and from which peer?
     file_decisions    pure: may this database be installed, or this file deleted?

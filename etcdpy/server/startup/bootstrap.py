@@ -1,5 +1,9 @@
 """Opens or creates a member's data directory, and recovers its state and Raft node from it.
 
+After a crash, the database, the Raft snapshots and the WAL can each end at another index. The database stores
+the index of its last applied entry, the *consistent index*, and the member continues from there. Data that
+does not fit together is refused, because starting on it could silently lose writes.
+
 A new member first writes a WAL with one committed configuration change for each initial member. It then
 starts like a restarted member: open the backend, choose the Raft snapshot, read the WAL, create the Raft
 node.
@@ -74,7 +78,8 @@ PRIVATE_MODE = 0o700
 
 # The staging directory in which `etcdpyutl` builds the contents of a data directory.
 STAGING_NAME = "etcdpyutl.tmp"
-# The subdirectories in which the manual prepares new data, because a data directory may be a mount point.
+# A data directory may be a mount point, which cannot be renamed. So the manual prepares new data in one of
+# these subdirectories, and then moves it up.
 PREPARED_NAMES = ("recovered", "restored", "salvaged")
 # What `recover.yaml` and the chart's Jobs add to a data directory's name until the new member is in place.
 MOVING_PATTERN = ".moving-*"
@@ -173,7 +178,10 @@ def lock_data_directory(where: Layout) -> int:
 
 
 def check_is_usable(where: Layout) -> None:
-    """Raise DataDirectoryError if the directory belongs to a v2 proxy or holds an unfinished restore."""
+    """Raise DataDirectoryError if the directory belongs to a v2 proxy or holds an unfinished restore.
+
+    After an interrupted restore or recovery, the directory looks empty. The member would start without data.
+    """
     if (where.data_dir / "member").is_dir() and (where.data_dir / "proxy").is_dir():
         raise DataDirectoryError("invalid datadir; both member and proxy directories exist")
     if reason := unfinished_recovery(where):
@@ -257,7 +265,8 @@ def bootstrap(config: Config, log: Logger, cluster: Cluster | None, platform: Pl
         wal.WalError: the WAL is damaged.
         BackendError: the database cannot be read.
     """
-    # Open files stay locked, so a program that embeds the member could not start it again after an error.
+    # Open files stay locked. If an error left them open, a program that embeds the member could not start it
+    # again in the same process. So they are closed unless everything succeeds.
     with ExitStack() as opened:
         parts = _open_parts(config, log, cluster, platform, opened)
         opened.pop_all()
@@ -301,8 +310,9 @@ def _open_parts(
         wal_log.close()
         snapshot, wal_log, recovered = _open_log(config, log, files, limits, snapshot_files)
         opened.callback(wal_log.close)
-    # Force pre-vote for a `--join` member that is still in the bootstrap term. Campaigning on its own would
-    # raise its term, and the other founding members would mistake that for an existing cluster.
+    # Members that start with `--join` take a term above the bootstrap term as the sign of an existing
+    # cluster. A campaign without pre-vote would raise this member's term, and mislead the other founders. So
+    # pre-vote is forced while it is still in the bootstrap term.
     is_unused = recovered.hard_state is not None and recovered.hard_state.term == BOOTSTRAP_TERM
     raft_config = RaftConfig(
         id=identity.member_id,
@@ -360,7 +370,7 @@ def _stand_in_state(
     The member runs with it until a peer has sent its database.
     If no peer can repair this member, raise `error` with advice.
     """
-    is_alone: bool | None = True  # a member that is forced has the last copy
+    is_alone: bool | None = True  # --force-new-cluster removes all peers, so none can repair it
     if not config.force_new_cluster:
         backend = platform.databases.open_stand_in()
         membership = fill_stand_in(backend, snapshot, recovered, config.max_learners)
@@ -409,11 +419,17 @@ def _open_history_id(
     recovered: wal.Recovered,
     backend: Backend,
 ) -> HistoryId:
-    """Load the history ID and the origin. The ID is derived later if provably no request has been applied."""
+    """Load the history ID and the origin, and decide whether the ID can still be derived.
+
+    Clusters with the same flags have the same cluster ID. The *history ID* tells them apart, and is a digest
+    of the first request in the log. So it can be derived only if provably no request has been applied yet.
+    The *origin* is a digest of restored data, and serves until there is a history ID.
+    """
     index = 0 if snapshot is None else snapshot.metadata.index
     term = 0 if snapshot is None else snapshot.metadata.term
     history_id = HistoryId(files, where.wal_dir, log, index)
-    # The bootstrap term has no leader, so a snapshot in that term can only come from a restore.
+    # The log can show the first request only if it begins at the bootstrap or at a restore. The bootstrap
+    # term has no leader, so a snapshot in that term is a restore's. A later one may hide that request.
     if term > BOOTSTRAP_TERM:
         return history_id
 
@@ -486,7 +502,8 @@ def _open_backend_at(databases: Databases, snapshot_index: int, identity: Identi
         backend = databases.open()
     if backend.consistent_index < snapshot_index:
         index = backend.consistent_index
-        # Beside the old log, a recovered database looks outdated. A repair must not replace it.
+        # A recovered database has a low index, so beside the WAL from before the recovery it looks outdated.
+        # A repair would then replace the recovered data. So report the mismatch of the IDs first.
         with suppress(BackendCorrupt):
             if _origin_of(backend):
                 _check_identity(identity, backend, where)
@@ -520,6 +537,8 @@ def build_state(
     else:
         hub = replaced.hub
         if store.revision < replaced.store.revision or replaced.damage.is_disputed:
+            # The old state was ahead of its replacement or differed from a peer's, so watchers may have
+            # received wrong events.
             hub.end_all(Outvoted())
         hub.restore(store)
     lessor = Lessor(
@@ -596,7 +615,8 @@ def _create_wal(
     The WAL and its entries are created atomically. Otherwise a crash in between would leave a member with a
     cluster ID but no member list. That list may have come from DNS or a discovery service.
     """
-    # These files are left over if only the segments of an old WAL were deleted.
+    # These files describe the history of an earlier WAL, and must not be taken for this one's. They are left
+    # over if only its segments were deleted.
     for name in (HISTORY_ID_NAME, ORIGIN_NAME, FORCED_NAME, FENCED_NAME, RECORD_NAME):
         wal.remove_file(files, where.wal_dir / name)
     metadata = Metadata(NodeID=cluster.local.id, ClusterID=cluster.id).SerializeToString()
@@ -664,8 +684,9 @@ def _open_log(
 def restored_snapshot(recovered: wal.Recovered) -> WireSnapshot | None:
     """Rebuild a restore's snapshot from a log that was read from its beginning. None if it has no restore.
 
-    The entries before that snapshot only add the members. They must not pass for the whole log, or this
-    member and those that it sends them to would lack the restored data.
+    A restored member's log begins with entries that only add the members, and a snapshot stands for the data.
+    If the snapshot's file is lost, those entries look like the whole history. This member, and those that it
+    sends them to, would then lack the restored data.
     """
     record = recovered.next_snapshot
     state = recovered.hard_state
