@@ -1,7 +1,9 @@
 """The multi-version store: every change to every key since the last compaction, by revision.
 
-The KEY bucket holds the records of all changes in revision order. INDEX and LINKS locate a key's records in
-it. The current revision is that of the last record, so opening a store does not scan its records.
+Watches and reads at old revisions need past values, so a write adds a record and overwrites none. The KEY
+bucket holds the records of all changes in revision order. INDEX maps a key to its *index entry*, which names
+its newest record, and LINKS leads to the older ones. The current revision is that of the last record, so
+opening a store does not scan its records.
 
 Everything here runs on the thread that applies Raft entries, and is deterministic: the same entries produce
 the same bytes.
@@ -55,11 +57,13 @@ class Store:
     """Keys, values and their history in one backend.
 
     Attributes:
-        revision: the current revision. Only `WriteTxn.end` changes it.
-        digest: the sum of a checksum of each revision's records, since the store was opened.
+        revision: the current revision. Only `WriteTxn.end` changes it, and only by adding 1.
+        digest: the sum of a checksum of each revision's records, since the store was opened. Members compare
+            how it grows, to notice one that applies an entry differently (`server.agreement`).
         checks_compares: whether a write transaction compares an index entry with its record before using its
             numbers. Otherwise the caller must do that before it proposes the write (`has_bad_entry`).
-        compact_revision: the oldest readable revision, or -1 if nothing was compacted.
+        compact_revision: the oldest readable revision, or -1 if nothing was compacted. It only grows, and
+            never exceeds `revision`.
         rows_max: the maximum number of rows that one step of a long operation may visit.
         range_cache: cached Range responses. A write invalidates those whose range contains its key.
     """
@@ -91,7 +95,9 @@ class Store:
         self.page_counts = PageCounts()
         self.range_cache = RangeCache()
         self.open_txn: WriteTxn | None = None
+        """The transaction of the active view. `begin` may replace it only if it has written nothing."""
         self._hidden_txn: WriteTxn | None = None
+        """The staged transaction, while the public view is active (see `begin_staging`)."""
 
     # Reads.
 
@@ -101,7 +107,10 @@ class Store:
         return checked_meta(self.backend, key, self.backend.get(_INDEX, key))
 
     def has_bad_entry(self, key: bytes) -> bool:
-        """Return whether the index entry of a live key contradicts its record."""
+        """Return whether the index entry of a live key contradicts its record.
+
+        Records have checksums, but index entries do not. So a read does not notice a damaged entry by itself.
+        """
         entry = self.backend.get(_INDEX, key)
         return entry is not None and len(entry) != TOMBSTONE_BYTES and not is_true(self.backend, key, entry)
 
@@ -186,7 +195,8 @@ class Store:
     def check_values(self, key: bytes, range_end: bytes) -> Iterator[int]:
         """Read the current values of a range, so that damage raises. Yield the cost of each key in rows."""
         for row_key, paged in self.index_rows(key, range_end):
-            # Since the page was read, a write and a compaction may have removed the record of its entry.
+            # The caller pauses between keys. Meanwhile a write and a compaction may have removed the record
+            # that the paged entry names, which would look like damage. So read the entry again.
             entry = self.backend.get(_INDEX, row_key) if range_end else paged
             kv = b""
             if entry is not None and len(entry) != TOMBSTONE_BYTES:
@@ -317,7 +327,8 @@ class Store:
             raise FutureRevision(f"revision {revision} is ahead of {self.revision}")
         self.compactor.schedule(revision)
         self.compact_revision = revision
-        self._values.evict()  # otherwise values that were read once would stay until the cache is full
+        # Cached values that are never read again would otherwise stay until the cache is full.
+        self._values.evict()
 
     def hash_kv(self, revision: int = 0) -> HashKV:
         """Compute HashKV synchronously. If a recent compaction was at `revision`, return its hash."""
@@ -331,7 +342,8 @@ class Store:
         """
         if revision > 0:
             self.check_revision(revision)
-        # A running compaction removes only records that the hash omits. The hold blocks later compactions.
+        # The hash is computed in steps, so a compaction could remove records under it. A running compaction
+        # removes only records that the hash omits, and the hold blocks later ones.
         compacted = self.compact_revision
         return HashKVJob(
             self.backend, revision or self.revision, compacted, self.compactor.hold(compacted), self.rows_max

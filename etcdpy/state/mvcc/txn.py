@@ -30,10 +30,12 @@ if TYPE_CHECKING:
     from etcdpy.state.mvcc.store import Store
 
 _INDEX: Final = Bucket.INDEX.value
-# The digest of a transaction depends on the order of its records, and has 32 bits.
+# Members compare digests of their writes to notice one that has gone wrong (`Store.digest`). Multiplying by
+# this factor makes a transaction's digest depend on the order of its records. It has 32 bits.
 _DIGEST_FACTOR: Final = 1_000_003
 _DIGEST_MASK: Final = 0xFFFFFFFF
-# Maximum number of deleted keys that one span in `WriteTxn.key_spans` summarizes.
+# One span for all deleted keys could cover many keys that did not change, and their watchers would have to
+# catch up for nothing. So a span in `WriteTxn.key_spans` summarizes at most this many.
 _SPAN_EVENTS: Final = 256
 
 
@@ -60,11 +62,12 @@ class WriteTxn:
     def __init__(self, store: "Store") -> None:
         self._store = store
         self._backend = store.backend
-        self._main = store.revision + 1
+        self._main = store.revision + 1  # the revision that all writes of this transaction get
         self._events: list[Event] = []
-        self._spans: list[tuple[bytes, bytes]] | None = None
-        self._changes = 0
-        self._digest = self._main & _DIGEST_MASK  # the record of a deletion does not contain its revision
+        self._spans: list[tuple[bytes, bytes]] | None = None  # cover the keys of the dropped events
+        self._changes = 0  # the number of writes, which is also the next sub-revision
+        # The digest starts from the revision, because the record of a deletion does not contain it.
+        self._digest = self._main & _DIGEST_MASK
         self._metrics = store.metrics
         self._operations = 0
         self.read_error: Exception | None = None
@@ -93,7 +96,11 @@ class WriteTxn:
         return self._changes > len(self._events)
 
     def drop_events(self, events_max: int) -> None:
-        """Discard the buffered events if there are more than `events_max`. They remain in the store."""
+        """Discard the buffered events if there are more than `events_max`. They remain in the store.
+
+        The events of a million deleted keys would take too much memory. Only their `key_spans` are kept,
+        which tell the watch hub whose watchers must read the events from the store.
+        """
         if self._changes > events_max:
             self._spans = self.key_spans()
             self._events = []
@@ -132,8 +139,12 @@ class WriteTxn:
         return self._store.open_range(request)
 
     def fail_response(self, error: Exception) -> None:
-        """Record that a read for the response has failed with one of `READ_ERRORS`, and allow more reads."""
-        error.__traceback__ = None  # it refers to this transaction
+        """Record that a read for the response has failed with one of `READ_ERRORS`, and allow more reads.
+
+        Only the member whose client is waiting builds a response. The others apply the write in any case, so
+        a failed read must not stop it here.
+        """
+        error.__traceback__ = None  # the traceback refers to this transaction, which would form a cycle
         self.read_error = self._backend.explain(error)
 
     def put(self, key: bytes, value: bytes, lease: int = 0) -> None:

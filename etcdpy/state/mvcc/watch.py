@@ -1,13 +1,15 @@
 """The watch hub, which delivers events to watchers and tracks the revision that each has reached.
 
 `watcher.TRANSITIONS` defines a watcher's states and transitions, and `WatchHub._move` performs them.
-`catch_up` reads events for many unsynced watchers at once. A *victim* is a watcher whose sink has refused a
-response. It stores only the revision at which it stopped, so a slow client costs no memory here. If the cause
-was the server's memory budget rather than a slow client, compactions wait for the victim (`hold_back`).
+A *synced* watcher gets new events as they are applied. An *unsynced* one lags, and `catch_up` reads its
+events from the store. A *victim* is a watcher whose sink (its stream) has refused a response. Queuing its
+events could take unlimited memory, so it stores only the revision at which it stopped. If the cause was the
+server's memory budget rather than a slow client, compactions wait for the victim (`hold_back`).
 
-Every call does a bounded amount of work. Responses that do not fit in one step wait in an *outbox*. A
-revision with too many events is *deferred* (`put_off`): its watchers become unsynced, and compactions wait
-for them. `catch_up` empties the outbox before it reads the store, so each watcher's responses stay in order.
+One revision can have a million events or thousands of watchers, so every call does a bounded amount of work.
+Responses that do not fit in one step wait in an *outbox*. A revision with too many events is *deferred*
+(`put_off`): its watchers become unsynced, and compactions wait for them. `catch_up` empties the outbox before
+it reads the store, so each watcher's responses stay in order.
 
 The hub runs on the event loop and uses no clock or socket: responses go to a `WatchSink`, the time is an
 argument, and the owner calls `catch_up` while `has_unsynced` is true. `watch` never calls the new
@@ -55,7 +57,8 @@ STEP_ROWS_MAX: Final = 1024
 CATCH_UP_WATCHERS_MAX: Final = 512
 # Maximum number of concurrent catch-up passes over large revisions. Each pass keeps its events in memory.
 LARGE_PASSES_MAX: Final = 4
-# Defer delivery once the backlog of unsent (event, watcher group) matches exceeds this many steps of work.
+# Writes can outrun the delivery, and unsent events take memory. Once the unsent (event, watcher group)
+# matches exceed this many steps of work, the watchers are deferred and read from the store later.
 UNSENT_STEPS_MAX: Final = 32
 PROGRESS_INTERVAL_S: Final = 600.0
 # Merge the events of several revisions into one response up to this size, since clients limit message sizes.
@@ -65,7 +68,8 @@ PENDING_BYTES_MAX: Final = 64 * 1024
 PENDING_EVENTS_MAX: Final = 48
 # Writing to a connection takes about as long as making this many responses.
 RESPONSES_PER_WRITE: Final = 8
-# Responses count as memory only after their write, so a step adds no more than this to fill its writes.
+# The server's memory budget sees a response only after its write. So `_fill_writes`, which adds responses
+# beyond a step's limit, adds at most this many bytes.
 FILLING_BYTES_MAX: Final = 2 * 1024 * 1024
 
 NO_PUT: Final = 0
@@ -119,16 +123,17 @@ class WatchHub:
     def __init__(self, store: WatchableStore, *, progress_interval_s: float = PROGRESS_INTERVAL_S) -> None:
         self._store = store
         self._rows_max = min(store.rows_max, STEP_ROWS_MAX)
-        self._revision = store.revision
+        self._revision = store.revision  # `collect` and `put_off` accept only the next one
         self._watchers = WatcherSets()
+        # Each group's open batch. *Closing* it moves it to the outbox, and fixes its recipients.
         self._pending: dict[WatcherGroup, _PendingEvents] = {}
         self._pauses = Pauses()
         self._thinned: dict[WatchConnection, None] = {}  # crowded connections that may have few watchers now
         self.pending_revisions = 0
-        self._outbox: deque[_PendingEvents | _ProgressCheck] = deque()
+        self._outbox: deque[_PendingEvents | _ProgressCheck] = deque()  # sent strictly in order
         self._is_sending = False  # true from the start of a flush until the outbox is empty
         self._step = 0
-        self._step_connections = 0  # those that have a response from the current step
+        self._step_connections = 0  # the connections that have a response from the current step
         self._unsent_matches = 0
         self._passes: deque[HistoryPass] = deque()
         self._turns = Turns(self._watchers)
@@ -264,7 +269,9 @@ class WatchHub:
             self._watcher_timers.discard(watcher)
             connection = watcher.connection
             connection.watchers.pop(watcher, None)
-            # Regrouping ends the pauses of other clients, so a short eleventh watch must not cause it often.
+            # A connection with many watches is *crowded*, and its watchers have their own groups. Regrouping
+            # ends the pauses of other clients too, so a short watch at the threshold must not cause it each
+            # time. It is therefore left to the next tick.
             if connection.is_crowded and len(connection.watchers) <= FEW_WATCHERS_MAX:
                 self._thinned[connection] = None
 
@@ -276,7 +283,8 @@ class WatchHub:
             if watcher.state is not WatcherState.SYNCED:
                 watcher.update_group_key()
                 continue
-            # The two groups have collected different revisions, so neither batch may wait any longer.
+            # The old and the new group have collected different revisions. Close both batches, or the watcher
+            # would miss some events or get them twice.
             self._close_group_of(watcher)
             synced.remove(watcher)
             watcher.update_group_key()
@@ -335,7 +343,8 @@ class WatchHub:
                     positions_by_group.setdefault(group, []).append(position)
         if not positions_by_group:
             if not (self._pending or self._outbox):
-                # Cap the backlog count here, because no flush will follow to reset it.
+                # Only a flush resets this count, and none will follow. Without a cap, it would grow until it
+                # defers watchers although nothing is unsent.
                 self._unsent_matches = min(self._unsent_matches, self._rows_max)
             return
         self._encode(revision, events, positions_by_group)
@@ -356,10 +365,11 @@ class WatchHub:
             try:
                 for position in positions:
                     if prev_kv and budget.spend():
-                        break  # a catch-up pass reads the previous values in steps
+                        break  # too slow for one step, so the group is deferred below
                     fields.append(encoder.encode(position, events[position], prev_kv))
             except READ_ERRORS as error:
-                # A previous value is damaged. A catch-up pass ends these watchers after their earlier events.
+                # A previous value is damaged, so the group is deferred below. A catch-up pass then ends its
+                # watchers, after their earlier events.
                 self.explain(error)
             if len(fields) == len(positions):
                 self._add_pending(group, revision, fields, fan_out)
@@ -412,7 +422,8 @@ class WatchHub:
     def _is_full(self, pending: _PendingEvents, more_bytes: int) -> bool:
         if pending.size + more_bytes > PENDING_BYTES_MAX:
             return True
-        # Small batches could refill the outbox faster than it drains, and other groups would wait for ever.
+        # A batch with many events normally skips its pause. But while the outbox is busy, such batches could
+        # refill it faster than it drains, and `flush_due` would never serve the other groups.
         return len(pending.fields) >= PENDING_EVENTS_MAX and not self._is_sending
 
     def flush_due(self, now: float) -> float:
@@ -438,7 +449,11 @@ class WatchHub:
         self._start_sending()
 
     def _flush_group_of(self, watcher: Watcher) -> None:
-        """Flush one group. If all were flushed, the short watches of a busy lock would end all batching."""
+        """Flush only the group of a watcher that starts or ends.
+
+        Waiters for a busy lock start and end watches all the time. Flushing all groups would end all
+        batching.
+        """
         self._close_group_of(watcher)
         self._start_sending()
 
@@ -495,7 +510,8 @@ class WatchHub:
     def _fill_writes(self) -> None:
         """Send further batches, as long as they go to connections that this step has to write to anyway.
 
-        Otherwise each response to many connections needs a write of its own, and the backlog keeps growing.
+        A write to a socket costs much more than a response. If one batch fills a whole step, each write
+        carries only one response, and the backlog keeps growing.
         """
         outbox = self._outbox
         responses_left = RESPONSES_PER_WRITE * self._step_connections - STEP_ROWS_MAX
@@ -538,7 +554,8 @@ class WatchHub:
                     watcher.connection.step = self._step
                     self._step_connections += 1
             elif watcher.state is not WatcherState.CLOSED:
-                self._watchers.release_hold(watcher)  # its hold does not cover these revisions
+                # The watcher goes back to this batch, which a hold from a later deferral does not cover.
+                self._watchers.release_hold(watcher)
                 self._move(watcher, Cause.REFUSED, pending.first_revision)
         self.delivered_events += len(events) * accepted
         self.delivered_responses += accepted
@@ -726,7 +743,9 @@ class WatchHub:
                 check.done(None)
                 return 1 + count // 16
             newest = max(newest, watcher.next_revision - 1)
-        if newest > check.revision:  # a watcher has passed the check's revision meanwhile, so retry
+        # A watcher may have become synced at a later revision while the check waited. Reporting the older
+        # revision could move its client backwards, so ask again.
+        if newest > check.revision:
             self.request_progress(check.watchers, check.done)
         else:
             check.done(check.revision if count else None)

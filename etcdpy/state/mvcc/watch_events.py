@@ -24,10 +24,12 @@ _TYPE_DELETE: Final = b"\x08\x01"
 _KV_TAG: Final = b"\x12"
 _PREV_KV_TAG: Final = b"\x1a"
 
-# The events of a large revision are joined into parts of this size, far below the size of a watch fragment.
+# A large revision can have a million events, and visiting each for each watcher would be slow. So they are
+# joined into parts of this size. It is far below that of a watch fragment, which can end only between parts.
 PART_BYTES_MAX: Final = 64 * 1024
-# Many clients keep gRPC's limit of 4 MiB for a message, and JSON is a third larger. So a response with
-# several revisions has at most this many bytes of events.
+# Many clients keep gRPC's limit of 4 MiB for a message, and the same events in JSON are a third larger. A
+# watcher that catches up must not exceed that. So a response with several revisions has at most this many
+# bytes of events.
 RESPONSE_BYTES_MAX: Final = 512 * 1024
 # Sending this many bytes costs about as much as one small response, so it counts as one row of work.
 _ROW_BYTES: Final = 16 * 1024

@@ -1,5 +1,8 @@
 """Read past events from the store for unsynced watchers, in steps.
 
+No events are queued for a watcher that is slow or starts at an old revision. Such an *unsynced* watcher gets
+them from the store instead. Reading once for each watcher would be too slow, so watchers share the reads.
+
 A *pass* starts at one revision, and serves the watchers whose next revision is the same or slightly later. It
 usually reads, encodes and delivers several revisions in one step. A revision that is too large for one step
 gets its own pass, which reads all of the revision's rows and then delivers them to every waiting watcher.
@@ -74,7 +77,9 @@ class HistoryPass:
         explain: Callable[[Exception], Exception],
     ) -> None:
         self._explain = explain
-        self._origin = object()  # not the pass itself, because sinks keep it and the pass has all its rows
+        # Identifies this pass in its responses. Sinks keep it, so using the pass itself would keep all its
+        # rows in memory.
+        self._origin = object()
         self._store = store
         self._first = first
         self._oldest = oldest
@@ -83,6 +88,7 @@ class HistoryPass:
         self._rows: list[Event] = []
         self._has_more = self._read_rows()
         self._hold: ReadHold = store.hold(max(first - 1, oldest))
+        """Keeps compactions from removing the pass's records between its steps, until `close`."""
         self.is_large = self._has_more and self._rows[-1].mod_revision == first
         self.last = max(first, self._rows[-1].mod_revision - 1) if self._has_more else end
         self.revisions: list[int] = []
@@ -223,7 +229,8 @@ class HistoryPass:
                     continue
                 if revision not in batches:
                     batches[revision] = self._responses_from(group, revision)
-                # Another pass could take over the watcher in a later step, so all responses go out in this.
+                # Between two steps, another pass could take over the watcher and send it the same events. So
+                # all of one watcher's responses go out in one step.
                 for events, last in batches[revision]:
                     rows += WATCHER_ROWS if events is None else max(events.rows, WATCHER_ROWS)
                     if not deliver(watcher, events, last):

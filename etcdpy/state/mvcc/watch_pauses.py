@@ -20,12 +20,15 @@ if TYPE_CHECKING:
     from etcdpy.state.mvcc.watcher_index import WatcherGroup
 
 SEND_S_PER_RESPONSE: Final = 0.000_015
-# A client of grpcio needs about a third of this to read a response, and has other work too.
+# We cannot see how far a client has read, so we assume this time for each response. A client of grpcio needs
+# about a third of it, and has other work too.
 READ_S_PER_RESPONSE: Final = 0.000_3
-# One client may own several connections of a group. On busy cores, Go's client falls behind with less than
-# this for each response, and slow writers do not relieve it, because their batches only get smaller.
+# The backlog is estimated for each connection, but one client may own several connections of a group. So a
+# pause also lasts this long for each response to the group. With less, Go's client falls behind on busy
+# cores. Slower writers do not relieve it, because it then gets as many batches, only smaller ones.
 CROWD_S_PER_RESPONSE: Final = 0.000_075
-# They may also belong to separate clients, so that time is limited to this many times the longest backlog.
+# The connections may also belong to separate clients, which read in parallel and need no such pause. So that
+# pause is at most this many times the longest backlog of one connection.
 CROWD_FACTOR_MAX: Final = 2.5
 PAUSE_S_MAX: Final = 0.1
 
@@ -58,7 +61,8 @@ class Pauses:
     def start(self, group: WatcherGroup, fan_out: int, now: float) -> None:
         """Start the pause after a batch. `fan_out` counts the watchers of its revision in crowded groups."""
         pause_s = SEND_S_PER_RESPONSE * len(group.watchers)
-        # A gRPC proxy has many watches too, but few get the same revision. A pause would only delay them.
+        # A gRPC proxy's connection is crowded too, but each revision goes to only a few of its watches. It
+        # keeps up, so a longer pause would only delay its events.
         if group.is_crowded and fan_out > FEW_WATCHERS_MAX:
             own_s = _charge_connections(group, now) - now
             crowd_s = min(CROWD_S_PER_RESPONSE * len(group.watchers), CROWD_FACTOR_MAX * own_s)

@@ -1,5 +1,7 @@
 """A member's write-ahead log, in etcd 3.5's format: append, fsync, segment rotation and startup repair.
 
+A member may acknowledge an entry only once it is on disk, so the time of an fsync is part of every write.
+
 Each batch takes one `pwrite` and one `fdatasync`. Segments are preallocated, so an fsync does not have to
 journal a new file length. However, the first write to preallocated space still goes through the file system's
 journal, and its fsync takes 50 % longer and waits for everything else in the journal. Small writes therefore
@@ -45,16 +47,18 @@ if TYPE_CHECKING:
 
 SEGMENT_BYTES: Final = 64_000_000
 SEGMENTS_MAX: Final = 5
-# Maximum number of segments that `Log.held_index` can retain (1 GB).
+# The backup can keep segments that it has not uploaded (`Log.held_index`), but an outage of its store must
+# not fill the disk. So it can keep at most this many (1 GB).
 HELD_SEGMENTS_MAX: Final = 16
 
-# How far the log zero-fills ahead. Linux caches a large write in large pages (folios), and then counts a
-# whole folio as written for each append to it.
+# How far the log zero-fills ahead. More would be harmful: Linux caches a large write in large pages (folios),
+# and then counts a whole folio as written for each later append to it.
 AHEAD_BYTES: Final = 1 << 16
 # A larger write is not followed by zeros. They would double the bytes written, and serve too few fsyncs.
 SMALL_WRITE_BYTES_MAX: Final = AHEAD_BYTES // 4
 
-# etcd gives these two names to unfinished segments, and so removes them too.
+# A crash can leave an unfinished segment behind. These are etcd's names for such files, so that etcd removes
+# them too.
 _PREPARED_NAME: Final = "0.tmp"
 _FIRST_PREPARED_NAME: Final = "1.tmp"
 
@@ -92,12 +96,16 @@ class Log:
         self._names: list[SegmentName] = []
         self._runs = Runs()
         self._offset = 0
+        """The end of the last complete record in the newest segment, where the next write begins."""
         self._written_to = 0  # end offset of the zero-filled region
         self._crc = 0
+        """The running CRC up to `_offset`. Each record's CRC continues that of the one before it."""
         self._metadata = b""
         self._hard_state = b""
         self._unsynced = False
+        """Whether the last write still needs its fsync. No other write begins until it has had one."""
         self._failure: OSError | None = None
+        """The error that has left the disk in an unknown state. Once it is set, all writes fail."""
 
     @classmethod
     def create(
@@ -240,7 +248,10 @@ class Log:
         return EntryReader(self._files, self.directory, self._runs)
 
     def forget_entries(self) -> None:
-        """Hide all existing entries from readers. Those before a received snapshot may be uncommitted."""
+        """Hide all existing entries from readers, because a snapshot from the leader has replaced the log.
+
+        Readers rely on the entries being committed. Those before a received snapshot may never have been.
+        """
         self._runs.clear()
 
     def release_to(self, index: int) -> None:
@@ -278,7 +289,10 @@ class Log:
         return released
 
     def free_tail(self) -> None:
-        """Free the unused space before a `close`. `open` would read it, and allocates it anew anyway."""
+        """Cut off the newest segment's unused space before a `close`.
+
+        The next `open` would read up to 64 MB of zeros, only to cut them off and allocate the space again.
+        """
         descriptor = self._segments[-1][1]
         with self._final_errors():
             self._files.truncate(descriptor, self._offset)
@@ -297,8 +311,9 @@ class Log:
     def _create_first(self, entries: Sequence[tuple[int, bytes]], hard_state: bytes | None) -> None:
         """Prepare the first segment under a temporary name, and then rename it.
 
-        Scripts take the directory as the sign of a log, so a new one appears with its segment. An existing
-        one stays, because it may be a mount point.
+        Scripts take an existing WAL directory as the sign that a member has data. So a new directory is also
+        prepared under a temporary name, and appears together with its segment. An existing directory is used
+        as it is, because it may be a mount point, which cannot be replaced.
         """
         files = self._files
         name = SegmentName(0, 0)
@@ -371,8 +386,9 @@ class Log:
             self._clear_tail()
             files.sync_directory(directory)  # the last run may have failed to sync the newest segment's name
         if self._hard_state:
-            # Append the hard state to mark all earlier records as fsynced. If they are damaged later,
-            # recovery will not mistake that for a torn write.
+            # Recovery drops a damaged last append as a torn write. The records that were just read may have
+            # been acknowledged, so they must never be dropped that way. One more append marks them as
+            # fsynced.
             self.append([], self._hard_state, sync=True)
         return recovered
 
@@ -408,7 +424,9 @@ class Log:
         assert self._segments, f"{self.directory} is closed"
         if self._failure is not None:
             raise self._fail(self._failure)
-        if self._unsynced:  # recovery takes an append as proof that the one before it was fsynced
+        # Recovery takes an append as proof that the one before it was fsynced. Without this fsync, a torn
+        # write could look like damage.
+        if self._unsynced:
             self.sync()
         if self._offset >= self._segment_bytes:
             with self._final_errors():
@@ -428,7 +446,8 @@ class Log:
             write_all(self._files, descriptor, data, self._offset)
         except OSError as error:
             failure = self._fail(error)
-            # Truncating works even on a full disk. If it fails anyway, recovery removes the partial write.
+            # The failed write may have left a part of its records, so remove them. Truncating works even on a
+            # full disk. If it fails anyway, recovery removes the partial write.
             with suppress(OSError):
                 self._files.truncate(descriptor, self._offset)
             raise failure from error
