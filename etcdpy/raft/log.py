@@ -190,8 +190,8 @@ class Log:
         self.compacted_index = snapshot.index
         self.compacted_term = snapshot.term
         self.last_index = snapshot.index
-        self.committed = self.last_index
-        self.stable = self.last_index
+        self.committed = snapshot.index
+        self.stable = snapshot.index
         self.pending_snapshot = snapshot
 
     def compact_to(self, index: int) -> None:

@@ -145,11 +145,12 @@ class Session:
         finally:
             self.stream.cancel(probe)
         self._check_alive()
-        self._check_revision(pages[0].header.revision)
+        revision = pages[0].header.revision
+        self._check_revision(revision)
         self._due = (0, math.inf)
         self._is_before_due = False
-        self._changed_revision = pages[0].header.revision
-        self._compared_revision = self._changed_revision
+        self._changed_revision = revision
+        self._compared_revision = revision
         self._sorted_keys = None
         return pages
 

@@ -61,16 +61,17 @@ class ServerConnection(FlowControl):
         self.checks_stalls = True
         self._is_half_closed = False
         self._is_reading = True
+        now = self._server.loop.time()
         # Event loop times at which the last request ended, an incomplete head began, and closing began.
-        self._idle_since = self._server.loop.time()
-        self._received_at = self._idle_since
+        self._idle_since = now
+        self._received_at = now
         self._head_since: float | None = None
         self._closed_at: float | None = None
-        self._progress = WriteProgress(self._idle_since)
+        self._progress = WriteProgress(now)
         # Timeouts are judged at the time of the tick before the latest. If this process has paused, the event
         # loop thus first reads and writes what has become possible meanwhile.
-        self._judged_at = self._idle_since
-        self._ticked_at = self._judged_at
+        self._judged_at = now
+        self._ticked_at = now
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Called by the event loop for a new connection."""

@@ -347,7 +347,7 @@ class Sender:
         """Resume producing output. The caller should then call `data_to_send`."""
         self.is_paused = False
         self._write_budget_full = self._limits.write_bytes
-        self._write_budget = self._write_budget_full
+        self._write_budget = self._limits.write_bytes
 
     def data_to_send(self, queued_bytes_max: int = BYTES_UNLIMITED) -> bytes:
         """Return the bytes to write now. Call again while `has_output` and the transport is not paused.

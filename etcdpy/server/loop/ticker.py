@@ -51,9 +51,10 @@ class Ticker:
 
     def start(self) -> None:
         """Run the first tick now."""
-        self._due_at = self._clock()
-        self._expected_at = self._due_at
-        self._fires_at = self._due_at
+        now = self._clock()
+        self._due_at = now
+        self._expected_at = now
+        self._fires_at = now
         self._on_timer()
 
     def catch_up(self) -> None:

@@ -98,8 +98,8 @@ def _median(items: list[Permission], places: list[int]) -> tuple[int, bool]:
 
 def _scatter(items: list[Permission], start: int, end: int) -> None:
     """Swap the three middle elements with elements chosen by Go's deterministic pseudo-random generator."""
-    random = end - start
-    size = random
+    size = end - start
+    random = size  # Go seeds the generator with the size
     for place in range(start + size // 4 * 2 - 1, start + size // 4 * 2 + 2):
         random ^= random << 13 & _WORD
         random ^= random >> 7

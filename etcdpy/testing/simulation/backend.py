@@ -236,7 +236,7 @@ class MemoryBackend(Tables):
                 done(error)
                 return
             self._peak_bytes = self._database.live_bytes
-            self._database.peak_bytes = self._peak_bytes
+            self._database.peak_bytes = self._database.live_bytes
             done(self.failure)
 
         self._defragmentations += 1

@@ -177,8 +177,9 @@ class SimBackups:
             raises_bugs=True,
         )
         environment = replace(environment, release=self.releases.get(member_id, environment.release))
-        process.runtime.background.observer = Archiver(environment)
-        self.archivers[member_id] = process.runtime.background.observer
+        archiver = Archiver(environment)
+        process.runtime.background.observer = archiver
+        self.archivers[member_id] = archiver
 
     def _maybe_fail(self, share: float) -> None:
         if share and self._rng.random() < share:

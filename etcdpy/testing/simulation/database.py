@@ -53,7 +53,7 @@ class Database:
         other.term = self.term
         other.digest = self.digest
         other.live_bytes = self.live_bytes
-        other.peak_bytes = other.live_bytes
+        other.peak_bytes = self.live_bytes
         return other
 
     def apply(self, changes: list[Change]) -> None:

@@ -449,8 +449,8 @@ class Backpressure:
         self.guard: Guard = Guard()
         self.memory = QueueMemory()
         self.response_bytes_max = 1 << 60
-        self.request_bytes_max = self.response_bytes_max
-        self.short_bytes = self.response_bytes_max
+        self.request_bytes_max = 1 << 60
+        self.short_bytes = 1 << 60
         self.backlog_bytes_max = BACKLOG_BYTES_MAX
         self.request_bytes = 0
         self.socket_bytes = 0

@@ -154,8 +154,9 @@ class TlsTransport(asyncio.Protocol):
         self._handshake_bytes = 0
         self._has_partial_message = False
         self.counted_bytes = 0
-        self._opened_at = listener.port.loop.time()
-        self._queued_at = self._opened_at
+        now = listener.port.loop.time()
+        self._opened_at = now
+        self._queued_at = now
         self._port_paused_s = listener.port.paused_s
         self._closed_at: float | None = None
 

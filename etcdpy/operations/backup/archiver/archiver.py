@@ -88,8 +88,9 @@ class Archiver:
         self._wall_clock = WallClock(environment.platform)
         self._freshness = Freshness(member, self.backlog, lifecycle)
         self.survey: Survey | None = None
-        self._started_at = member.clock()
-        self._advanced_at = self._started_at
+        now = member.clock()
+        self._started_at = now
+        self._advanced_at = now
         """When this member found its timeline, or last saw that a peer had extended it."""
         self._retry_at = -math.inf
         """No round is due before this time. It is infinite once `finish` has completed."""

@@ -31,8 +31,9 @@ class Freshness:
         self._backlog = backlog
         self._lifecycle = lifecycle
         self._leader_found_at: float | None = None
-        self._ticked_at = member.clock()
-        self.confirmed_at = self._ticked_at
+        now = member.clock()
+        self._ticked_at = now
+        self.confirmed_at = now
         self._is_confirming = False
         self.is_new_leader = False
 

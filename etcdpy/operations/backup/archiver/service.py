@@ -82,7 +82,7 @@ class Backup:
         """Create the archiver for a member that has not started yet."""
         member = runtime.member
         self._member = member
-        runtime.background.observer = Archiver(
+        archiver = Archiver(
             Environment(
                 member=member,
                 publishing=runtime.background.publishing,
@@ -95,7 +95,8 @@ class Backup:
                 check_room=partial(_check_room, member.config, directory_of(member.config)),
             )
         )
-        self.archiver = runtime.background.observer
+        runtime.background.observer = archiver
+        self.archiver = archiver
         self.methods = backup_methods(runtime.api, self.archiver)
 
     async def stop(self) -> None:
