@@ -259,6 +259,7 @@ class Server:
             families=self._metric_families,
             raft_status=lambda: raft_status(self.member.node),
             routes=self._routes(),
+            awaited_voters=self.peers.rollout.awaited_voters,
             methods=() if self.backup is None else self.backup.methods,
             tracing=self._tracing,
             observe=None if self._audit is None else self._audit.observer(self.api),

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from etcdpy.testing.ports import free_ports
 from tests.support.quorum import MixedCluster
 from tests.support.scrape import Page, fetch, scrape
 from tests.support.waiting import eventually
@@ -109,3 +110,26 @@ def test_health_of_a_learner_and_without_a_leader_is_that_of_etcd(
     assert [status for status, _ in ours[0]] == [200, 200, 200]
     assert ours[1] == theirs[1]
     assert [status for status, _ in ours[1]] == [503, 200, 503]
+
+
+def test_rollout_waits_until_members_of_etcd_have_dialled_a_restarted_one(
+    reference: Kind, candidate: Kind, tmp_path: Path
+) -> None:
+    # An election would end the wait, so the timeout is too long for one to happen by chance.
+    with MixedCluster(tmp_path, [reference, reference, candidate], ["--election-timeout=5000"]) as cluster:
+        *peers, ours = cluster.members
+        if cluster.leader() is ours:
+            cluster.move_leader(peers[0])
+        cluster.kill(ours)
+        # Its peers dial the old port, as they would dial the old address of a pod.
+        (cluster.peer_listen_ports[ours.name],) = free_ports(1)
+        cluster.start_member(ours)
+        eventually(lambda: fetch(ours.endpoint, "/readyz").status == 200)
+        page = fetch(ours.endpoint, "/readyz?rollout")
+        assert page.status == 503
+        assert all(f"{cluster.id_of(peer):x}" in page.text for peer in peers)
+
+        cluster.kill(ours)
+        cluster.peer_listen_ports.clear()
+        cluster.start_member(ours)
+        eventually(lambda: fetch(ours.endpoint, "/readyz?rollout").status == 200)

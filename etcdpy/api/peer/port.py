@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from etcdpy.api.peer.calls import PeerCalls
 from etcdpy.api.peer.listener import PeerListener
+from etcdpy.api.peer.rollout import RolloutWait
 from etcdpy.api.peer.transport import PeerTransport
 from etcdpy.net.http1.client import HttpClient
 from etcdpy.net.http1.listening import bind_url, close_listeners, start_listeners
@@ -57,6 +58,7 @@ class PeerPort:
             write_timeout_s=config.raft_write_timeout_s,
         )
         self.calls = PeerCalls(member, self.transport.client, local_member)
+        self.rollout = RolloutWait(member, self.transport)
         self._listener = PeerListener(local_member, self.transport, log, tls)
         self._servers: list[asyncio.Server] = []
         self._is_started = False

@@ -385,6 +385,11 @@ class RemoteMember:
         return all(open_writer(self.writers, kind) is not None for kind in STREAM_KINDS)
 
     @property
+    def is_connected_both_ways(self) -> bool:
+        """Whether the peer has opened its streams, and we have opened ours."""
+        return self.has_streams and self._readers.issuperset(STREAM_KINDS)
+
+    @property
     def is_lost(self) -> bool:
         """Whether the peer was connected earlier, but we now have no way to send it messages.
 

@@ -130,6 +130,10 @@ class PeerTransport:
         remote = self._remotes.get(member_id)
         return None if remote is None else remote.active_since
 
+    def is_connected_both_ways(self, member_id: int) -> bool:
+        remote = self._remotes.get(member_id)
+        return remote is not None and remote.is_connected_both_ways
+
     def is_lost(self, member_id: int) -> bool:
         remote = self._remotes.get(member_id)
         return remote is not None and remote.is_lost

@@ -2,6 +2,7 @@
 
 `/health` returns one result as JSON. `/livez` and `/readyz` run named checks, each of which also has its own
 path. A member is live if it can read its own data, and ready if it can serve clients.
+`/readyz?rollout` adds a check to etcd's: that the next member of a rolling restart may stop.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from etcdpy.state.mvcc import MvccError
 from etcdpy.storage.backend import READ_ERRORS, BackendError
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterator
+    from collections.abc import Awaitable, Callable, Iterator, Sequence
 
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.net.http1.messages import Handler, Request
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
 
 LIVEZ = "livez"
 READYZ = "readyz"
+ROLLOUT = "rollout"
 NOT_FOR_LEARNERS = "not supported for learner"
 _READ_ERRORS: tuple[type[Exception], ...] = (MvccError, BackendError, *READ_ERRORS)
 
@@ -50,10 +52,22 @@ def health_response(reason: str) -> Response:
 
 
 class HealthEndpoints:
-    """Health endpoints of one member, and their metrics."""
+    """Health endpoints of one member, and their metrics.
 
-    def __init__(self, member: MemberView) -> None:
+    Args:
+        is_port_open: returns whether the client port accepts connections. The metrics port opens earlier.
+        awaited_voters: returns the ids of the peers for which a rolling restart must wait.
+    """
+
+    def __init__(
+        self,
+        member: MemberView,
+        is_port_open: Callable[[], bool],
+        awaited_voters: Callable[[], Sequence[int]],
+    ) -> None:
         self._member = member
+        self._is_port_open = is_port_open
+        self._awaited_voters = awaited_voters
         self._successes = 0
         self._failures = 0
         self._checks: dict[str, dict[str, Check]] = {
@@ -129,10 +143,13 @@ class HealthEndpoints:
     def _handler(self, kind: str, checks: dict[str, Check]) -> Handler:
         async def handler(request: Request) -> Response:
             excluded = set(request.query.get("exclude", ()))
+            has_rollout = kind == READYZ and ROLLOUT in request.query
+            requested = checks | {ROLLOUT: self._check_rollout} if has_rollout else checks
             lines = []
             is_passing = True
-            for name, check in checks.items():
-                if name in excluded:
+            for name, check in requested.items():
+                # A member that fails another check may not know the voters yet.
+                if name in excluded or (name == ROLLOUT and not is_passing):
                     continue
                 error = await check()
                 self._record(kind, name, error)
@@ -203,3 +220,9 @@ class HealthEndpoints:
         """Let a read replica pass. `linearizable_read` fails until it has caught up, and if it is cut off."""
         member = self._member
         return NOT_FOR_LEARNERS if member.is_learner and not member.is_read_replica else ""
+
+    async def _check_rollout(self) -> str:
+        if not self._is_port_open():
+            return "the client port is not open yet"
+        awaited = ", ".join(f"{voter:x}" for voter in self._awaited_voters())
+        return f"not yet connected in both directions with the members {awaited}" if awaited else ""

@@ -86,6 +86,7 @@ class Listeners:
         port: the registry and shared state of all client connections.
         http: the HTTP/1.1 server, which also handles HTTP requests over HTTP/2.
         periodic: the periodic work of the port.
+        is_started: whether `start` has opened the client URLs.
     """
 
     def __init__(
@@ -125,6 +126,7 @@ class Listeners:
         self.urls: list[str] = []
         self.http_urls: list[str] = []
         self.metrics_urls: list[str] = []
+        self.is_started = False
 
     def _report(self, error: Exception) -> None:
         """Log an exception raised by an HTTP handler."""
@@ -224,6 +226,7 @@ class Listeners:
     async def start(self) -> None:
         """Start accepting client connections."""
         await start_listeners(self._servers)
+        self.is_started = True
         if self._ticks is None:
             await self.start_metrics()
         self.every(self._config.election_timeout_ms / 1000, self._router.run_checks)

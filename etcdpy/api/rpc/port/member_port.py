@@ -17,7 +17,7 @@ from etcdpy.api.rpc.port.listeners import DEBUG, EXTENSIVE, Listeners, port_limi
 from etcdpy.api.rpc.services import Health, make_router
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
+    from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.api.rpc.grpc.router import CallTracing, Method, Observe
@@ -39,6 +39,7 @@ def member_listeners(
     tracing: CallTracing | None = None,
     methods: Iterable[Method] = (),
     observe: Observe | None = None,
+    awaited_voters: Callable[[], Sequence[int]] = tuple,
 ) -> Listeners:
     """Return the client listeners of a member.
 
@@ -48,6 +49,7 @@ def member_listeners(
         routes: additional HTTP endpoints for the client port.
         methods: additional gRPC methods.
         observe: follows the RPCs for the audit log.
+        awaited_voters: returns the ids of the peers for which `/readyz?rollout` waits.
     """
     router = make_router(
         member,
@@ -62,7 +64,7 @@ def member_listeners(
     set_up_request_log()
     limits = limits or port_limits(config)
     gateway = Gateway(router, limits.receive_bytes_max) if config.enable_grpc_gateway else None
-    health = HealthEndpoints(member)
+    health = HealthEndpoints(member, lambda: listeners.is_started, awaited_voters)
     calls = partial(router.metrics.families, extensive=is_extensive)
     metrics = MetricsEndpoint((families, lambda: listeners.port.families(), calls, health.families))
     # Only these routes are also served at --listen-metrics-urls.
