@@ -206,23 +206,23 @@ spec:
           httpGet:
             path: /livez
             port: metrics
-          periodSeconds: 5
-          failureThreshold: 120
+          periodSeconds: 1
+          failureThreshold: 600
         livenessProbe:
           httpGet:
             path: /livez
             port: metrics
           timeoutSeconds: 15
           failureThreshold: 8
+        # A restarted pod has a new address, which its peers may not resolve for 30 s because of DNS caching. A rollout
+        # that stopped the next pod sooner would lose the quorum. With `rollout`, a pod that starts beside a quorum is
+        # ready once all voters have connected to it. `minReadySeconds` is no alternative: Kubernetes 1.37 stops all old
+        # pods at once that have been ready for a shorter time.
         readinessProbe:
           httpGet:
-            path: /readyz
+            path: /readyz?rollout
             port: metrics
-          # A restarted pod has a new address, which its peers may not resolve for 30 s because of DNS caching. A rollout
-          # that stopped the next pod sooner would lose the quorum. `minReadySeconds` is no alternative: Kubernetes 1.37
-          # stops all old pods at once that have been ready for a shorter time.
-          initialDelaySeconds: 30
-          periodSeconds: 5
+          periodSeconds: 2
           timeoutSeconds: 15
         resources:
           requests:

@@ -64,11 +64,27 @@ def test_plain_manifest_can_be_applied_over_that_of_0_5_0(file):
         assert current[key] == old
 
 
-def test_readiness_waits_for_dns():
+def test_readiness_waits_for_the_peers_and_not_for_a_time():
     """With `minReadySeconds`, the controller of Kubernetes 1.37 stops all old pods that are not that old."""
-    spec = only(render(), "StatefulSet")["spec"]
-    assert "minReadySeconds" not in spec
-    assert spec["template"]["spec"]["containers"][0]["readinessProbe"]["initialDelaySeconds"] == 30
+    rendered = render()
+    assert "minReadySeconds" not in only(rendered, "StatefulSet")["spec"]
+    probe = container_of(rendered)["readinessProbe"]
+    assert probe["httpGet"]["path"] == "/readyz?rollout"
+    assert "initialDelaySeconds" not in probe
+
+
+@pytest.mark.parametrize(
+    ("image", "members", "delay"),
+    [
+        ({"repository": "etcdpy", "tag": "0.8.0"}, 3, 30),
+        ({"repository": "localhost:5000/etcdpy:v0.6.0-pure"}, 3, 30),
+        ({"repository": "etcdpy", "tag": "0.8.0"}, 1, None),
+        ({"repository": "etcdpy", "tag": "0.10.0"}, 3, None),
+    ],
+)
+def test_image_that_cannot_wait_for_its_peers_keeps_the_delay(image, members, delay):
+    probe = container_of(render(image=image, replicaCount=members))["readinessProbe"]
+    assert probe.get("initialDelaySeconds") == delay
 
 
 def test_defaults_are_three_members_that_compact():

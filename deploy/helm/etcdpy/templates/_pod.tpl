@@ -17,15 +17,19 @@ nodeSelector:
 {{- end }}
 {{- end }}
 
-{{- define "etcdpy.containerSettings" -}}
+{{- define "etcdpy.image" -}}
 {{- $image := .Values.image.repository }}
 {{- $tag := include "etcdpy.text" .Values.image.tag }}
 {{- if $tag }}
   {{- $image = printf "%s:%s" $image $tag }}
 {{- else if not (or .Values.image.digest (contains ":" (base $image)) (include "etcdpy.isPlain" .)) }}
   {{- $image = printf "%s:%s" $image .Chart.AppVersion }}
-{{- end -}}
-image: {{ list $image .Values.image.digest | compact | join "@" | toYaml }}
+{{- end }}
+{{- list $image .Values.image.digest | compact | join "@" }}
+{{- end }}
+
+{{- define "etcdpy.containerSettings" -}}
+image: {{ include "etcdpy.image" . | toYaml }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext:
   allowPrivilegeEscalation: false

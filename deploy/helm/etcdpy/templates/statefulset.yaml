@@ -218,25 +218,27 @@ spec:
           httpGet:
             path: /livez
             port: metrics
-          periodSeconds: 5
-          failureThreshold: 120
+          periodSeconds: 1
+          failureThreshold: 600
         livenessProbe:
           httpGet:
             path: /livez
             port: metrics
           timeoutSeconds: 15
           failureThreshold: 8
+        # A restarted pod has a new address, which its peers may not resolve for 30 s because of DNS caching. A rollout
+        # that stopped the next pod sooner would lose the quorum. With `rollout`, a pod that starts beside a quorum is
+        # ready once all voters have connected to it. `minReadySeconds` is no alternative: Kubernetes 1.37 stops all old
+        # pods at once that have been ready for a shorter time.
         readinessProbe:
           httpGet:
-            path: /readyz
+            path: /readyz?rollout
             port: metrics
-          {{- if gt $count 1 }}
-          # A restarted pod has a new address, which its peers may not resolve for 30 s because of DNS caching. A rollout
-          # that stopped the next pod sooner would lose the quorum. `minReadySeconds` is no alternative: Kubernetes 1.37
-          # stops all old pods at once that have been ready for a shorter time.
+          {{- if and (gt $count 1) (regexMatch ":v?0\\.[0-8]\\.[0-9]" (include "etcdpy.image" . | base)) }}
+          # Images before 0.9.0 ignore `rollout`.
           initialDelaySeconds: 30
           {{- end }}
-          periodSeconds: 5
+          periodSeconds: 2
           timeoutSeconds: 15
         resources:
           {{- toYaml .Values.resources | nindent 10 }}
