@@ -33,7 +33,10 @@ COMPOSE = re.search(r"`([^`\n]*docker compose[^`]+)`", README)[1]
 START_SECURE, USE_SECURE = blocks("A secure cluster")
 (RENEW,) = blocks("Renew the certificates")
 (UPDATE,) = blocks("Change settings")
-REPAIR, REPAIR_BY_HAND = blocks("Replace a member")
+(SEED,) = blocks("Seed default keys")
+(UPGRADE,) = blocks("Upgrade")
+DISCARD, REPAIR, REPAIR_BY_HAND = blocks("Replace a member")
+(GROW,) = blocks("Add a member")
 (TURN_ON_BACKUP,) = blocks("Back up")
 (RECOVER,) = blocks("Disaster recovery")
 GO_BACK = RECOVER.replace("--recover", "--go-back")
@@ -276,23 +279,99 @@ def test_member_runs(options: list[str], arguments: list[str], tmp_path: Path) -
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("state", ["running", "stop", "down"])
+@pytest.mark.parametrize("kind", ["plain", "secure"])
+def test_each_procedure_works_from_a_running_and_a_stopped_cluster(
+    kind: str, state: str, project: Clone
+) -> None:
+    def run_from_state(commands: str) -> None:
+        if state != "running":
+            project.run(f"docker compose {state}")
+        project.run(f"{project.login}\n{commands}")
+
+    seed = SEED
+    if kind == "secure":
+        start_secure(project)
+        seed = SEED.replace(" -T", " -T -e ETCDCTL_USER -e ETCDCTL_PASSWORD")
+        certificate = project.run("cat secure/m1/server.pem")
+        project.run("echo ETCDPY_TLS_HOSTS=etcd.test >>.env")
+        run_from_state(RENEW)
+        assert project.run("cat secure/m1/server.pem") != certificate
+    run_from_state(START_SECURE if kind == "secure" else START)
+
+    (project.directory / "defaults.yaml").write_text("prefix: /app/\nkeys: {color: green}\n")
+    run_from_state(seed)
+    project.check_members()
+
+    for repair in (lambda: project.run(REPAIR), lambda: repair_by_hand(project)):
+        replaced = member_id(project, "m3")
+        run_from_state(DISCARD)
+        repair()
+        project.check_members()
+        assert member_id(project, "m3") != replaced
+
+    project.run("echo ETCD_ENABLE_CONSOLE=true >>.env")
+    run_from_state(UPDATE)
+    assert project.run("docker compose exec m3 printenv ETCD_ENABLE_CONSOLE") == "true\n"
+
+    project.run("echo LABEL release=next >>Dockerfile")
+    run_from_state(UPGRADE)
+    assert docker("inspect", "--format={{.Config.Labels.release}}", "tests-m3-1") == "next"
+
+    run_from_state(TURN_ON_BACKUP)
+    project.put("archived")
+    header = project.ctl("get archived")["header"]
+    drill.wait_until_archived((project.directory / "backup").as_uri(), header["revision"])
+    run_from_state(RECOVER)
+    project.check_members(2)
+    assert project.ctl("get archived")["header"]["cluster_id"] != header["cluster_id"]
+
+    add_fourth_service(project)
+    run_from_state(GROW)
+    assert [one.get("isLearner") for one in project.ctl("member list", 42379)["members"]] == [None] * 4
+
+
+def member_id(project: Clone, name: str) -> int:
+    (found,) = (one["ID"] for one in project.ctl("member list")["members"] if one["name"] == name)
+    return found
+
+
+def repair_by_hand(project: Clone) -> None:
+    commands = REPAIR_BY_HAND.replace(" ID", f" {member_id(project, 'm3'):x}")
+    if project.login:
+        commands = commands.replace("http:", "https:")
+        commands = commands.replace("etcdctl", "etcdctl --user=root:$(cat secure/root.password)")
+    for command in commands.split("&&"):
+        # Refused until the other members have been connected for five seconds.
+        eventually(lambda command=command: project.run(command) is not None)
+
+
+def add_fourth_service(project: Clone) -> None:
+    """Edit the files as the page says under "Add a member"."""
+
+    def with_copy(third: re.Match[str]) -> str:
+        return third[0] + third[0].replace("m3", "m4").replace("32379", "42379")
+
+    for name in ("docker-compose.yml", "deploy/compose/secure.yml", "docker-compose.override.yml"):
+        file = project.directory / name
+        if file.exists():
+            text = re.sub(r",(https?)://m3:2379", r"\g<0>,\1://m4:2379", file.read_text())
+            text = text.replace("--members=m1,m2,m3", "--members=m1,m2,m3,m4")
+            file.write_text(re.sub(r"(?m)^  m3:.*\n(?:    .*\n)*", with_copy, text))
+
+
+@pytest.mark.slow
 def test_cluster_grows_and_is_upgraded_one_member_at_a_time(project: Clone) -> None:
-    (grow,) = blocks("Add a member")
-    (upgrade,) = blocks("Upgrade")
     project.run(START)
-    file = project.directory / "docker-compose.yml"
-    text = file.read_text().replace(",http://m3:2379", ",http://m3:2379,http://m4:2379")
-    third = re.search(r"  m3:\n(?:    .*\n)+", text)[0]
-    fourth = third.replace("m3", "m4").replace("32379", "42379")
-    file.write_text(text.replace(third, third + fourth) + "  m4:\n")
+    add_fourth_service(project)
     before = project.starts()
-    project.run(grow)
+    project.run(GROW)
     assert len(project.ctl("member list", 42379)["members"]) == 4
     assert before.items().isdisjoint(project.starts().items())
 
     project.run("echo LABEL release=next >>Dockerfile")
     since = project.run("date +%s.%N").strip()
-    project.run(upgrade)
+    project.run(UPGRADE)
     events = project.run(
         f"docker events --since={since} --until=$(date +%s.%N) --filter=event=die "
         "--filter=event=health_status --filter=label=com.docker.compose.project=tests "
@@ -306,18 +385,15 @@ def test_cluster_grows_and_is_upgraded_one_member_at_a_time(project: Clone) -> N
 def test_member_is_replaced_by_hand_and_with_a_password(project: Clone) -> None:
     project.run(START)
     healthy = {name: start for name, start in project.starts().items() if name != "m3"}
-    (lost,) = (one["ID"] for one in project.ctl("member list")["members"] if one["name"] == "m3")
-    project.run("docker compose down --volumes m3")
-    for command in REPAIR_BY_HAND.replace(" ID", f" {lost:x}").split("&&"):
-        # Refused until the other members have been connected for five seconds.
-        eventually(lambda command=command: project.run(command) is not None)
+    project.run(DISCARD)
+    repair_by_hand(project)
 
     for arguments in ("user add root:secret", "user grant-role root root", "auth enable"):
         project.run(f"docker compose exec m1 etcdctl {arguments}")
-    project.run("docker compose down --volumes m3")
+    project.run(DISCARD)
     assert project.attempt(REPAIR).returncode != 0
     assert "refuses the credentials" in project.run("docker compose logs m3")
-    project.run("echo ETCD_JOIN_PASSWORD=secret >>.env; docker compose up --wait m3")
+    project.run(f"echo ETCD_JOIN_PASSWORD=secret >>.env\n{DISCARD.strip()} &&\n{REPAIR}")
     assert healthy.items() < project.starts().items()
     project.run(UPDATE)
     assert "secret" not in project.run("docker compose logs")
