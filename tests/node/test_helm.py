@@ -6,6 +6,7 @@ import re
 import pytest
 
 import etcdpy
+from tests.manual.page import ROOT
 from tests.node.rig import ETCDCTL, KUBECTL, STATUS, blocks
 
 pytestmark = [
@@ -87,13 +88,7 @@ def check_restricted_user(node):
         node.paste(f"{ETCDCTL} {words}")
     node.paste(FETCH)
 
-    def forwarded(commands, code=0):
-        # The control plane's own member has the port 2379.
-        start = f"coproc {{ exec {KUBECTL} port-forward service/etcd-client 12379:2379; }}\n"
-        start += 'trap "kill $COPROC_PID" EXIT; read <&$COPROC\n'
-        return node.paste(start + commands.replace(":2379", ":12379"), code)
-
-    output = forwarded(f"PASSWORD=pw\n{LOG_IN}")
+    output = forwarded(node, f"PASSWORD=pw\n{LOG_IN}")
     assert "hello" in output
     (token,) = re.findall(r'"token": ?"([^"]+)', output)
     curl = """curl -sS --cacert ca.crt --cert tls.crt --key tls.key -d '{"key": "Z3JlZXRpbmc="}'"""
@@ -102,6 +97,36 @@ def check_restricted_user(node):
     assert "permission denied" in node.paste(f"{curl} -H 'Authorization: {token}' {url}/put")
     assert "user name is empty" in node.paste(f"{curl} {url}/range")
     node.paste(f"! {curl} https://etcd-0.etcd.etcd.svc:2380/version")
+
+
+def forwarded(node, commands):
+    # The control plane's own member has the port 2379.
+    start = f"coproc {{ exec {KUBECTL} port-forward service/etcd-client 12379:2379; }}\n"
+    start += 'trap "kill $COPROC_PID" EXIT; read <&$COPROC\n'
+    return node.paste(start + commands.replace(":2379", ":12379"))
+
+
+def test_lost_password_of_root_is_reset_with_the_certificate(node):
+    page = (ROOT / "docs/operate/root-password.md").read_text()
+    create_password, reset, *_ = re.findall(r"```sh\n([^`]+)", page)
+    (export,) = re.findall(r"Helm chart .*`(export [^`]+)`", page)
+    etcdpyctl = (
+        "etcdpyctl() { docker run --rm --interactive --network=host --volume=$PWD:/work --workdir=/work "
+        f'--env-file=<(env | grep ETCDCTL_) --entrypoint=etcdpyctl $IMAGE:{etcdpy.__version__} "$@"; }}'
+    )
+    install(node, AUTH)
+    node.paste(f"rm -f new.password; {create_password}")
+    node.paste(FETCH.replace("etcd-app-cert", "etcd-client"))
+    forwarded(node, f"{etcdpyctl}\n{export}\n{reset}")
+    log_in = f"{KUBECTL} exec etcd-0 -- etcdctl get greeting --user=root:"
+    assert "hello" in node.paste(f"{log_in}$(cat new.password)")
+    assert "authentication failed" in node.paste(f"! {log_in}secret")
+
+    # With the new password in the Secret, a pod can still replace its member.
+    secret = "create secret generic root --from-file=password=new.password --dry-run=client -o yaml"
+    node.paste(f"{KUBECTL} {secret} | {KUBECTL} replace -f-")
+    node.lose_volumes(1)
+    node.repeat(f"{KUBECTL} wait --for=condition=Ready pod/etcd-1 --timeout=5m")
 
 
 def test_release_is_resized_renewed_and_deleted(node):
