@@ -314,9 +314,11 @@ def test_each_procedure_works_from_a_running_and_a_stopped_cluster(
     run_from_state(UPDATE)
     assert project.run("docker compose exec m3 printenv ETCD_ENABLE_CONSOLE") == "true\n"
 
-    project.run("echo LABEL release=next >>Dockerfile")
+    # The image outlasts the test, so a label that another test also uses would leave nothing to upgrade.
+    release = f"{kind}-{state}"
+    project.run(f"echo LABEL release={release} >>Dockerfile")
     run_from_state(UPGRADE)
-    assert docker("inspect", "--format={{.Config.Labels.release}}", "tests-m3-1") == "next"
+    assert docker("inspect", "--format={{.Config.Labels.release}}", "tests-m3-1") == release
 
     run_from_state(TURN_ON_BACKUP)
     project.put("archived")
