@@ -1,0 +1,96 @@
+"""Three members on virtual machines lose power under load. `-rP` shows the figures of a run."""
+
+import socket
+import time
+
+import pytest
+
+from tests.machines.cluster import SECONDS_MAX, LostWrites, MachineCluster
+from tests.machines.image import build_image, find_problem
+from tests.machines.machine import connected_machines
+from tests.support.groups import needs
+from tests.support.waiting import eventually
+
+pytestmark = [pytest.mark.slow, needs(find_problem), pytest.mark.timeout(3600)]
+
+ROUNDS = 4
+
+
+@pytest.fixture(scope="module")
+def image(tmp_path_factory):
+    return build_image(tmp_path_factory.mktemp("image"))
+
+
+@pytest.fixture
+def cluster(image, tmp_path):
+    with connected_machines(image, tmp_path, 3) as machines:
+        cluster = MachineCluster(machines)
+        cluster.boot(machines)
+        yield cluster
+
+
+def followers(cluster, leader):
+    return [machine for machine in cluster.machines if machine is not leader]
+
+
+def boot_the_rest(cluster):
+    cluster.boot([machine for machine in cluster.machines if not machine.has_power])
+
+
+def cut_the_leader(cluster):
+    cluster.cut_power_under_load(lambda leader: [leader])
+
+
+def cut_a_follower(cluster):
+    cluster.cut_power_under_load(lambda leader: followers(cluster, leader)[:1])
+
+
+def cut_all(cluster):
+    leader = cluster.cut_power_under_load(lambda _: cluster.machines)
+    # The leader's log would replace whatever the followers have lost, so they are checked without it.
+    cluster.boot(followers(cluster, leader))
+    cluster.check()
+
+
+def report(text):
+    print(text, flush=True)  # noqa: T201 - the figures of the run
+
+
+def test_power_cuts_lose_no_acknowledged_write(cluster):
+    for number, cut in enumerate([cut_the_leader, cut_a_follower, cut_all] * ROUNDS, 1):
+        started = time.monotonic()
+        cut(cluster)
+        boot_the_rest(cluster)
+        cluster.check()
+        seconds = time.monotonic() - started
+        report(f"{number:2} {cut.__name__:14} {seconds:3.0f} s, {len(cluster.acknowledged)} writes checked")
+
+
+def test_a_power_cut_without_fsync_loses_writes(cluster):
+    """The control: if this lost nothing, the other test would prove nothing about fsync.
+
+    A cluster that has never synced would lose its whole data directory. So this one first runs with fsync,
+    and must lose only writes from the time without it.
+    """
+    cluster.extra_flags = ("--unsafe-no-fsync",)
+    cut_all(cluster)
+    boot_the_rest(cluster)
+    synced = set(cluster.acknowledged)
+
+    with pytest.raises(LostWrites) as lost:
+        cut_all(cluster)
+
+    assert lost.value.keys.isdisjoint(synced)
+    report(f"{lost.value}; {len(synced)} were written with fsync")
+
+
+def test_a_machine_cannot_connect_to_its_host(image, tmp_path):
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        connected_machines(image, tmp_path, 1) as (machine,),
+    ):
+        # Without a restriction, QEMU would forward this address to the host's loopback.
+        address = ("10.0.2.2", listener.getsockname()[1])
+        machine.boot("-c", f'"import socket; socket.create_connection({address}, 10)"')
+        eventually(lambda: machine.has_halted, SECONDS_MAX)
+    assert "ConnectionRefusedError" in machine.console
