@@ -2,9 +2,11 @@
 
 import socket
 import time
+from types import SimpleNamespace
 
 import pytest
 
+from etcdpy.testing.ports import free_ports
 from tests.machines.cluster import SECONDS_MAX, LostWrites, MachineCluster
 from tests.machines.image import build_image, find_problem
 from tests.machines.machine import connected_machines
@@ -82,6 +84,17 @@ def test_a_power_cut_without_fsync_loses_writes(cluster):
 
     assert lost.value.keys.isdisjoint(synced)
     report(f"{lost.value}; {len(synced)} were written with fsync")
+
+
+def test_a_timeout_does_not_count_as_lost_writes(monkeypatch):
+    monkeypatch.setattr("tests.machines.cluster.SECONDS_MAX", 0)
+    endpoint = f"127.0.0.1:{free_ports(1)[0]}"
+    silent = SimpleNamespace(name="m1", endpoint=endpoint, has_power=True, has_halted=False, console="")
+    cluster = MachineCluster([silent])
+    cluster.acknowledged[b"key/0"] = 2
+    with pytest.raises(AssertionError, match="waiting for the keys of m1") as timeout:
+        cluster.check()
+    assert not isinstance(timeout.value, LostWrites)
 
 
 def test_a_machine_cannot_connect_to_its_host(image, tmp_path):
