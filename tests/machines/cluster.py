@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from etcdpy.proto import rpc_pb2 as pb
 from tests.machines.machine import CLIENT_PORT, cut_power
 from tests.support.client import Client
-from tests.support.false_alarms import DISAGREEMENT
+from tests.support.false_alarms import ALARMS
 from tests.support.waiting import eventually
 from tests.support.writers import Writer
 
@@ -116,8 +116,9 @@ class MachineCluster:
         revision = _revision(self.running[0])
         hashes = {machine.name: _hash(machine, revision) for machine in self.running}
         assert len(set(hashes.values())) == 1, f"the hashes differ at revision {revision}: {hashes}"
-        # A member that differs repairs itself from a peer, after which the hashes would agree.
-        assert not [machine.name for machine in self.machines if DISAGREEMENT in machine.console]
+        # A member that differs or is damaged repairs itself from a peer, after which the hashes would agree.
+        for machine in self.machines:
+            assert not [alarm for alarm in ALARMS if alarm in machine.console], machine.name
 
     def _check_writes(self, machine: Machine) -> None:
         found = {}

@@ -15,7 +15,7 @@ from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.slow, needs(find_problem), pytest.mark.timeout(3600)]
 
-ROUNDS = 4
+ROUNDS = 3
 
 
 @pytest.fixture(scope="module")
@@ -54,18 +54,42 @@ def cut_all(cluster):
     cluster.check()
 
 
+def cut_a_follower_and_then_the_rest(cluster):
+    """Return the machine that lacks the last writes, and the leader and the follower that have them."""
+    cut_a_follower(cluster)
+    (behind,) = [machine for machine in cluster.machines if not machine.has_power]
+    leader = cluster.cut_power_under_load(lambda _: cluster.running)
+    (follower,) = [machine for machine in followers(cluster, leader) if machine is not behind]
+    return behind, leader, follower
+
+
+# With all three running, a write that one member has acknowledged too early is usually on the two other
+# disks. In these two cuts, the last writes must come from a single disk.
+def keep_only_the_leader(cluster):
+    behind, leader, _ = cut_a_follower_and_then_the_rest(cluster)
+    cluster.boot([behind, leader])
+    cluster.check()
+
+
+def keep_only_a_follower(cluster):
+    behind, _, follower = cut_a_follower_and_then_the_rest(cluster)
+    cluster.boot([behind, follower])
+    cluster.check()
+
+
 def report(text):
     print(text, flush=True)  # noqa: T201 - the figures of the run
 
 
 def test_power_cuts_lose_no_acknowledged_write(cluster):
-    for number, cut in enumerate([cut_the_leader, cut_a_follower, cut_all] * ROUNDS, 1):
+    cuts = [cut_the_leader, cut_a_follower, cut_all, keep_only_the_leader, keep_only_a_follower]
+    for number, cut in enumerate(cuts * ROUNDS, 1):
         started = time.monotonic()
         cut(cluster)
         boot_the_rest(cluster)
         cluster.check()
         seconds = time.monotonic() - started
-        report(f"{number:2} {cut.__name__:14} {seconds:3.0f} s, {len(cluster.acknowledged)} writes checked")
+        report(f"{number:2} {cut.__name__:20} {seconds:3.0f} s, {len(cluster.acknowledged)} writes checked")
 
 
 def test_a_power_cut_without_fsync_loses_writes(cluster):
