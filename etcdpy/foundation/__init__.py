@@ -13,7 +13,7 @@
     addresses       the host in a client's address
     repeats         limits how often an event is logged
     periodic        periodic actions that share one timer
-    systems         which features run on this operating system
+    systems         the differences between operating systems
     standard_streams  replaces those that are closed when a program starts
     interruption    cleanup when a signal ends a tool
     compilation     chooses between compiled modules and their sources

@@ -1,4 +1,8 @@
-"""Operating system differences. The client and `etcdpyctl` run everywhere; all other parts need Unix."""
+"""The differences between operating systems. No other package asks which system this is.
+
+Each module has one topic, with its implementations for Unix and for Windows side by side. They are chosen at
+the import, so a frequent call costs no more than the function of the standard library that it stands for.
+"""
 
 from __future__ import annotations
 
