@@ -47,6 +47,8 @@ from etcdpy.foundation.deprecated import add_aliases
 from etcdpy.foundation.memory import free_large_buffers_at_once, save_address_space
 from etcdpy.foundation.metrics.process import process_families
 from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
+from etcdpy.foundation.systems.limits import raise_descriptor_limit
+from etcdpy.foundation.systems.signals import on_hangup
 from etcdpy.net.http1.listening import check_listen_urls
 from etcdpy.operations.console.console import Console, routes_when_off
 from etcdpy.operations.fencing.first_start import check_set_aside
@@ -616,7 +618,7 @@ def run(
         on_ready: called when the member has begun to serve clients.
         on_failure: called with the cause after the last log line, if the member cannot start or go on.
     """
-    process.raise_descriptor_limit()
+    raise_descriptor_limit()
     save_address_space()
     free_large_buffers_at_once()
     if descriptors_max() <= RESERVED_DESCRIPTORS:
@@ -646,7 +648,7 @@ async def _run(
     faults = ExceptionHandler(log)
     loop.set_exception_handler(faults)
     signalled = process.stop_signal()
-    loop.add_signal_handler(signal.SIGHUP, lambda: None)  # logrotate may send it at any time
+    on_hangup(loop, lambda: None)  # logrotate may send it at any time
     where = bootstrap.layout(config)
     crash_note = CrashNote(where.snap_dir)
     if os.access(where.lock, os.W_OK):  # a directory that is new or belongs to etcd gets no note yet
@@ -670,7 +672,7 @@ async def _run(
         raise
     crash_note.arm()
     faults.member = server.member
-    loop.add_signal_handler(signal.SIGHUP, server._reopen_audit_log)
+    on_hangup(loop, server._reopen_audit_log)
     if server._listeners is not None:
         server._listeners.every(heap.CHECK_INTERVAL_S, heap.HeapTrimmer().check)
     if not server.failed.done():

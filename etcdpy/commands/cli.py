@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import gc
 import os
-import signal
 import socket
 import sys
 import threading
@@ -44,6 +43,7 @@ from etcdpy.config.sources import (
     parse_arguments,
 )
 from etcdpy.config.value_types import ConfigError
+from etcdpy.foundation.systems.signals import hangups_ignored
 from etcdpy.foundation.text_input import unwrap
 
 if TYPE_CHECKING:
@@ -90,11 +90,8 @@ def ignoring_hangups() -> Iterator[None]:
     if threading.current_thread() is not threading.main_thread():
         yield
         return
-    previous = signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    try:
+    with hangups_ignored():
         yield
-    finally:
-        signal.signal(signal.SIGHUP, previous)
 
 
 def run_member(arguments: list[str], root_password: str) -> int:

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import argparse
 import datetime
-import fcntl
 import ipaddress
 import os
 import re
@@ -29,6 +28,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from etcdpy.foundation.fsync import sync_file, sync_name
+from etcdpy.foundation.systems import locks
 from etcdpy.foundation.text_input import split_list
 
 if TYPE_CHECKING:
@@ -114,7 +114,7 @@ def renew(directory: Path, members: Sequence[str], hosts: Sequence[str], user: i
     shared = [name for host in (*LOCAL_HOSTS, *hosts) if (name := _general_name(host)) is not None]
     lock = os.open(directory, os.O_RDONLY)
     try:
-        fcntl.flock(lock, fcntl.LOCK_EX)  # two first runs at once would create two CAs
+        locks.lock(lock, is_shared=False, waits=True)  # two first runs at once would create two CAs
         if not _has_authority(directory):
             _create_authority(directory)
         authority = _read_authority(directory)

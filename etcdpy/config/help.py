@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import platform
-import sys
 from itertools import groupby
 
 from etcdpy.config import removed_flags
 from etcdpy.config.feature_gates import GATES
 from etcdpy.config.flags import FLAGS
 from etcdpy.foundation.compilation import is_compiled
+from etcdpy.foundation.systems import SYSTEM_NAME
 from etcdpy.proto.version import ETCD_VERSION, __version__
 
 USAGE = """Usage:
@@ -67,7 +67,7 @@ def build_info() -> dict[str, str]:
         "etcd-version": ETCD_VERSION,
         "git-sha": f"etcdpy-{__version__}",
         "go-version": f"none (Python {platform.python_version()})",
-        "go-os": sys.platform,
+        "go-os": SYSTEM_NAME,
         "go-arch": {"x86_64": "amd64", "AMD64": "amd64", "aarch64": "arm64"}.get(machine, machine),
     }
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import resource
 import signal
 import socket
 import threading
@@ -12,6 +11,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from etcdpy.config.logs.line_queue import flush_all, queue_standard_error
+from etcdpy.foundation.systems.signals import die_by, on_stop_signal
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -22,8 +22,6 @@ T = TypeVar("T")
 
 # The signals that stop a server, with the names that Go writes to the log.
 SIGNAL_NAMES = {signal.SIGINT: "interrupt", signal.SIGTERM: "terminated"}
-# OPEN_MAX on macOS. macOS reports an infinite hard limit but may reject a soft limit above this value.
-MACOS_DESCRIPTORS_MAX = 10_240
 # How long an exiting process waits for its threads. A thread may hang in a DNS lookup, for example.
 THREADS_WAIT_S = 3.0
 
@@ -60,7 +58,7 @@ def run(program: Coroutine[Any, Any, T]) -> T:
 def _exit_now(result: object) -> None:
     flush_all()
     if isinstance(result, signal.Signals):
-        os.kill(os.getpid(), result)
+        die_by(result)
         result = 0  # PID 1 survives the signal
     os._exit(result if isinstance(result, int) else 1)
 
@@ -74,8 +72,7 @@ def stop_signal() -> asyncio.Future[signal.Signals]:
         if not received.done():
             received.set_result(which)
 
-    for which in SIGNAL_NAMES:
-        loop.add_signal_handler(which, on_signal, which)
+    on_stop_signal(loop, on_signal)
     return received
 
 
@@ -86,21 +83,8 @@ def end_by(which: signal.Signals) -> int:
     """
     flush_all()
     signal.signal(which, signal.SIG_DFL)
-    os.kill(os.getpid(), which)
+    die_by(which)
     return 0
-
-
-def raise_descriptor_limit() -> None:
-    """Raise the soft file descriptor limit to the hard limit, as Go programs do.
-
-    Each connection needs a descriptor. The limit is process-wide, so do not call this in an embedded member.
-    """
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    for wanted in (hard, MACOS_DESCRIPTORS_MAX):
-        if soft != hard and (wanted == hard or wanted > soft):
-            with suppress(ValueError, OSError):
-                resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
-                return
 
 
 def notify_init(log: Logger) -> None:

@@ -6,13 +6,13 @@ network or the disk are not part of this module.
 
 from __future__ import annotations
 
-import sys
 from typing import TYPE_CHECKING
 
 from etcdpy.config.flags import AUDIT_LEVELS, NAME_DEFAULT
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.installation import EXTRAS, install_command
+from etcdpy.foundation.systems.features import CAN_LOCK_MEMORY
 from etcdpy.state.auth.passwords import COST_DEFAULT, COST_MAX, COST_MIN, effective_cost
 from etcdpy.state.cluster.urls import BadUrl, check_bind_urls, check_host_urls
 
@@ -391,7 +391,7 @@ def _check_start(config: Config) -> None:
             raise ConfigError(
                 f"cannot bind both --listen-client-urls and --listen-client-http-urls on the same url {url}"
             )
-    if config.memory_mlock and sys.platform != "linux":
+    if config.memory_mlock and not CAN_LOCK_MEMORY:
         raise ConfigError("--memory-mlock works only on Linux; remove it")
     config.create_tokens()  # raises if the token options are invalid or the keys are unreadable
     _ = config.compaction_retention  # raises if the retention is invalid

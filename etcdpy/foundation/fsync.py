@@ -8,51 +8,46 @@ from __future__ import annotations
 
 import errno
 import os
-import sys
 from threading import Event, Thread
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.foundation.systems import c_library, is_unix
-
-if _HAS_FCNTL := is_unix():  # `etcdpyctl` also runs on Windows
-    import fcntl
+from etcdpy.foundation.systems.files import UNSUPPORTED, posix_files
+from etcdpy.foundation.systems.syncs import SYNC_ACCESS, is_optional, try_full_sync, write_back
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-# Errors from a file system that does not support an operation (SMB, for example). Any other error means data
-# loss.
-UNSUPPORTED: Final = (errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL)
 # Write errors that go away once disk space is freed.
 NO_ROOM: Final = (errno.ENOSPC, errno.EDQUOT)
 
 BACKGROUND_INTERVAL_S: Final = 0.05
 PIECE_BYTES: Final = 4 << 20
-_WRITE_AND_WAIT: Final = 7  # all three flags of Linux's `sync_file_range`
 
 
 def sync_file(descriptor: int) -> None:
     """Sync the contents and metadata of an open file to disk."""
-    if not _try_full_sync(descriptor):
+    if not try_full_sync(descriptor):
         os.fsync(descriptor)
 
 
 def sync_data(descriptor: int) -> None:
     """Sync the contents and size of an open file to disk. Its timestamps may not be synced."""
-    if not _try_full_sync(descriptor):
+    if not try_full_sync(descriptor):
         getattr(os, "fdatasync", os.fsync)(descriptor)
 
 
 def sync_path(path: Path) -> None:
     """Sync a file, or the entries of a directory, to disk."""
-    descriptor = os.open(path, os.O_RDONLY)
     try:
-        sync_file(descriptor)
+        descriptor = posix_files.open(path, SYNC_ACCESS)
+        try:
+            sync_file(descriptor)
+        finally:
+            os.close(descriptor)
     except OSError as error:
         error.filename = str(path)
-        raise
-    finally:
-        os.close(descriptor)
+        if not is_optional(path):
+            raise
 
 
 def sync_name(path: Path) -> None:
@@ -104,39 +99,10 @@ class BackgroundSync:
         is_complete = False
         while not self._is_abandoned:
             if start + PIECE_BYTES <= os.fstat(descriptor).st_size:
-                if not _write_piece(descriptor, start):
+                if not write_back(descriptor, start, PIECE_BYTES):
                     return
                 start += PIECE_BYTES
             elif is_complete:
                 return
             else:
                 is_complete = self._ended.wait(BACKGROUND_INTERVAL_S)
-
-
-def _write_piece(descriptor: int, start: int) -> bool:
-    """Write back `PIECE_BYTES` of a file to the drive. Return False if the system does not support this."""
-    if sys.platform != "linux":
-        return False
-    import ctypes  # slow to import, and rarely needed
-
-    write = c_library().sync_file_range
-    if write(descriptor, ctypes.c_int64(start), ctypes.c_int64(PIECE_BYTES), _WRITE_AND_WAIT) == 0:
-        return True
-    number = ctypes.get_errno()
-    if number in (errno.ENOSYS, errno.EPERM, *UNSUPPORTED):
-        return False
-    raise OSError(number, os.strerror(number))
-
-
-def _try_full_sync(descriptor: int) -> bool:
-    """Sync with `F_FULLFSYNC`. Return False if the OS or the file system does not support it."""
-    command = getattr(fcntl, "F_FULLFSYNC", None) if _HAS_FCNTL else None
-    if command is None:
-        return False
-    try:
-        fcntl.fcntl(descriptor, command)
-    except OSError as error:
-        if error.errno not in UNSUPPORTED:
-            raise
-        return False
-    return True

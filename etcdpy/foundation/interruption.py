@@ -5,16 +5,14 @@ from __future__ import annotations
 import signal
 import threading
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import TYPE_CHECKING, Any, Self
+
+from etcdpy.foundation.systems.signals import ENDING_SIGNALS, RARE_ENDING_SIGNALS
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 __all__ = ["DeferredSignals"]
-
-SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-# These end the process too, unless the program uses them for something else.
-_RARE_SIGNALS: Final = (signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2, signal.SIGALRM)
 
 
 class Interrupted(KeyboardInterrupt):
@@ -31,8 +29,8 @@ class DeferredSignals:
 
     def __enter__(self) -> Self:
         if threading.current_thread() is threading.main_thread():
-            unused = [number for number in _RARE_SIGNALS if signal.getsignal(number) == signal.SIG_DFL]
-            for number in (*SIGNALS, *unused):
+            unused = [number for number in RARE_ENDING_SIGNALS if signal.getsignal(number) == signal.SIG_DFL]
+            for number in (*ENDING_SIGNALS, *unused):
                 # A signal that is already ignored, as under nohup, stays ignored.
                 if signal.getsignal(number) not in (signal.SIG_IGN, None):
                     self._previous[number] = signal.signal(number, self._receive)

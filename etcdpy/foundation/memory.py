@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-import ctypes
+import mmap
 import os
-import resource
 from functools import cache
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING
+
+from etcdpy.foundation.systems import c_function
+from etcdpy.foundation.systems.limits import address_limit_bytes, data_limit_bytes, physical_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -35,9 +37,8 @@ def memory_bytes() -> int:
     This is the minimum of the physical memory, the cgroup limits (container or systemd unit), `ulimit -d`,
     and a third of `ulimit -v`. The other two thirds are left for the database's memory maps.
     """
-    limits = [os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"), *cgroup_limits(Path("/"))]
-    data, _ = resource.getrlimit(resource.RLIMIT_DATA)
-    if data != resource.RLIM_INFINITY:
+    limits = [physical_bytes(), *cgroup_limits(Path("/"))]
+    if (data := data_limit_bytes()) is not None:
         limits.append(data)
     if (addresses := address_limit_bytes()) is not None:
         limits.append(addresses // 3)
@@ -56,12 +57,6 @@ def scale_to_memory(small: int, full: int) -> int:
     return small + (full - small) * (memory - _SMALL_BYTES) // (_FULL_BYTES - _SMALL_BYTES)
 
 
-def address_limit_bytes() -> int | None:
-    """Return `ulimit -v`, or None if there is no limit."""
-    limit, _ = resource.getrlimit(resource.RLIMIT_AS)
-    return None if limit == resource.RLIM_INFINITY else limit
-
-
 def address_used_bytes() -> int:
     """Return the address space that this process uses, or 0 on a system without `/proc`."""
     return _process_sizes()[0]
@@ -76,12 +71,12 @@ def own_bytes() -> int:
 def _process_sizes() -> list[int]:
     """Return this process's address space, resident memory and shared memory in bytes, or zeros."""
     lines = _read_lines(Path("/proc/self/statm")) or ["0 0 0"]
-    return [int(pages) * os.sysconf("SC_PAGE_SIZE") for pages in lines[0].split()[:3]]
+    return [int(pages) * mmap.PAGESIZE for pages in lines[0].split()[:3]]
 
 
 def save_address_space() -> None:
     """Under `ulimit -v`, make all threads share one malloc arena, as glibc reserves 64 MiB per arena."""
-    if address_limit_bytes() is not None and (mallopt := getattr(ctypes.CDLL(None), "mallopt", None)):
+    if address_limit_bytes() is not None and (mallopt := c_function("mallopt")):
         mallopt(_M_ARENA_MAX, 1)
 
 
@@ -91,7 +86,7 @@ def free_large_buffers_at_once() -> None:
     Normally glibc moves such buffers into the heap of each thread, where they leave large holes. Mapping each
     of them costs page faults, so a process with more memory keeps that default.
     """
-    if _memory_at_start() <= _TIGHT_BYTES and (mallopt := getattr(ctypes.CDLL(None), "mallopt", None)):
+    if _memory_at_start() <= _TIGHT_BYTES and (mallopt := c_function("mallopt")):
         mallopt(_M_MMAP_THRESHOLD, _MAPPED_BYTES_MIN)
         mallopt(_M_TRIM_THRESHOLD, 2 * _MAPPED_BYTES_MIN)  # the ratio that glibc would choose
 

@@ -56,6 +56,7 @@ MOVED: Final = {
     **_into("config", "logs process"),
     **_into("state", "auth cluster lease mvcc usage"),
     **_into("storage", "backend bolt wal"),
+    "etcdpy.storage.locks": "etcdpy.foundation.systems.locks",
     **_into("proto", "wire"),
     "etcdpy.server.apply.fast_requests": "etcdpy.proto.wire.fast_requests",
     "etcdpy.server.apply.lenient_decoder": "etcdpy.proto.wire.lenient_decoder",

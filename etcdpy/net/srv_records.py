@@ -6,10 +6,11 @@ import asyncio
 import io
 import socket
 import struct
-import sys
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol, TypeVar
+
+from etcdpy.foundation.systems.sockets import HAS_RESOLV_CONF
 
 if TYPE_CHECKING:
     import dns.resolver
@@ -110,7 +111,7 @@ def system_resolver(kind: type[Resolver]) -> Resolver:
     dnspython refuses a resolv.conf that is missing, has no name server or has an invalid value. Go and the C
     library use the rest of it, so dnspython gets only that rest.
     """
-    if sys.platform == "win32":
+    if not HAS_RESOLV_CONF:
         return kind()
     try:
         text = RESOLV_CONF.read_text("utf-8", "replace")

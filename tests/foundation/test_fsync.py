@@ -110,10 +110,10 @@ def test_a_new_name_tolerates_an_unreadable_directory_but_no_disk_error(mac, tmp
 
 
 def test_background_sync_reports_its_error_at_the_end(tmp_path, monkeypatch):
-    def fail(_descriptor, _start):
+    def fail(_descriptor, _start, _length):
         raise OSError(errno.EIO, "lost")
 
-    monkeypatch.setattr(fsync, "_write_piece", fail)
+    monkeypatch.setattr(fsync, "write_back", fail)
     (path := tmp_path / "file").touch()
     with pytest.raises(OSError, match="lost"), fsync.BackgroundSync(path):
         os.truncate(path, fsync.PIECE_BYTES)
@@ -121,15 +121,15 @@ def test_background_sync_reports_its_error_at_the_end(tmp_path, monkeypatch):
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux writes parts of a file")
 def test_background_sync_leaves_less_than_a_piece_to_the_last_sync(tmp_path, monkeypatch):
-    write_piece, written = fsync._write_piece, []
+    write_piece, written = fsync.write_back, []
 
-    def record(descriptor, start):
+    def record(descriptor, start, length):
         # With a umask such as 0277, the file cannot be opened for writing again.
         assert fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE == os.O_RDONLY
         written.append(start // fsync.PIECE_BYTES)
-        return write_piece(descriptor, start)
+        return write_piece(descriptor, start, length)
 
-    monkeypatch.setattr(fsync, "_write_piece", record)
+    monkeypatch.setattr(fsync, "write_back", record)
     (path := tmp_path / "file").touch()
     with fsync.BackgroundSync(path):
         os.truncate(path, 3 * fsync.PIECE_BYTES + 1)

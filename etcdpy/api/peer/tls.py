@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
-import select
 import time
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.foundation.memory import memory_bytes
+from etcdpy.foundation.systems.sockets import detach, serve_tls
 from etcdpy.net.http1.listening import join_host_port
 from etcdpy.net.http1.name_lookups import find_addresses, find_names
 from etcdpy.net.tls.certificates import BadCertificate
@@ -23,7 +23,6 @@ from etcdpy.net.tls.settings import BadTls
 from etcdpy.net.tls.setups import LoggingObserver, peer_setups
 
 if TYPE_CHECKING:
-    import socket
     from collections.abc import Callable, Sequence
 
     from etcdpy.config.logs.logger import Logger
@@ -79,18 +78,11 @@ class _PeerObserver(LoggingObserver):
 class _Acceptor(asyncio.Protocol):
     """Detaches a new connection's socket from its transport before any data is read."""
 
-    def __init__(self, take: Callable[[socket.socket, str], None]) -> None:
+    def __init__(self, take: Callable[[Any, str], None]) -> None:
         self._take = take
 
     def connection_made(self, transport: Any) -> None:
-        try:
-            accepted = transport.get_extra_info("socket")
-            # A member that is short of CPU time would otherwise spend all of it on dials that have timed out.
-            if not _has_hung_up(accepted):
-                self._take(accepted.dup(), _address_of(transport))
-        except OSError:
-            pass  # out of file descriptors; the peer will reconnect
-        transport.abort()
+        detach(transport, lambda accepted: self._take(accepted, _address_of(transport)))
 
 
 class PeerTls:
@@ -129,7 +121,7 @@ class PeerTls:
         running: dict[asyncio.Task[None], None] = {}  # the oldest is first
         running_max = max(memory_bytes() // 8 // HANDSHAKE_BYTES, HANDSHAKES_MIN)
 
-        def take(accepted: socket.socket, address: str) -> None:
+        def take(accepted: Any, address: str) -> None:
             task = asyncio.create_task(self._handshake(factory, accepted, address, timeout_s))
             self._handshakes.add(task)
             task.add_done_callback(self._handshakes.discard)
@@ -143,13 +135,11 @@ class PeerTls:
         return lambda: _Acceptor(take)
 
     async def _handshake(
-        self, factory: ProtocolFactory, accepted: socket.socket, address: str, timeout_s: float
+        self, factory: ProtocolFactory, accepted: Any, address: str, timeout_s: float
     ) -> None:
         remote_address.set(address)
         try:
-            await asyncio.get_running_loop().connect_accepted_socket(
-                factory, accepted, ssl=self.server_context, ssl_handshake_timeout=timeout_s
-            )
+            await serve_tls(accepted, factory, self.server_context, timeout_s)
         except OSError:
             pass  # the context has already logged the rejection, or the client disconnected
 
@@ -215,13 +205,6 @@ class PeerTls:
         finally:
             for task in checks:
                 task.cancel()
-
-
-def _has_hung_up(connection: socket.socket) -> bool:
-    """Return whether the other end has closed the connection, even if some of its data is unread."""
-    poll = select.poll()
-    poll.register(connection.fileno(), getattr(select, "POLLRDHUP", select.POLLHUP))
-    return bool(poll.poll(0))
 
 
 def _address_of(transport: asyncio.BaseTransport) -> str:

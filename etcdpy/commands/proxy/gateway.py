@@ -20,6 +20,8 @@ from etcdpy.commands.proxy.tcp_forwarding import Forwarder, Target
 from etcdpy.config import process
 from etcdpy.config.logs.logger import open_logger
 from etcdpy.foundation.redaction import hide_in_arguments, hide_in_setting
+from etcdpy.foundation.systems import limits
+from etcdpy.foundation.systems.sockets import error_reason
 from etcdpy.net.http1.listening import is_local, is_wildcard
 from etcdpy.server.process.exception_handler import ExceptionHandler
 from etcdpy.state.cluster.urls import split_host_port
@@ -55,7 +57,7 @@ async def _serve(options: Options, log: Logger) -> NoReturn:
     await asyncio.wait((received, starting), return_when=asyncio.FIRST_COMPLETED)
     if starting.done():
         starting.result()
-        process.raise_descriptor_limit()
+        limits.raise_descriptor_limit()
         process.notify_init(log)
     # Exit without closing the event loop, which could block on clients that have stopped reading.
     os._exit(process.end_by(await received))
@@ -74,7 +76,7 @@ async def open_gateway(options: Options, log: Logger, resolver: SrvResolver | No
     try:
         listener = await forwarder.listen(host, port)
     except OSError as error:
-        reason = os.strerror(error.errno or errno.EADDRNOTAVAIL).lower()
+        reason = error_reason(error if error.errno else OSError(errno.EADDRNOTAVAIL, "")).lower()
         raise CommandError(f"listen tcp {address}: bind: {reason}") from error
     port = listener.sockets[0].getsockname()[1]
     log.info(

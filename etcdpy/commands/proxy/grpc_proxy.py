@@ -22,6 +22,7 @@ from etcdpy.config.ineffective import find_ineffective
 from etcdpy.config.logs.logger import error_text, open_logger
 from etcdpy.config.settings import Config
 from etcdpy.config.value_types import ConfigError
+from etcdpy.foundation.systems import limits
 from etcdpy.net.http1.client import HttpClient
 from etcdpy.net.tls.certificates import BadCertificate
 from etcdpy.net.tls.contexts import ReloadingContext
@@ -119,7 +120,7 @@ def start(arguments: Sequence[str], options: Options) -> None:
         raise CommandError(str(error)) from error
     for warning in find_ineffective(port):
         log.warn(warning.replace("--cipher-suites", "--listen-cipher-suites"))
-    process.raise_descriptor_limit()
+    limits.raise_descriptor_limit()
     process.end_by(process.run(serve(options, port, log)))
 
 

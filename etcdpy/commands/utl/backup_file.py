@@ -19,13 +19,14 @@ from etcdpy.commands.utl.file_kind import HEAD_BYTES, damaged, foreign, has_lmdb
 from etcdpy.commands.utl.output import log_warning
 from etcdpy.commands.utl.unflushed import warn_if_behind_log
 from etcdpy.commands.utl.unpacking import open_unpacked
+from etcdpy.foundation.systems.files import posix_files
+from etcdpy.foundation.systems.locks import try_lock
 from etcdpy.server.base.extension import Extension
 from etcdpy.server.snapshots import database, describe
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import NAMES, BackendCorrupt, Bucket
 from etcdpy.storage.backend.file_check import BadPages, MissingPages
 from etcdpy.storage.backend.read_only import MissingTable, open_read_only
-from etcdpy.storage.locks import try_lock
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -53,7 +54,7 @@ def open_backup(
             hint += ". `etcdpyutl recover` takes the directory, and also keeps the writes in its log"
         raise CommandError(f"invalid database{hint}")
     with open_unpacked(path, directory) as (file, name):
-        is_ours = has_lmdb_magic(os.pread(file.fileno(), HEAD_BYTES, 0))
+        is_ours = has_lmdb_magic(posix_files.pread(file.fileno(), HEAD_BYTES, 0))
         opener = _open_lmdb if is_ours else partial(_open_bbolt, releases_pages=releases_pages)
         with opener(file, name, needs_digest) as contents:
             yield contents

@@ -15,7 +15,6 @@ and moved one by one. Renaming the database completes the operation.
 
 from __future__ import annotations
 
-import os
 import shutil
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -26,6 +25,7 @@ from etcdpy.commands.utl.database import open_lmdb
 from etcdpy.commands.utl.ownership import Owner, find_owner, hand_over, hand_over_tree
 from etcdpy.foundation.fsync import sync_path
 from etcdpy.foundation.interruption import DeferredSignals
+from etcdpy.foundation.systems.locks import claim_directory
 from etcdpy.proto.etcdserver_pb2 import Metadata
 from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
 from etcdpy.raft import codec as raft_codec
@@ -34,7 +34,6 @@ from etcdpy.server.core.stored_id import encode_id
 from etcdpy.server.startup.bootstrap import STAGING_NAME, Layout, make_directories
 from etcdpy.storage import wal
 from etcdpy.storage.backend import BackendError, Bucket
-from etcdpy.storage.locks import try_lock
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -206,14 +205,10 @@ def nearest_existing(path: Path) -> Path:
 def claimed(directory: Path, owner: Owner | None) -> Iterator[None]:
     """Create and lock a directory. A second run would replace the staged files with its unfinished ones."""
     hand_over(owner, *make_directories(directory))
-    descriptor = os.open(directory, os.O_RDONLY)
-    try:
-        with suppress(OSError):  # not every file system can lock a directory
-            if not try_lock(descriptor, directory):
-                raise CommandError(f'data-dir "{directory}" is being written by another command')
+    with claim_directory(directory) as is_claimed:
+        if not is_claimed:
+            raise CommandError(f'data-dir "{directory}" is being written by another command')
         yield
-    finally:
-        os.close(descriptor)
 
 
 def _require_absent(layout: Layout) -> None:

@@ -7,7 +7,6 @@ outside its database.
 
 from __future__ import annotations
 
-import os
 import stat
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -23,6 +22,7 @@ from etcdpy.commands.utl.ownership import create_for_owner, find_owner, hand_ove
 from etcdpy.foundation.advice import SEE_RECOVERY
 from etcdpy.foundation.fsync import sync_file, sync_path
 from etcdpy.foundation.private_files import open_private
+from etcdpy.foundation.systems.files import posix_files
 from etcdpy.server.snapshots import CONF_STATE, LOCK_SUFFIX, encode_conf_state
 from etcdpy.state.cluster.membership import Membership
 from etcdpy.state.mvcc.compaction import SCHEDULED
@@ -107,7 +107,7 @@ def map_bbolt(file: IO[bytes], name: str) -> bolt.BoltFile:
     try:
         return bolt.BoltFile.map(file.fileno(), name)
     except bolt.CorruptFile as error:
-        raise explain_unreadable(name, os.pread(file.fileno(), HEAD_BYTES, 0), error) from error
+        raise explain_unreadable(name, posix_files.pread(file.fileno(), HEAD_BYTES, 0), error) from error
 
 
 def read_contents(reader: bolt.BoltFile) -> Contents:
@@ -144,7 +144,7 @@ def rewrite_bbolt(path: Path, unlock: Callable[[], None], meta: Mapping[bytes, b
                 bolt.write_file(file, buckets, page_bytes=reader.meta.page_bytes)
                 file.flush()
                 with suppress(OSError):  # some file systems have no modes
-                    os.fchmod(file.fileno(), stat.S_IMODE(path.stat().st_mode))
+                    posix_files.fchmod(file.fileno(), stat.S_IMODE(path.stat().st_mode))
                 sync_file(file.fileno())
         hand_over(find_owner(path), staging)
         staging = staging.rename(complete_path(path))

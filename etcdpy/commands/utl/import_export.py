@@ -33,6 +33,7 @@ from etcdpy.commands.utl.lock import lock_data_directory, lock_database
 from etcdpy.commands.utl.output import log_info, log_warning
 from etcdpy.commands.utl.stopped_member import MemoryBuckets, StoppedMember, read_member, replay_membership
 from etcdpy.foundation.fsync import sync_file
+from etcdpy.foundation.systems.files import posix_files
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.raft.messages import ConfState, EntryType, HardState, Snapshot
 from etcdpy.server.snapshots import (
@@ -291,7 +292,7 @@ def _write_bbolt_database(staging: Layout, view: Reader, members: ClusterState) 
     encoded = {f"{number:x}".encode(): encode_member(member) for number, member in members.members.items()}
     buckets[NAMES[Bucket.CLUSTER]] = lambda: sorted(cluster.items())
     buckets[NAMES[Bucket.MEMBERS]] = lambda: sorted(encoded.items())
-    descriptor = os.open(staging.backend, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+    descriptor = posix_files.open(staging.backend, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
     with open(descriptor, "w+b") as file:
         bolt.write_file(file, buckets)
         file.flush()

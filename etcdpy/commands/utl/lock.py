@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.utl.database import check_is_placed, is_lmdb
 from etcdpy.commands.utl.ownership import create_for_owner
-from etcdpy.storage.locks import try_lock
+from etcdpy.foundation.systems.files import posix_files
+from etcdpy.foundation.systems.locks import try_lock
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -76,7 +77,7 @@ def _locked(
 ) -> Iterator[None]:
     """Poll for the lock, because `flock` has no timeout. Raises CommandError after the timeout."""
     deadline = time.monotonic() + (timeout_s or math.inf)
-    descriptor = os.open(path, flags | os.O_CLOEXEC, 0o600)
+    descriptor = posix_files.open(path, flags, 0o600)
     try:
         while not try_lock(descriptor, path, is_shared=is_shared):
             if time.monotonic() + RETRY_S > deadline:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.commands.utl.output import log_warning
 from etcdpy.foundation.fsync import sync_file
+from etcdpy.foundation.systems.files import is_root
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -31,7 +32,7 @@ class Owner:
 
 def find_owner(*paths: Path) -> Owner | None:
     """Return the owner of the first path that exists and is not root's alone. None means no change."""
-    if os.geteuid() != 0:
+    if not is_root():
         return None
     for path in paths:
         try:

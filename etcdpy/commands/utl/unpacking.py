@@ -13,7 +13,6 @@ import stat
 import subprocess
 import sys
 import tarfile
-import tempfile
 import zipfile
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
@@ -31,6 +30,7 @@ from etcdpy.commands.utl.file_kind import (
     truncated,
 )
 from etcdpy.foundation.installation import install_command
+from etcdpy.foundation.systems.files import posix_files, reopenable_file, volume_bytes_of
 from etcdpy.storage import bolt
 
 if TYPE_CHECKING:
@@ -103,7 +103,7 @@ def open_unpacked(path: Path, directory: Path | None) -> Iterator[tuple[IO[bytes
         if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
             file = unpacker.store(file)
         for _ in range(LAYERS_MAX):
-            head = os.pread(file.fileno(), HEAD_BYTES, 0)
+            head = posix_files.pread(file.fileno(), HEAD_BYTES, 0)
             if not is_packed(head):
                 break
             with file as outer:
@@ -137,7 +137,7 @@ class _Unpacker:
             position = partial(os.lseek, source.fileno(), 0, os.SEEK_CUR)
             progress = Progress("Unpacking", os.fstat(source.fileno()).st_size, measure=position)
         with self._writing():
-            target = self._stack.enter_context(tempfile.TemporaryFile(dir=self._directory, buffering=0))  # noqa: SIM115
+            target = self._stack.enter_context(reopenable_file(self._directory))
         with progress:
             while block := memoryview(stream.read(BLOCK_BYTES)):
                 if source is None:
@@ -263,9 +263,8 @@ class _TarFile:
 
 def _check_room(file: IO[bytes], size: int) -> None:
     """Raise OSError if writing `size` bytes would leave too little free space on the file's volume."""
-    volume = os.fstatvfs(file.fileno())
-    kept = min(KEPT_BYTES, KEPT_SHARE * volume.f_blocks * volume.f_frsize)
-    if volume.f_blocks and volume.f_bavail * volume.f_frsize - size < kept:
+    total_bytes, available_bytes = volume_bytes_of(file)
+    if total_bytes and available_bytes - size < min(KEPT_BYTES, KEPT_SHARE * total_bytes):
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 

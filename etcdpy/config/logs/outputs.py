@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Protocol
 
 from etcdpy.foundation.private_files import open_private
+from etcdpy.foundation.systems.files import posix_files
 
 DEFAULT = "default"
 STDERR = "stderr"
@@ -218,7 +219,7 @@ class RotatedFile(FileSink):
 
 def open_to_append(path: Path) -> int:
     path.parent.mkdir(parents=True, exist_ok=True)
-    return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    return posix_files.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
 
 
 def write_all(descriptor: int, data: bytes) -> bool:

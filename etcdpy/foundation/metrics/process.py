@@ -5,11 +5,11 @@ They are read from /proc on Linux. On other systems they are omitted, as in the 
 
 import functools
 import os
-import resource
 from collections.abc import Iterator
 from pathlib import Path
 
 from etcdpy.foundation.metrics.exposition import Family
+from etcdpy.foundation.systems.limits import address_limit_bytes, descriptor_limit
 
 _PROC = Path("/proc/self")
 # Field indexes in /proc/self/stat, counted after the command name. Index 0 is field 3 in proc(5).
@@ -32,7 +32,7 @@ def process_families() -> Iterator[Family]:
         return
     ticks = os.sysconf("SC_CLK_TCK")
     seconds = (int(fields[_USER_TICKS]) + int(fields[_SYSTEM_TICKS])) / ticks
-    descriptors_max = _limit(resource.RLIMIT_NOFILE)
+    descriptors_max = _limit(descriptor_limit())
     resident = int(fields[_RESIDENT_PAGES]) * os.sysconf("SC_PAGE_SIZE")
     started_at = booted_at + int(fields[_START_TICKS]) / ticks
     received_bytes, sent_bytes = _network_bytes()
@@ -64,7 +64,7 @@ def process_families() -> Iterator[Family]:
             "virtual_memory_max_bytes",
             "gauge",
             "Maximum amount of virtual memory available in bytes.",
-            _limit(resource.RLIMIT_AS),
+            _limit(address_limit_bytes()),
         ),
     ):
         yield Family.single(f"process_{name}", kind, text, value)
@@ -90,9 +90,8 @@ def _network_bytes() -> tuple[int, int]:
     return 0, 0
 
 
-def _limit(which: int) -> int:
-    soft, _ = resource.getrlimit(which)
-    return _UNLIMITED if soft == resource.RLIM_INFINITY else soft
+def _limit(value: int | None) -> int:
+    return _UNLIMITED if value is None else value
 
 
 @functools.cache  # cached because a FUSE daemon serves /proc/stat in some containers

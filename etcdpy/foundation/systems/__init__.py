@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 import time
 from functools import cache
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
     from ctypes import CDLL
@@ -21,6 +21,8 @@ NEEDS_UNIX: Final = (
 BOOT_CLOCK: Final[int | None] = getattr(
     time, "CLOCK_MONOTONIC" if sys.platform == "darwin" else "CLOCK_BOOTTIME", None
 )
+# The system's name in version texts and logs, as Go has it.
+SYSTEM_NAME: Final = "windows" if sys.platform == "win32" else sys.platform
 
 
 def is_unix() -> bool:
@@ -39,3 +41,19 @@ def c_library() -> CDLL:
     import ctypes  # slow to import, and rarely needed
 
     return ctypes.CDLL(None, use_errno=True)
+
+
+def c_function(name: str) -> Any:
+    """Return a function of the C library, or None if the system lacks it."""
+    return None if sys.platform == "win32" else getattr(c_library(), name, None)
+
+
+def linux_syscall() -> Any:
+    """Return Linux's `syscall`, which keeps the GIL during a call, or None on other systems."""
+    if sys.platform != "linux":
+        return None
+    import ctypes
+
+    function = ctypes.PyDLL(None, use_errno=True).syscall
+    function.restype = ctypes.c_long
+    return function

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import ssl
 from collections import Counter, defaultdict, deque
 from contextlib import suppress
@@ -12,6 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from httptools import HttpParserError, HttpResponseParser
 
+from etcdpy.foundation.systems.sockets import error_reason
 from etcdpy.net.http1.flow_control import FlowControl
 from etcdpy.net.http1.listening import check_port, enable_keepalive
 from etcdpy.net.http1.name_lookups import find_addresses
@@ -446,7 +446,7 @@ def _error_text(error: OSError) -> str:
     """Return why a connection failed. Operating system errors use Go's wording."""
     if error.errno is None or error.errno < 0:  # name resolution failed
         return error.strerror or str(error)
-    return f"connect: {os.strerror(error.errno).lower()}"
+    return f"connect: {error_reason(error).lower()}"
 
 
 def _head(method: str, url: str, path: str, headers: Mapping[str, str], size: int) -> bytes:

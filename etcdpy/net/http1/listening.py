@@ -7,13 +7,13 @@ import errno
 import ipaddress
 import os
 import socket
-import sys
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from itertools import combinations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from etcdpy.foundation.systems.sockets import BINDS_ADDRESS_TWICE, error_reason, stop_accepting
 from etcdpy.state.cluster.urls import is_ip
 
 if TYPE_CHECKING:
@@ -101,7 +101,7 @@ def naming_address(address: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        reason = os.strerror(error.errno).lower() if error.errno and error.errno > 0 else error
+        reason = error_reason(error).lower() if error.errno and error.errno > 0 else error
         text = f"listen {address}: bind: {reason}"
         raise OSError(error.errno, text) if error.errno else OSError(text) from error
 
@@ -209,10 +209,8 @@ async def close_listeners(listeners: Sequence[asyncio.Server]) -> None:
     If the listener is closed in between, the transport fails, the connection is never closed and its client
     hangs. So the listeners stop accepting first and are closed one iteration later.
     """
-    loop = asyncio.get_running_loop()
     for listener in listeners:
-        for listening in listener.sockets:
-            loop.remove_reader(listening.fileno())
+        stop_accepting(listener)
     await asyncio.sleep(0)
     for listener in listeners:
         listener.close()
@@ -240,7 +238,7 @@ async def check_listen_urls(config: Config) -> None:
             bound.callback(listener.close)
             if not url.is_unix:
                 tcp_sockets += listener.sockets
-        if sys.platform == "linux" and not config.socket_reuse_port:
+        if BINDS_ADDRESS_TWICE and not config.socket_reuse_port:
             _check_no_overlap(tcp_sockets)
 
 

@@ -8,18 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import secrets
 import shutil
 import socket
 import ssl
-import struct
-import sys
 import tempfile
 import threading
 from concurrent.futures import Future
 from typing import TYPE_CHECKING
 
+from etcdpy.foundation.systems.sockets import HAS_ABSTRACT_SOCKETS, error_reason, is_foreign
 from etcdpy.net.tls.alerts import explain
 from etcdpy.net.tls.contexts import ReloadingContext
 
@@ -35,7 +33,6 @@ CHUNK_BYTES = 256 * 1024
 CLOSE_WAIT_S = 0.1
 # The HTTP/2 preface with empty SETTINGS. In TLS 1.3, only a response shows that our certificate was accepted.
 _PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0"
-_CREDENTIALS = struct.Struct("iII")
 
 
 class Tunnel:
@@ -116,7 +113,7 @@ class Tunnel:
                 "the certificates are valid, but grpcio cannot use their form on this system; "
                 "use RSA, P-256 or P-384 keys, and a CA file with the root CA"
             )
-        if sys.platform == "linux":  # an abstract socket leaves no file behind if the process is killed
+        if HAS_ABSTRACT_SOCKETS:  # an abstract socket leaves no file behind if the process is killed
             name = f"etcdpy-{secrets.token_hex(16)}"
             self.target = f"unix-abstract:{name}"
             path = f"\0{name}"
@@ -179,17 +176,12 @@ class Tunnel:
 
 def _is_own(writer: asyncio.StreamWriter) -> bool:
     """Return whether the connection comes from this process. Abstract sockets have no file permissions."""
-    if sys.platform == "linux":
-        accepted = writer.get_extra_info("socket")
-        peer = accepted.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-        return bool(_CREDENTIALS.unpack(peer)[0] == os.getpid())
-    else:  # noqa: RET505 (mypy skips only branches for other platforms)
-        return True
+    return not is_foreign(writer.get_extra_info("socket"))
 
 
 def _reason(error: Exception) -> str:
     if isinstance(error, ssl.SSLError):
         return explain(error)
     if isinstance(error, OSError) and error.errno is not None and error.errno > 0:
-        return os.strerror(error.errno)
+        return error_reason(error)
     return str(error) or ("timed out" if isinstance(error, TimeoutError) else "the connection was closed")

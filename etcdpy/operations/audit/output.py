@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.config.flags import AUDIT_STREAMS
 from etcdpy.config.logs.outputs import RotatedFile, Rotation, open_to_append
+from etcdpy.foundation.systems.files import ATOMIC_PIPE_BYTES, HAS_MODES, NO_TERMINAL, posix_files
 
 if TYPE_CHECKING:
     from etcdpy.config.logs.outputs import Output
@@ -38,10 +39,10 @@ class AuditFile(RotatedFile):
     def __init__(self, path: Path, rotation: Rotation) -> None:
         super().__init__(path, rotation)
         assert self._descriptor is not None, path
-        self.was_public = bool(os.fstat(self._descriptor).st_mode & stat.S_IRWXO)
+        self.was_public = HAS_MODES and bool(os.fstat(self._descriptor).st_mode & stat.S_IRWXO)
         if self.was_public:
             with contextlib.suppress(OSError):  # another user owns the file, or the volume has no modes
-                os.fchmod(self._descriptor, 0o600)
+                posix_files.fchmod(self._descriptor, 0o600)
         # After a power cut, the last line may be incomplete.
         self._is_torn = False
         self._start_of_write = 0
@@ -84,7 +85,7 @@ class AuditFile(RotatedFile):
         assert self._descriptor is not None, self._path
         with contextlib.suppress(OSError):
             if os.fstat(self._descriptor).st_gid == previous.st_gid:
-                os.fchmod(self._descriptor, 0o600 | previous.st_mode & stat.S_IRWXG)
+                posix_files.fchmod(self._descriptor, 0o600 | previous.st_mode & stat.S_IRWXG)
 
     def reopen_if_gone(self) -> None:
         """Open the path again if it no longer leads to the open file. Raises OSError."""
@@ -128,15 +129,14 @@ class _Stream:
 
 def open_output(name: str, rotation: Rotation) -> tuple[Output, int]:
     """Return the output and the size of its writes. Raises OSError."""
-    # Writes of this size to a pipe are never mixed with the lines of another writer.
     if name in AUDIT_STREAMS:
-        return _Stream(os.dup(AUDIT_STREAMS[name])), select.PIPE_BUF
+        return _Stream(os.dup(AUDIT_STREAMS[name])), ATOMIC_PIPE_BYTES
     path = Path(name)
     if not path.exists() or path.is_file():
         return AuditFile(path.resolve(), rotation), FILE_BATCH_BYTES  # a link must not be rotated away
     # A pipe that is open for reading too needs no reader yet.
     access = os.O_RDWR if stat.S_ISFIFO(path.stat().st_mode) else os.O_WRONLY
-    return _Stream(os.open(path, access | os.O_CLOEXEC | os.O_NOCTTY)), select.PIPE_BUF
+    return _Stream(posix_files.open(path, access | NO_TERMINAL)), ATOMIC_PIPE_BYTES
 
 
 class Writer:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation import fsync
 from etcdpy.foundation.private_files import open_private
+from etcdpy.foundation.systems.files import UNSUPPORTED
 from etcdpy.operations.backup.errors import MissingError, StoreError, UnavailableError
 
 if TYPE_CHECKING:
@@ -133,7 +134,7 @@ def _link(source: Path, target: Path) -> bool:
     except FileExistsError:
         return False
     except OSError as error:
-        if error.errno in (errno.EPERM, errno.ENOSYS, *fsync.UNSUPPORTED):
+        if error.errno in (errno.EPERM, errno.ENOSYS, *UNSUPPORTED):
             raise StoreError(f"cannot write {target}: its file system has no hard links") from error
         raise
     return True

@@ -8,7 +8,6 @@ the same place.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import shutil
 import tempfile
@@ -17,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.interruption import DeferredSignals
+from etcdpy.foundation.systems.locks import lock
 from etcdpy.storage.backend.volume import volume_of
 
 if TYPE_CHECKING:
@@ -73,7 +73,7 @@ def _create_locked(parent: Path) -> tuple[Path, int]:
         with suppress(FileNotFoundError):
             descriptor = os.open(directory, os.O_RDONLY)
             with suppress(OSError):  # NFS may lack locks; `_remove_abandoned` then skips the directory
-                fcntl.flock(descriptor, fcntl.LOCK_EX)
+                lock(descriptor, is_shared=False, waits=True)
             if directory.exists():
                 return directory, descriptor
             os.close(descriptor)
@@ -86,7 +86,7 @@ def _remove_abandoned(parent: Path) -> None:
             descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
             try:
                 if os.fstat(descriptor).st_uid == os.geteuid():
-                    fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                    lock(descriptor, is_shared=False, waits=False)
                     shutil.rmtree(directory)
             finally:
                 os.close(descriptor)

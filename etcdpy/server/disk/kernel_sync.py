@@ -16,8 +16,9 @@ import errno
 import os
 import platform
 import struct
-import sys
 from typing import TYPE_CHECKING, Final, NamedTuple
+
+from etcdpy.foundation.systems import linux_syscall
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -115,7 +116,7 @@ class KernelSync:
 
 def open_kernel_sync(add_reader: AddReader, remove_reader: RemoveReader) -> KernelSync | None:
     """Return a `KernelSync`, or None if the system does not support AIO."""
-    numbers = _SYSCALLS.get(platform.machine()) if sys.platform == "linux" else None
+    numbers = _SYSCALLS.get(platform.machine()) if _syscall is not None else None
     # `machine` describes the kernel. For a 32-bit Python on it, the same numbers mean other calls.
     if numbers is None or ctypes.sizeof(ctypes.c_void_p) != 8:
         return None
@@ -125,8 +126,5 @@ def open_kernel_sync(add_reader: AddReader, remove_reader: RemoveReader) -> Kern
     return KernelSync(numbers, context, add_reader, remove_reader)
 
 
-if sys.platform == "linux":
-    # `PyDLL` holds the GIL during a call. Only `finish` makes a blocking call, and only when there is no
-    # other work.
-    _syscall = ctypes.PyDLL(None, use_errno=True).syscall
-    _syscall.restype = ctypes.c_long
+# It holds the GIL. Only `finish` makes a blocking call, and only when there is no other work.
+_syscall = linux_syscall()

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import resource
-import sys
-
-from etcdpy.foundation.systems import c_library
+from etcdpy.foundation.systems.limits import descriptor_limit
 
 # Reserved for logs, peers and snapshots, as in etcd.
 RESERVED_DESCRIPTORS = 150
@@ -20,10 +17,8 @@ _SMALL_LIMIT = 1024
 
 def descriptors_max() -> int:
     """Return the maximum number of file descriptors that this process may open."""
-    soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if sys.platform == "darwin":  # it reports any limit that was set, but stops at kern.maxfilesperproc
-        soft = int(c_library().getdtablesize())
-    return soft if soft != resource.RLIM_INFINITY else (1 << 20) + RESERVED_DESCRIPTORS
+    limit = descriptor_limit()
+    return (1 << 20) + RESERVED_DESCRIPTORS if limit is None else limit
 
 
 def peer_connections_max() -> int:

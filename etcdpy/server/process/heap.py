@@ -10,6 +10,7 @@ import ctypes
 from typing import Final
 
 from etcdpy.foundation.memory import own_bytes
+from etcdpy.foundation.systems import c_function
 
 CHECK_INTERVAL_S: Final = 5.0
 # Returned pages must be faulted in again, so a small gain is not worth it.
@@ -22,7 +23,7 @@ class HeapTrimmer:
     """Trims the heap when it has grown, and otherwise once a minute. Does nothing without glibc."""
 
     def __init__(self) -> None:
-        self._trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
+        self._trim = c_function("malloc_trim")
         self._trimmed_bytes = own_bytes()
         self._checks = 0
 

@@ -20,6 +20,7 @@ from itertools import chain
 from threading import Condition
 from typing import TYPE_CHECKING, Self
 
+from etcdpy.foundation.systems.files import map_file, punch_hole
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import NAMES, Bucket
@@ -140,7 +141,7 @@ class IncomingFile:
             self._wait(META_PAGES * self._meta.page_bytes)
         with self._changed:
             self._check_open()
-            data = mmap.mmap(self._file.fileno(), 0)
+            data = map_file(self._file.fileno(), is_writable=True)
         with data, bolt.BoltFile(data) as reader:
             reader.releases_pages = self._releases_pages
             self._holes = None if self._is_roomy(len(data)) else _Holes(data)
@@ -200,6 +201,5 @@ class _Holes:
         # Align to system pages, which may be larger than the file's pages.
         start = self._start + -self._start % mmap.PAGESIZE
         end = self._end - self._end % mmap.PAGESIZE
-        if start < end and sys.platform == "linux":
-            with suppress(OSError):
-                self._data.madvise(mmap.MADV_REMOVE, start, end - start)
+        if start < end:
+            punch_hole(self._data, start, end - start)

@@ -17,6 +17,8 @@ from typing import TYPE_CHECKING
 
 from etcdpy.foundation.fsync import sync_name
 from etcdpy.foundation.read_errors import is_unreadable
+from etcdpy.foundation.systems.files import HAS_MODES, posix_files
+from etcdpy.foundation.systems.locks import try_lock
 from etcdpy.proto.etcdserver_pb2 import Metadata
 from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
 from etcdpy.proto.version import ETCD_VERSION
@@ -57,7 +59,6 @@ from etcdpy.state.mvcc.watch import WatchHub
 from etcdpy.storage import bolt, wal
 from etcdpy.storage.backend import BackendCorrupt, Bucket, explained
 from etcdpy.storage.backend.replacement import finish_replacement
-from etcdpy.storage.locks import try_lock
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -159,7 +160,7 @@ def lock_data_directory(where: Layout) -> int:
         raise _inaccessible("mkdir", error) from error
     with ExitStack() as opened:
         try:
-            descriptor = os.open(where.lock, os.O_RDWR | os.O_CREAT, 0o600)
+            descriptor = posix_files.open(where.lock, os.O_RDWR | os.O_CREAT, 0o600)
             opened.callback(os.close, descriptor)
             if not try_lock(descriptor, where.lock):
                 raise DataDirectoryError(
@@ -217,7 +218,7 @@ def check_data_directory(config: Config, log: Logger) -> None:
     where = layout(config)
     for directory in filter(os.path.isdir, (where.data_dir, where.data_dir / "member", where.snap_dir)):
         mode = directory.stat().st_mode
-        if stat.S_IMODE(mode) & 0o777 != PRIVATE_MODE:
+        if HAS_MODES and stat.S_IMODE(mode) & 0o777 != PRIVATE_MODE:
             error = (
                 f'directory "{directory}" exist, but the permission is "{stat.filemode(mode)}". The '
                 'recommended permission is "-rwx------" to prevent possible unprivileged access to the data'

@@ -13,6 +13,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.read_errors import is_unreadable
+from etcdpy.foundation.systems.files import posix_files
 from etcdpy.server.base.errors import PermanentlyRemoved, UnreadableEntry
 from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.storage.backend import BackendCorrupt, BackendError
@@ -36,7 +37,7 @@ class CrashNote:
         """Make a fatal signal write the stack of the crashed thread to the note. This affects the process."""
         if self._descriptor < 0:
             with suppress(OSError):
-                self._descriptor = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
+                self._descriptor = posix_files.open(self._path, os.O_WRONLY | os.O_CREAT, 0o600)
                 faulthandler.enable(self._descriptor, all_threads=False)
                 if not os.fstat(self._descriptor).st_size:
                     self._overwrite("")
@@ -59,7 +60,10 @@ class CrashNote:
 
     def _overwrite(self, text: str) -> None:
         # Not truncated, which would free the allocated space.
-        with suppress(OSError), open(os.open(self._path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
+        with (
+            suppress(OSError),
+            open(posix_files.open(self._path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file,
+        ):
             file.write(text.encode(errors="replace")[:NOTE_BYTES].ljust(NOTE_BYTES, b"\x00"))
 
 

@@ -8,7 +8,8 @@ three gets a third of the address space.
 from pathlib import Path
 from typing import Final
 
-from etcdpy.foundation.memory import address_limit_bytes, address_used_bytes
+from etcdpy.foundation.memory import address_used_bytes
+from etcdpy.foundation.systems.limits import address_limit_bytes
 from etcdpy.storage.backend.errors import BackendError
 
 MIB: Final = 1 << 20

@@ -5,9 +5,10 @@ long, so a step on the event loop also ends once it has waited for the disk. Mos
 because their pages have been fetched (see `fetching`).
 """
 
-import resource
 from time import perf_counter
 from typing import Final
+
+from etcdpy.foundation.systems.usage import disk_reads
 
 # Compiled code would allocate an object for each number near `sys.maxsize`.
 UNLIMITED: Final = 1 << 60
@@ -16,13 +17,6 @@ UNLIMITED: Final = 1 << 60
 _LOOKUPS: Final = 4
 # Disk reads are counted once per this interval, so a step that reads from memory rarely pays for it.
 _INTERVAL_S: Final = 0.002
-_THREAD: Final[int] = getattr(resource, "RUSAGE_THREAD", resource.RUSAGE_SELF)
-
-
-def disk_reads() -> int:
-    """Return a number that rises whenever this thread reads from the disk."""
-    usage = resource.getrusage(_THREAD)
-    return usage.ru_majflt + usage.ru_inblock  # `pread` causes no page fault
 
 
 class StepBudget:

@@ -11,16 +11,15 @@ Truncating the wrong file would lose the database. So a file is truncated only i
 - No other descriptor or map refers to it, such as that of a program that is copying it.
 """
 
-import fcntl
 import os
-import signal
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from threading import Thread
 from typing import Final
+
+from etcdpy.foundation.systems.files import check_sole_user, posix_files
 
 PIECE_BYTES: Final = 4 << 20
 # Freeing a smaller file at once delays nobody.
@@ -45,7 +44,7 @@ def close_deleted(descriptor: int) -> None:
     """Close a file that had links until the caller deleted it. Free a large one in pieces first."""
     with suppress(OSError):  # closing frees the rest
         if is_large(descriptor) and not has_links(descriptor):
-            _check_sole_user(descriptor)
+            check_sole_user(descriptor)
             shrink_to_nothing(descriptor)
     os.close(descriptor)
 
@@ -69,21 +68,10 @@ def freed_in_background(path: Path) -> Iterator[None]:
     with suppress(OSError):
         found = path.stat()
         if found.st_size >= LARGE_BYTES and found.st_nlink:
-            descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
+            descriptor = posix_files.open(path, os.O_RDWR)
     try:
         yield
         is_deleted = True
     finally:
         if descriptor >= 0:
             start_deletion(partial(close_deleted if is_deleted else os.close, descriptor))
-
-
-def _check_sole_user(descriptor: int) -> None:
-    """Raise OSError if the file is open or mapped elsewhere, or if the system cannot tell."""
-    if sys.platform == "linux":
-        # Only the sole user of a file gets a write lease. The default signal for a conflict would be fatal.
-        fcntl.fcntl(descriptor, fcntl.F_SETSIG, signal.SIGURG)
-        fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_WRLCK)
-        fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_UNLCK)
-    else:
-        raise OSError("this system has no file leases")

@@ -16,6 +16,8 @@ from typing import Any, Final
 import lmdb
 
 from etcdpy.foundation.fsync import NO_ROOM, sync_path
+from etcdpy.foundation.systems.files import posix_files
+from etcdpy.foundation.systems.locks import try_lock
 from etcdpy.storage.backend.address_space import fit_map
 from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, DIGESTED, NAMES, TABLE_NAMES, Bucket
 from etcdpy.storage.backend.checksums import digest_of
@@ -36,7 +38,6 @@ from etcdpy.storage.backend.reader import Reader
 from etcdpy.storage.backend.seal import SEAL_NAME, Seal, stored_seal
 from etcdpy.storage.backend.structure import check_structure
 from etcdpy.storage.backend.tally import Tally
-from etcdpy.storage.locks import try_lock
 
 # Address space to reserve; it uses no disk or memory. The size is halved until the system accepts it.
 MAP_BYTES: Final = 1 << 40
@@ -287,7 +288,7 @@ def readers_of(path: Path) -> Path:
 
 def lock_file(path: Path) -> int:
     """Lock the file exclusively, because LMDB itself would allow two members to write to it."""
-    descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    descriptor = posix_files.open(path, os.O_RDWR | os.O_CREAT, 0o600)
     try:
         if not try_lock(descriptor, path):
             raise BackendLocked(f"{path} is in use by another process")

@@ -12,7 +12,7 @@ from typing import Final
 
 import lmdb
 
-from etcdpy.foundation.memory import address_limit_bytes
+from etcdpy.foundation.systems.limits import address_limit_bytes
 from etcdpy.storage.backend.volume import volume_of
 
 # A failed write is reported as a full disk if less than this is free, because one batch can be this large.

@@ -20,7 +20,7 @@ from functools import partial
 from threading import Timer
 from typing import Final
 
-from etcdpy.storage.backend.budget import disk_reads
+from etcdpy.foundation.systems.usage import disk_reads
 from etcdpy.storage.backend.environment import Database
 from etcdpy.storage.backend.reader import Reader
 

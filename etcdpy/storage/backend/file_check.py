@@ -13,6 +13,7 @@ from struct import Struct
 from typing import Final
 
 from etcdpy.foundation.read_errors import is_unreadable
+from etcdpy.foundation.systems.files import posix_files
 from etcdpy.storage.backend.errors import damaged
 
 # Page header: page number, padding, flags, end of the offset array, start of the nodes. The array of node
@@ -50,7 +51,7 @@ def check_file(path: Path) -> None:
     Raises:
         BackendCorrupt: the file is damaged.
     """
-    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    descriptor = posix_files.open(path, os.O_RDONLY)
     try:
         PageFile(descriptor).check_length()
     except BadPages as error:
@@ -166,10 +167,10 @@ class PageFile:
 
     def _read_at(self, start: int, size: int) -> bytes:
         try:
-            data = os.pread(self._descriptor, size, start)
+            data = posix_files.pread(self._descriptor, size, start)
             # A read ends before an unreadable block, and only the next one fails.
             while len(data) < size and (
-                more := os.pread(self._descriptor, size - len(data), start + len(data))
+                more := posix_files.pread(self._descriptor, size - len(data), start + len(data))
             ):
                 data += more
         except OSError as error:

@@ -5,7 +5,6 @@ less than a hundredth of a file with large values, so this module reads the leav
 checksums, so an outline must be confirmed by reading its record.
 """
 
-import os
 import struct
 from bisect import bisect_right
 from collections.abc import Iterator
@@ -14,6 +13,7 @@ from typing import Final
 
 from mypy_extensions import i64
 
+from etcdpy.foundation.systems.files import posix_files
 from etcdpy.storage.backend.buckets import NAMES, Bucket
 from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.environment import Database
@@ -75,7 +75,7 @@ def read_outlines(database: Database, last: bytes, end: bytes, rows_max: int) ->
 
 def _leaves(database: Database, number: int, start: bytes, depth: int) -> Iterator[bytes]:
     """Yield the leaves below a page in order, from the one that would contain `start`."""
-    page = os.pread(database.descriptor, database.page_bytes, number * database.page_bytes)
+    page = posix_files.pread(database.descriptor, database.page_bytes, number * database.page_bytes)
     stored_number, _, flags, _, _ = PAGE.unpack_from(page)
     if stored_number != number or flags not in (BRANCH, LEAF) or depth > _DEPTH_MAX:
         raise BadPages(f"page {number} is not a part of a table")

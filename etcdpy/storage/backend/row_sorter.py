@@ -9,7 +9,6 @@ The files are anonymous, so neither an error nor a crash leaves them behind. All
 """
 
 import marshal
-import os
 import tempfile
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
@@ -17,6 +16,7 @@ from pathlib import Path
 from typing import Final, Self
 
 from etcdpy.foundation.memory import scale_to_memory
+from etcdpy.foundation.systems.files import posix_files
 
 # A run of this size can be sorted within the CPU cache.
 RUN_ROWS: Final = 16_384
@@ -108,7 +108,7 @@ class _RunFile:
         for rows in pieces:
             data = memoryview(_encode_blocks(rows))
             while len(data):
-                written = os.pwrite(self._file.fileno(), data, self._size_bytes)
+                written = posix_files.pwrite(self._file.fileno(), data, self._size_bytes)
                 self._size_bytes += written
                 data = data[written:]
         self.runs.append(_Run(self._file.fileno(), start, self._size_bytes))
@@ -133,8 +133,10 @@ class _Run:
         """Read the next block if less than a block's worth of rows is in memory."""
         if len(self.rows) >= self._block_rows or not self.has_blocks:
             return
-        length = int.from_bytes(self._length or os.pread(self._descriptor, _LENGTH_BYTES, self._position))
-        data = os.pread(self._descriptor, length + _LENGTH_BYTES, self._position + _LENGTH_BYTES)
+        length = int.from_bytes(
+            self._length or posix_files.pread(self._descriptor, _LENGTH_BYTES, self._position)
+        )
+        data = posix_files.pread(self._descriptor, length + _LENGTH_BYTES, self._position + _LENGTH_BYTES)
         block: list[bytes] = marshal.loads(data)
         self._length = data[length:]
         self._position += _LENGTH_BYTES + length

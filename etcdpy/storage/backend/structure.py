@@ -15,6 +15,7 @@ from pathlib import Path
 from struct import Struct
 from typing import Final
 
+from etcdpy.foundation.systems.files import posix_files
 from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.errors import damaged
 from etcdpy.storage.backend.file_check import (
@@ -47,7 +48,7 @@ def _ignore(_size_bytes: int) -> None:
 
 def check_structure(path: Path) -> None:
     """Check all pages of a file that nobody is writing. Raises BackendCorrupt."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    descriptor = posix_files.open(path, os.O_RDONLY)
     try:
         with TableCheck(descriptor) as check:
             for name in check.tables:

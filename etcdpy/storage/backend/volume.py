@@ -1,10 +1,11 @@
 """Free space on the file system that holds a directory, and a small reserve for when it fills up."""
 
-import os
 import tempfile
 from pathlib import Path
 from threading import Lock
 from typing import Any, Final, NamedTuple
+
+from etcdpy.foundation.systems.files import volume_bytes
 
 # Size of the reserve. Unless flushes are large, it lasts from the disk filling up until the NOSPACE alarm.
 SPARE_BYTES: Final = 1 << 20
@@ -22,13 +23,13 @@ def volume_of(directory: Path) -> Volume | None:
     """Return a directory's volume, or None if the directory is gone or the volume reports no size."""
     try:
         device = directory.stat().st_dev
-        stat = os.statvfs(directory)
+        size_bytes, available_bytes = volume_bytes(directory)
     except OSError:
         return None
     # On macOS, the counts of older Pythons wrap at 32 bits, which a volume of several terabytes exceeds.
-    if not stat.f_blocks or stat.f_bavail > stat.f_blocks:
+    if not size_bytes or available_bytes > size_bytes:
         return None
-    return Volume(device, stat.f_blocks * stat.f_frsize, stat.f_bavail * stat.f_frsize)
+    return Volume(device, size_bytes, available_bytes)
 
 
 class Spare:

@@ -9,11 +9,11 @@ lookups of a list would otherwise read many times their size, and evict the inde
 """
 
 import os
-import resource
 from threading import Event, Thread
 from time import monotonic
 from typing import Final
 
+from etcdpy.foundation.systems.usage import major_faults, read_blocks
 from etcdpy.storage.backend.mapping import Mapping
 
 # Bytes read per system call. Closing the database has to wait for at most one such read.
@@ -79,16 +79,16 @@ class Warmer:
     def _keep_warm(self) -> None:
         self._read_file()
         self._warm.set()
-        faults = _usage().ru_majflt
+        faults = major_faults()
         interval_s = CHECK_INTERVAL_S
         while not self._stopped.wait(interval_s) and self._fits():
-            new_faults = _usage().ru_majflt - faults
+            new_faults = major_faults() - faults
             interval_s = CHECK_INTERVAL_S if new_faults else QUIET_INTERVAL_S
             if new_faults > FAULTS_MAX:
                 began = monotonic()
                 self._read_file()
                 self._stopped.wait(PAUSE_RATIO * (monotonic() - began))
-            faults = _usage().ru_majflt
+            faults = major_faults()
 
     def _read_file(self) -> None:
         """Read the file into the page cache, using `sendfile` to the null device to avoid copying."""
@@ -97,14 +97,10 @@ class Warmer:
             for offset in range(0, os.fstat(self._descriptor).st_size, CHUNK_BYTES):
                 if self._stopped.is_set():
                     return
-                blocks = _usage().ru_inblock
+                blocks = read_blocks()
                 os.sendfile(null.fileno(), self._descriptor, offset, CHUNK_BYTES)
                 # Count only consecutive hits, because kernel read-ahead also caches some chunks of a cold
                 # file.
-                cached_chunks = cached_chunks + 1 if _usage().ru_inblock == blocks else 0
+                cached_chunks = cached_chunks + 1 if read_blocks() == blocks else 0
                 if cached_chunks == CACHED_CHUNKS_MIN:
                     self._warm.set()
-
-
-def _usage() -> resource.struct_rusage:
-    return resource.getrusage(resource.RUSAGE_SELF)

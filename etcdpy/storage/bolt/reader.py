@@ -13,6 +13,7 @@ from collections import deque
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.foundation.systems.files import map_file, release_pages
 from etcdpy.storage.bolt.errors import CorruptFile, NoSuchBucket, TruncatedFile
 from etcdpy.storage.bolt.page import (
     BRANCH,
@@ -95,8 +96,7 @@ class BoltFile:
     def map(cls, descriptor: int, name: str) -> BoltFile:
         """Like `open`, but take a file descriptor, which may be closed afterwards."""
         try:
-            # A mount with direct I/O refuses shared maps.
-            data = mmap.mmap(descriptor, 0, mmap.MAP_PRIVATE, mmap.PROT_READ)
+            data = map_file(descriptor, is_writable=False)
         except OSError as refusal:
             raise OSError(refusal.errno, f"cannot map it into memory ({refusal.strerror})", name) from refusal
         except ValueError as error:  # an empty file cannot be mapped
@@ -249,7 +249,7 @@ class BoltFile:
         self._mapped_pages += (node.end - node.offset) // self.meta.page_bytes
         pages_max = max(_RELEASED_PAGES_MIN, self.meta.high_water // _RELEASES_MAX)
         if self._mapped_pages >= pages_max and isinstance(self._data, mmap.mmap):
-            self._data.madvise(mmap.MADV_DONTNEED)
+            release_pages(self._data)
             self._mapped_pages = 0
 
     def _read_leaf(self, leaf: _Node, previous: bytes, expected_flags: int) -> list[Row]:

@@ -7,15 +7,13 @@ disk should model exactly these losses.
 
 from __future__ import annotations
 
-import ctypes
 import errno
 import os
-import sys
 from typing import TYPE_CHECKING, Final, Protocol
 
-from etcdpy.foundation.fsync import UNSUPPORTED, sync_data, sync_path
-from etcdpy.foundation.systems import c_library
-from etcdpy.storage.locks import try_range_lock
+from etcdpy.foundation.fsync import sync_data, sync_path
+from etcdpy.foundation.systems.files import posix_files, reserve
+from etcdpy.foundation.systems.locks import try_range_lock
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -70,7 +68,7 @@ class RealFiles:
         self._syncs = not unsafe_no_fsync
 
     def open(self, path: Path, *, create: bool = False) -> int:
-        return os.open(path, os.O_RDWR | os.O_CLOEXEC | (os.O_CREAT if create else 0), 0o600)
+        return posix_files.open(path, os.O_RDWR | (os.O_CREAT if create else 0), 0o600)
 
     def close(self, descriptor: int) -> None:
         os.close(descriptor)
@@ -79,14 +77,14 @@ class RealFiles:
         return try_range_lock(descriptor)
 
     def pwrite(self, descriptor: int, data: bytes | memoryview, offset: int) -> int:
-        return os.pwrite(descriptor, data, offset)
+        return posix_files.pwrite(descriptor, data, offset)
 
     def truncate(self, descriptor: int, length: int) -> None:
-        os.ftruncate(descriptor, length)
+        posix_files.ftruncate(descriptor, length)
 
     def preallocate(self, descriptor: int, length: int) -> None:
-        if os.fstat(descriptor).st_size < length and not _reserve(descriptor, length):
-            os.ftruncate(descriptor, length)
+        if os.fstat(descriptor).st_size < length and not reserve(descriptor, length):
+            posix_files.ftruncate(descriptor, length)
 
     def fdatasync(self, descriptor: int) -> None:
         if self._syncs:
@@ -96,16 +94,17 @@ class RealFiles:
         return path.read_bytes()
 
     def read_at(self, path: Path, offset: int, size: int) -> bytes:
-        with path.open("rb", buffering=0) as file:
+        # The log may delete a segment while another thread reads it.
+        with open(path, "rb", buffering=0, opener=posix_files.open) as file:
             # Cap the read at the file size, so that a corrupt length field cannot cause a huge allocation.
             left = max(os.fstat(file.fileno()).st_size - offset, 0)
-            return os.pread(file.fileno(), min(size, left), offset)
+            return posix_files.pread(file.fileno(), min(size, left), offset)
 
     def rename(self, source: Path, target: Path) -> None:
-        os.rename(source, target)
+        posix_files.rename(source, target)
 
     def remove(self, path: Path) -> None:
-        path.unlink()
+        posix_files.unlink(path)
 
     def make_directory(self, path: Path) -> None:
         if path.is_dir():
@@ -126,23 +125,6 @@ class RealFiles:
     def sync_directory(self, path: Path) -> None:
         if self._syncs:
             sync_path(path)
-
-
-def _reserve(descriptor: int, length: int) -> bool:
-    """Extend a file with Linux's `fallocate`. Return False if the system or the file system lacks it.
-
-    glibc's `posix_fallocate` would then write to each block, which takes 15,000 writes for a segment.
-    """
-    if sys.platform == "linux":
-        # musl has only the second name, and its offsets always have 64 bits.
-        fallocate = getattr(c_library(), "fallocate64", None) or c_library().fallocate
-        if fallocate(descriptor, 0, ctypes.c_int64(0), ctypes.c_int64(length)) == 0:
-            return True
-        number = ctypes.get_errno()
-        # A seccomp filter refuses with EPERM.
-        if number not in UNSUPPORTED and number not in (errno.ENOSYS, errno.EPERM, errno.EINTR):
-            raise OSError(number, os.strerror(number))
-    return False
 
 
 def write_file(files: Files, path: Path, data: bytes) -> None:

@@ -12,7 +12,7 @@ import re
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from etcdpy.storage.locks import lock_error
+from etcdpy.foundation.systems.locks import lock_error
 from etcdpy.storage.wal.errors import LockedDirectory, MissingSegment
 from etcdpy.storage.wal.files import write_all
 

@@ -7,8 +7,8 @@ import resource
 import pytest
 
 from etcdpy.api.rpc.port import listeners
-from etcdpy.config.process import raise_descriptor_limit
 from etcdpy.config.settings import Config
+from etcdpy.foundation.systems.limits import raise_descriptor_limit
 from etcdpy.server.process.descriptors import client_connections_max, peer_connections_max
 
 

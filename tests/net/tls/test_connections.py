@@ -244,7 +244,7 @@ def test_another_process_cannot_use_the_tunnel(server):
 
 
 def test_other_systems_use_a_directory_or_name_the_form(server, monkeypatch):
-    monkeypatch.setattr("etcdpy.net.tls.tunnel.sys", type("System", (), {"platform": "darwin"}))
+    monkeypatch.setattr("etcdpy.net.tls.tunnel.HAS_ABSTRACT_SOCKETS", False)
     tunnel = open_tunnel(server, issue())
     directory = Path(tunnel.target.removeprefix("unix:")).parent
     assert directory.stat().st_mode & 0o777 == 0o700

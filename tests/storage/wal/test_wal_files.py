@@ -53,7 +53,9 @@ def test_a_file_is_only_extended_if_its_space_cannot_be_reserved(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
 ) -> None:
     fallocate, path = Mock(return_value=0), tmp_path / "file"
-    monkeypatch.setattr(module, "c_library", lambda: SimpleNamespace(**{name: fallocate}))
+    monkeypatch.setattr(
+        "etcdpy.foundation.systems.files.c_library", lambda: SimpleNamespace(**{name: fallocate})
+    )
     with path.open("wb") as file:
         RealFiles().preallocate(file.fileno(), 10)
         _, mode, start, length = fallocate.call_args.args

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import resource
 import sys
 from typing import TYPE_CHECKING
 
@@ -12,6 +11,7 @@ from etcdpy.api.rpc.http import profiles
 from etcdpy.config.logs.logger import Level
 from etcdpy.config.logs.outputs import BadLogSetting
 from etcdpy.config.sources import hide_secrets
+from etcdpy.foundation.systems.limits import descriptor_limit
 from etcdpy.net.http1.messages import Response
 from etcdpy.net.http1.responses import JSON, allow_method, error_response
 
@@ -90,7 +90,7 @@ def vars_route(raft_status: Callable[[], Mapping[str, object]]) -> tuple[str, Ha
     async def show(request: Request) -> Response:
         variables: dict[str, object] = {
             "cmdline": hide_secrets(sys.argv),
-            "file_descriptor_limit": resource.getrlimit(resource.RLIMIT_NOFILE)[0],
+            "file_descriptor_limit": descriptor_limit() or -1,
             "memstats": profiles.memory_statistics(),
             "raft.status": raft_status(),
         }

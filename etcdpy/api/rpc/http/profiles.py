@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import resource
 import sys
 import threading
 import time
@@ -18,6 +17,8 @@ from collections import Counter
 from contextlib import contextmanager
 from io import StringIO
 from typing import TYPE_CHECKING
+
+from etcdpy.foundation.systems.usage import peak_memory_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -113,7 +114,7 @@ def memory_statistics() -> dict[str, object]:
     """Return memory statistics that are cheap to read, using Go's field names."""
     collected = [generation["collected"] for generation in gc.get_stats()]
     return {
-        "Sys": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024),
+        "Sys": peak_memory_bytes(),
         "NumGC": sum(generation["collections"] for generation in gc.get_stats()),
         "Frees": sum(collected),
         "HeapObjects": sys.getallocatedblocks(),

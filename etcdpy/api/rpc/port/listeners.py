@@ -7,8 +7,6 @@ that a member serves.
 from __future__ import annotations
 
 import asyncio
-import socket
-import sys
 import time
 from collections import Counter
 from contextlib import suppress
@@ -24,6 +22,7 @@ from etcdpy.api.rpc.port.scheme_detection import UndecidedConnection
 from etcdpy.api.rpc.port.timer_wheel import TimerWheel
 from etcdpy.foundation.memory import memory_bytes
 from etcdpy.foundation.periodic import PeriodicActions
+from etcdpy.foundation.systems.sockets import limit_unsent
 from etcdpy.net.http1.listening import bind_url, close_listeners, join_host_port, start_listeners
 from etcdpy.net.http1.server import HttpServer
 from etcdpy.net.http2 import Limits
@@ -51,8 +50,6 @@ BACKLOG = 4096
 # The most unsent bytes in the kernel, where a small response cannot overtake them. Linux allows 4 MiB.
 # With 256 KiB, a flood of lists delays other clients several times as long.
 UNSENT_BYTES_MAX = 1024 * 1024
-# A Python that was built for an old glibc, such as conda's, has no name for this option.
-LINUX_TCP_NOTSENT_LOWAT = 25
 # The streams of one connection if --max-concurrent-streams is unlimited. A few steps, such as closing the
 # connection, visit them all.
 STREAMS_MAX_DEFAULT = 200_000
@@ -193,8 +190,7 @@ class Listeners:
         server = await bind_url(factory, url, self._config, backlog=BACKLOG)
         for listening in server.sockets:  # accepted sockets inherit the option
             with suppress(OSError, AttributeError):  # not every system has it
-                option = LINUX_TCP_NOTSENT_LOWAT if sys.platform == "linux" else socket.TCP_NOTSENT_LOWAT
-                listening.setsockopt(socket.IPPROTO_TCP, option, UNSENT_BYTES_MAX)
+                limit_unsent(listening, UNSENT_BYTES_MAX)
         self._servers.append(server)
         return f"{url.scheme}://{join_host_port(url.host, server.sockets[0].getsockname()[1])}"
 

@@ -13,8 +13,9 @@ from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.progress import Progress, file_progress
 from etcdpy.commands.utl.backup.flags import open_catalog, read_moment, read_timeline_id, write_result
 from etcdpy.commands.utl.backup.outcome import bump_to, contents_of, describe_replay, safe_revision
-from etcdpy.foundation.fsync import UNSUPPORTED, sync_file, sync_name
+from etcdpy.foundation.fsync import sync_file, sync_name
 from etcdpy.foundation.private_files import open_private
+from etcdpy.foundation.systems.files import UNSUPPORTED
 from etcdpy.operations.backup.replay import replayed
 from etcdpy.storage import bolt
 

@@ -12,6 +12,7 @@ from contextlib import suppress
 from struct import Struct
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from etcdpy.foundation.systems.files import posix_files
 from etcdpy.proto.wire.protobuf import read_field
 from etcdpy.storage.backend.file_check import BRANCH, IN_OVERFLOW, LEAF, NO_PAGE, NODE, OVERFLOW, PAGE
 
@@ -35,7 +36,7 @@ END: Final = b"\xff" * 512
 def read_blocks(descriptor: int, size: int, offset: int) -> tuple[bytes, bool]:
     """Read a part of a file, with zeros for unreadable blocks. Also return whether all of it was read."""
     try:
-        data = os.pread(descriptor, size, offset)
+        data = posix_files.pread(descriptor, size, offset)
         if len(data) == size:
             return data, True
     except OSError:
@@ -43,7 +44,7 @@ def read_blocks(descriptor: int, size: int, offset: int) -> tuple[bytes, bool]:
     blocks = []
     for start in range(offset - offset % BLOCK_BYTES, offset + size, BLOCK_BYTES):
         try:
-            block = os.pread(descriptor, BLOCK_BYTES, start)
+            block = posix_files.pread(descriptor, BLOCK_BYTES, start)
         except OSError:
             block = b""
         blocks.append(block.ljust(BLOCK_BYTES, b"\0"))
