@@ -7,12 +7,13 @@ our dependencies, or the directory of our source.
 from __future__ import annotations
 
 import os
-import shlex
 import sys
 from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
+
+from etcdpy.foundation.systems.shells import SHELL
 
 # As in pyproject.toml. A checkout that is not installed has no metadata to read them from.
 EXTRAS: Final = {
@@ -23,10 +24,7 @@ EXTRAS: Final = {
 
 def install_command(*arguments: str) -> str:
     """Return the equivalent of `pip install ARGUMENTS` for this environment, which need not be active."""
-    words = [*_installer(), *arguments]
-    if os.name == "nt":  # cmd.exe knows only double quotes
-        return " ".join(f'"{word}"' if set(word) & set(" >&") else word for word in words)
-    return shlex.join(words)
+    return SHELL.command([*_installer(), *arguments])
 
 
 def source_directory() -> str | None:
@@ -34,11 +32,11 @@ def source_directory() -> str | None:
     # These are slow to import, and every command loads this module.
     import json
     from importlib.metadata import distributions
-    from urllib.parse import unquote
+    from urllib.request import url2pathname
 
     for distribution in distributions(name="etcdpy-server"):
         url = json.loads(distribution.read_text("direct_url.json") or "{}").get("url", "")
-        directory = unquote(url.removeprefix("file://"))
+        directory = url2pathname(url.removeprefix("file://"))
         if url.startswith("file://") and os.path.isfile(f"{directory}/etcdpy/embed.py"):
             return directory
     return None

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import shlex
 import textwrap
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.table import columns_text, table_text
 from etcdpy.foundation.escaping import printable
+from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.proto.usage_pb2 import PrefixUsage
 from etcdpy.state.usage.advice import advise, limitations
@@ -121,7 +121,7 @@ def _advice_lines(report: UsageReport, program: Sequence[str]) -> Iterator[str]:
         frees = f" This frees about {human_bytes(step.frees_bytes)}." if step.frees_bytes else ""
         yield _wrap(f"{number}. ", step.text + frees)
         if step.arguments:
-            yield f"     {printable(shlex.join([*program, *step.arguments]))}"
+            yield f"     {printable(SHELL.command([*program, *step.arguments]))}"
 
 
 def _wrap(start: str, text: str) -> str:

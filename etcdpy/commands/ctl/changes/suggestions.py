@@ -1,14 +1,14 @@
-"""Builds the commands that the output suggests, for a POSIX shell. They contain no password or token."""
+"""Builds the commands that the output suggests, for the user's shell. They contain no password or token."""
 
 from __future__ import annotations
 
-import shlex
 from typing import TYPE_CHECKING
 
 from etcdpy.client.etcdctl_settings import variable_name
 from etcdpy.commands.ctl.help_texts import NAME
 from etcdpy.commands.ctl.usage import cluster_variables, connection_flags, flag_text
 from etcdpy.foundation.durations import duration_text
+from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.foundation.text_input import unwrap
 
 if TYPE_CHECKING:
@@ -27,11 +27,12 @@ def cluster_command(
 ) -> str:
     """Return a command that names its cluster, even the default one. `options` must be those of a client."""
     variables = cluster_variables(options)
-    words = [*(f"{name}={_quote(text)}" for name, text in variables.items()), NAME]
+    words = [NAME]
     is_named = "endpoints" in options.given or variable_name("endpoints") in variables
     if not (is_named or options.text("discovery-srv")):
-        words.append(_quote(f"--endpoints={flag_text(options, 'endpoints')}"))
-    return " ".join([*words, arguments_text(options, command, selection, *flags, destination=destination)])
+        words.append(SHELL.quote(f"--endpoints={flag_text(options, 'endpoints')}"))
+    words.append(arguments_text(options, command, selection, *flags, destination=destination))
+    return SHELL.with_variables(variables, " ".join(words))
 
 
 def arguments_text(
@@ -49,7 +50,7 @@ def arguments_text(
     keys = [key, destination.decode("utf-8", "surrogateescape")] if destination else [key]
     has_dash = any(word.startswith("-") for word in keys)
     words += (command, *flags, "--", *keys) if has_dash else (command, *keys, *flags)
-    return " ".join(map(_quote, words))
+    return SHELL.join(words)
 
 
 def archive_flags(options: Options, timeline: str) -> list[str]:
@@ -58,13 +59,3 @@ def archive_flags(options: Options, timeline: str) -> list[str]:
         return []
     identities = (f"--identity={path}" for path in options.texts("identity"))
     return [f"--from-backup={unwrap(options.text('from-backup'))}", f"--timeline={timeline}", *identities]
-
-
-def _quote(word: str) -> str:
-    if word.isprintable():
-        return shlex.quote(word)
-    data = word.encode("utf-8", "surrogateescape")
-    letters = (
-        chr(byte) if 32 <= byte < 127 and chr(byte) not in "\\'" else f"\\x{byte:02x}" for byte in data
-    )
-    return f"$'{''.join(letters)}'"

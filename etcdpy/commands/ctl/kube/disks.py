@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 import sys
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
@@ -12,6 +11,7 @@ from etcdpy.commands.ctl.kube.layout import Place
 from etcdpy.commands.ctl.kube.objects import unreadable_text
 from etcdpy.commands.ctl.kube.request import custom_kind
 from etcdpy.foundation.escaping import printable
+from etcdpy.foundation.systems.shells import SHELL
 
 if TYPE_CHECKING:
     from etcdpy.commands.ctl.kube.live import Registry
@@ -42,12 +42,12 @@ def warn_about_disks(registry: Registry, namespace: str) -> None:
             is_endangered = namespace in ("", place.namespace) and deletions.releases(volume)
         if is_endangered:
             lines.append(f"Warning: the deletion of {place} erases its disk. To keep the disk:")
-            lines.append("  " + shlex.join(["kubectl", "patch", f"pv/{volume.place.name}", "-p", _RETAIN]))
+            lines.append("  " + SHELL.command(["kubectl", "patch", f"pv/{volume.place.name}", "-p", _RETAIN]))
     if any(claim.encryption_key for claim in claims):
         scope = ("-n", namespace) if namespace else ("-A",)
-        listing = shlex.join(["kubectl", "get", "pvc", *scope, "-o", _VOLUMES_OF_MARKED])
+        listing = SHELL.command(["kubectl", "get", "pvc", *scope, "-o", _VOLUMES_OF_MARKED])
         lines.append("Warning: encryption hides which PVCs are terminating. To keep their disks:")
-        lines.append(f"  {listing} | xargs -r -n1 kubectl patch pv -p {shlex.quote(_RETAIN)}")
+        lines.append("  " + SHELL.for_each_word(listing, f"kubectl patch pv -p {SHELL.quote(_RETAIN)}"))
     if unreadable := [
         subject
         for subject in deletions.unreadable.values()
@@ -57,7 +57,7 @@ def warn_about_disks(registry: Registry, namespace: str) -> None:
             f"Warning: {unreadable_text(unreadable)}, so a deletion may be about to erase a disk. "
             "Check `kubectl get pv,pvc -A`. To keep the disk of a volume:"
         )
-        lines.append("  " + shlex.join(["kubectl", "patch", "pv/NAME", "-p", _RETAIN]))
+        lines.append("  " + SHELL.command(["kubectl", "patch", "pv/NAME", "-p", _RETAIN]))
     if lines:
         lines.append("Do that first. Until then, do not stop or restart a pod that uses such a PVC.")
         sys.stderr.writelines(f"{printable(line)}\n" for line in lines)

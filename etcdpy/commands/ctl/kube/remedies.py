@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import shlex
 from collections import defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
 from etcdpy.commands.ctl.kube.kinds import SECRETS
 from etcdpy.commands.ctl.kube.objects import helm_record
 from etcdpy.foundation.escaping import printable
+from etcdpy.foundation.systems.shells import SHELL
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -74,7 +74,7 @@ def helm_remedies(kept: Sequence[KubeObject], live: Mapping[Place, KubeObject]) 
         effect = "runs its hooks"
         if target != max(records):
             effect += f", and deletes what only revision {max(records)} has, even a PVC"
-        command = shlex.join(["helm", "rollback", name, str(target), "-n", namespace])
+        command = SHELL.command(["helm", "rollback", name, str(target), "-n", namespace])
         driver = "" if newest.place.resource == SECRETS else "HELM_DRIVER=configmap "
         yield Remedy(
             f"{problem} after the undelete, when the controller manager runs. This also {effect}:",
