@@ -21,7 +21,8 @@ from etcdpy.foundation.private_files import open_private
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Iterable
+    from collections.abc import AsyncIterator, Iterable
+    from typing import BinaryIO
 
 AlarmKind = Literal["nospace", "corrupt"]
 _ALARMS: Final[dict[AlarmKind, pb.AlarmType]] = {"nospace": pb.NOSPACE, "corrupt": pb.CORRUPT}
@@ -265,16 +266,17 @@ class ClusterCalls(Calls):
                 tail = tail[-_DIGEST_BYTES:]
             if total % _BLOCK_BYTES != _DIGEST_BYTES or digest.digest() != tail:
                 raise DataLoss(f"the snapshot of {total} bytes does not match its own SHA-256")
-            await blocking(lambda: _finish(file.fileno(), file.flush, part, path))
+            await blocking(lambda: _finish(file, part, path))
         finally:
             file.close()
             part.unlink(missing_ok=True)
         return total
 
 
-def _finish(descriptor: int, flush: Callable[[], None], part: Path, path: Path) -> None:
-    flush()
-    sync_file(descriptor)
+def _finish(file: BinaryIO, part: Path, path: Path) -> None:
+    file.flush()
+    sync_file(file.fileno())
+    file.close()  # Windows cannot rename an open file
     part.replace(path)
     sync_name(path)
 

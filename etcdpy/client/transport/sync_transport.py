@@ -20,6 +20,7 @@ from etcdpy.client.rpcs import Request, Response
 from etcdpy.client.sync_async import run_sync
 from etcdpy.client.transport import forks
 from etcdpy.client.transport.routes import RETIRE_S, Routes
+from etcdpy.foundation.systems import waits
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
@@ -91,7 +92,7 @@ class SyncCondition:
 
     async def wait_for(self, is_true: Callable[[], bool], timeout: float | None) -> bool:
         with self._condition:
-            return self._condition.wait_for(is_true, timeout)
+            return waits.wait(partial(self._condition.wait_for, is_true), timeout)
 
 
 class SyncTransport:
@@ -189,7 +190,7 @@ class SyncTransport:
         self._routes.mark_outdated(endpoint)
 
     async def sleep(self, seconds: float) -> None:
-        self._closing.wait(seconds)
+        waits.wait(self._closing.wait, seconds)
 
     async def run_blocking(self, job: Callable[[], T]) -> T:
         return job()

@@ -129,7 +129,7 @@ class PlanWatch:
                 left_s = max(started, self._last_event_at) + silence_s - time.monotonic()
                 if left_s <= 0:
                     raise DeadlineExceeded("the watch has stalled", Code.DEADLINE_EXCEEDED)
-                self.lock.wait(left_s)
+                self.lock.wait(min(left_s, PROGRESS_INTERVAL_S))  # on Windows, signals wait for its end
 
     def catch_up(self) -> None:
         """Wait until all writes up to the current revision are recorded (best effort). Raises EtcdError.
