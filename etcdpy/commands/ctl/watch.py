@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import subprocess
 import sys
@@ -28,6 +29,7 @@ from etcdpy.commands.ctl.printer import write
 from etcdpy.commands.ctl.standard_input import read_line
 from etcdpy.commands.ctl.streams import ResumingWatch
 from etcdpy.foundation.escaping import printable
+from etcdpy.foundation.systems.processes import start_command
 from etcdpy.foundation.text_input import as_argument, text_bytes
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
@@ -211,9 +213,9 @@ def run_command(
     # Do not pass on the variable that we set for our own gRPC library.
     environment = {name: value for name, value in os.environ.items() if (name, value) != flags.LIBRARY_LOG}
     try:
-        process = subprocess.Popen(command, env=environment | variables, stdin=subprocess.DEVNULL)
+        process = start_command(command, env=environment | variables, stdin=subprocess.DEVNULL)
     except OSError as error:
-        if "/" not in command[0]:
+        if not os.path.dirname(command[0]) and error.errno != errno.EINVAL:
             return EXIT_ERROR, f"exec: {quote(command[0])}: executable file not found in $PATH"
         return EXIT_ERROR, f"fork/exec {command[0]}: {(error.strerror or '').lower()}"
     _wait_for_exit(process, may_continue)

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
-import shutil
 import signal
 import subprocess
 import sys
@@ -14,6 +12,9 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_INTERRUPTED, CommandError
 from etcdpy.commands.ctl import flags
+from etcdpy.foundation.systems.processes import start_command
+from etcdpy.foundation.systems.programs import DEFAULT_EDITOR, POSIX_SHELL, find_program
+from etcdpy.foundation.systems.shells import SHELL
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -31,20 +32,19 @@ _EXIT_SECONDS: Final = 5.0
 def find_editor() -> list[str]:
     """Return the command that precedes the name of the file. Raises CommandError."""
     setting = os.environ.get("VISUAL", "").strip() or os.environ.get("EDITOR", "").strip()
-    is_windows = os.name == "nt"
     if not setting:
         if not os.isatty(0):
             raise CommandError("there is no terminal for an editor; set VISUAL or EDITOR", EXIT_BAD_ARGUMENTS)
-        setting = "notepad" if is_windows else "vi"
-    if program := shutil.which(setting):  # its path may contain spaces
+        setting = DEFAULT_EDITOR
+    if program := find_program(setting):  # its path may contain spaces
         return [program]
-    if not is_windows and _SHELL_SYNTAX.search(setting):
-        return ["/bin/sh", "-c", f'trap : INT QUIT; {setting} "$@"', "editor"]
+    if POSIX_SHELL and _SHELL_SYNTAX.search(setting):
+        return [POSIX_SHELL, "-c", f'trap : INT QUIT; {setting} "$@"', "editor"]
     try:
-        name, *arguments = shlex.split(setting.replace("\\", "/") if is_windows else setting)
+        name, *arguments = SHELL.split(setting)
     except ValueError as error:
         raise CommandError(f"invalid VISUAL or EDITOR: {str(error).lower()}", EXIT_BAD_ARGUMENTS) from None
-    if program := shutil.which(name):
+    if program := find_program(name):
         return [program, *arguments]
     raise CommandError(f'cannot find the editor "{name}"; set VISUAL or EDITOR', EXIT_BAD_ARGUMENTS)
 
@@ -79,7 +79,7 @@ def run_editor(command: list[str], path: Path, signals: set[str], *, may_use_out
     # Do not pass on the variable that we set for our own gRPC library.
     environment = {name: value for name, value in os.environ.items() if (name, value) != flags.LIBRARY_LOG}
     try:
-        process = subprocess.Popen(
+        process = start_command(
             [*command, str(path)], env=environment, stdout=None if may_use_output else sys.stderr
         )
     except OSError as error:
