@@ -20,7 +20,7 @@ from itertools import chain
 from threading import Condition
 from typing import TYPE_CHECKING, Self
 
-from etcdpy.foundation.systems.files import map_file, punch_hole
+from etcdpy.foundation.systems.files import PINS_MAPPED_FILES, map_file, punch_hole
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import NAMES, Bucket
@@ -176,9 +176,9 @@ class IncomingFile:
             return self.size_bytes
 
     def discard(self) -> None:
-        """Free the file's disk space. The file must not be read afterwards."""
+        """Free the file's disk space, unless its map prevents that. It must not be read afterwards."""
         with self._changed:
-            if not self._file.closed:
+            if not (self._file.closed or PINS_MAPPED_FILES):
                 self._file.truncate(0)
 
 

@@ -13,6 +13,7 @@ from itertools import chain
 from typing import TYPE_CHECKING
 
 from etcdpy.foundation.fsync import sync_path
+from etcdpy.foundation.systems.files import posix_files
 from etcdpy.server.snapshots.contents import CONSISTENT_INDEX
 from etcdpy.server.snapshots.incoming import IncomingFile
 from etcdpy.state.cluster.membership import CorruptMembership, Membership
@@ -76,7 +77,7 @@ class ReceivedDatabases:
             _remove(staging)
             raise
         _remove_lock(staging)
-        staging.rename(target)
+        posix_files.rename(staging, target)
         sync_path(self._directory)
 
     def install(self, index: int, place: Path) -> None:
@@ -86,7 +87,7 @@ class ReceivedDatabases:
             OSError: no database was received for that index.
         """
         _remove_lock(place)
-        self.path(index).replace(place)
+        posix_files.rename(self.path(index), place)
         sync_path(self._directory)
 
     def clean(self, up_to_index: int | None = None) -> None:

@@ -6,6 +6,7 @@ from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING
 
 from etcdpy.foundation.memory import memory_bytes
+from etcdpy.foundation.systems.files import PINS_MAPPED_FILES
 from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
 from etcdpy.server.base.scheduler import ROWS_MAX
 from etcdpy.server.snapshots import ReceivedDatabases
@@ -104,7 +105,8 @@ class DatabaseFiles:
         path = self.path.with_name(STAND_IN_NAME)
         remove_file(path)
         backend = Backend.open(path, sync=False)
-        remove_file(path)
+        if not PINS_MAPPED_FILES:  # `install` removes it there
+            remove_file(path)
         self._is_starting = False
         return backend
 
@@ -136,6 +138,8 @@ class DatabaseFiles:
         )
 
     def give_up(self, backend: Backend) -> None:
+        if PINS_MAPPED_FILES:
+            raise OSError("this system cannot delete a database that is in use; free some space")
         path = self.path.with_name(STAND_IN_NAME)
         remove_file(path)
         empty = Database(path, MAP_BYTES_MIN, sync=False)
@@ -153,6 +157,9 @@ class DatabaseFiles:
         with freed_in_background(self.path) if can_rename_over_open(self.path) else nullcontext():
             self.received.install(index, self.path)
         self._crash_note.clear()
+        if PINS_MAPPED_FILES:
+            with suppress(OSError):
+                remove_file(self.path.with_name(STAND_IN_NAME))
 
     def clean(self, up_to_index: int | None = None) -> None:
         self.received.clean(up_to_index)

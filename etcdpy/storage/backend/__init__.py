@@ -37,6 +37,7 @@ Read `layers` first, then `backend`.
     buckets         the list of buckets
     environment     creating, locking and mapping the file; `file_check` checks it for damage first
     replacement     replaces the open file with its copy, also on NFS and SMB
+    exclusive       changes that wait until nobody reads the file, on Windows
     structure       a check of all pages, without LMDB
     reader          consistent views and scans
     outlines        the sizes of records, without reading their values

@@ -1,8 +1,11 @@
-"""Choose the size of a database's memory map when the address space is limited (`ulimit -v`).
+"""Choose the size of a database's memory map.
 
-A map cannot grow while it has readers, so the size of the map limits the size of the file. A defragmentation
-or a received snapshot needs a second map, and the rest of the process needs address space too. Each of these
-three gets a third of the address space.
+A map cannot grow while it has readers, so it normally gets its full size at once. That size limits the file.
+If the address space is limited (`ulimit -v`), a defragmentation or a received snapshot needs a second map,
+and the rest of the process needs address space too. Each of these three gets a third.
+
+On Windows, LMDB makes the file as long as its map. py-lmdb marks the file as sparse, but exFAT and most
+programs that copy it would allocate all of it. There the map starts small, and grows whenever it is full.
 """
 
 from pathlib import Path
@@ -18,6 +21,19 @@ PROGRAM_BYTES: Final = 384 * MIB
 # Address space that a new map must leave free, so that threads can still start.
 FREE_BYTES_MIN: Final = 128 * MIB
 GROWTH_BYTES_MIN: Final = 32 * MIB
+# A growing map starts with this size, and doubles until it grows in the largest steps.
+FIRST_MAP_BYTES: Final = 32 * MIB
+MAP_STEP_BYTES_MAX: Final = 1024 * MIB
+
+
+def first_map_bytes(path: Path) -> int:
+    """Return the initial size of a growing map. A smaller one than the file would make LMDB truncate it."""
+    file_bytes = path.stat().st_size if path.exists() else 0
+    return max(FIRST_MAP_BYTES, file_bytes + -file_bytes % MIB)
+
+
+def next_map_bytes(map_bytes: int) -> int:
+    return map_bytes + min(map_bytes, MAP_STEP_BYTES_MAX)
 
 
 def fit_map(path: Path, map_bytes: int) -> int:

@@ -33,11 +33,13 @@ from etcdpy.storage.backend.errors import (
     BackendCorrupt,
     BackendError,
     BackendFull,
+    MapTooSmall,
     VolumeFull,
     damaged,
     explained,
     translate,
 )
+from etcdpy.storage.backend.exclusive import ExclusiveChanges
 from etcdpy.storage.backend.fetching import Fetcher, Lookups, Queue
 from etcdpy.storage.backend.file_check import BadPages, PageFile
 from etcdpy.storage.backend.file_size import estimate_defragmented, estimate_growth
@@ -122,7 +124,8 @@ class Backend(Layers):
         )
         self._committer = None if call_soon is None else Committer(call_soon)
         self._fetcher = None if call_soon is None else Fetcher(call_soon)
-        self._defragmenter = Defragmenter(path, map_bytes, self._committer)
+        self._exclusive = ExclusiveChanges(self._committer)
+        self._defragmenter = Defragmenter(path, map_bytes, self._committer, self._exclusive)
 
     @classmethod
     def open(
@@ -197,6 +200,7 @@ class Backend(Layers):
         if self.failure is None:
             self.failure = BackendClosed(f"{self.path} was closed or replaced")
         self._defragmenter.cancel()
+        self._exclusive.run_soon(self)
         self.retry_flush()  # writes nothing; only passes the failure to the waiting callback
 
     def stop_writing(self) -> None:
@@ -328,6 +332,8 @@ class Backend(Layers):
                 try:
                     write_batch(database, batch, metrics)
                     break
+                except MapTooSmall:
+                    raise
                 except BackendFull:
                     database.trim()
                     if not self._make_room(copy):
@@ -360,17 +366,21 @@ class Backend(Layers):
             # The committer has written the frozen batch, but reports that through the event loop, which may
             # have stopped. Finish the flush here. If the report still arrives, it only runs the callbacks.
             assert self._flushes.job is not None, "only the committer leaves a flush unfinished"
-            error = self._flushes.job.error
-            self._finish_flush(error)
-            if error is not None:
-                raise error
+            job = self._flushes.job
+            if isinstance(job.error, MapTooSmall):
+                self._write_now(self._writer())
+                job.error = None
+            else:
+                self._finish_flush(job.error)
+            if job.error is not None:
+                raise job.error
         self._freeze()
         self._write_now(self._writer())
 
     def _write_now(self, write: Callable[[Batch], None]) -> None:
         """Write the frozen batch in this thread, and finish the flush."""
         try:
-            write(self._frozen)
+            self.database.write_growing(partial(write, self._frozen))
         except BackendError as failure:
             self._finish_flush(failure)
             raise
@@ -403,9 +413,13 @@ class Backend(Layers):
         assert not self._open.values[bucket], f"bucket {bucket} has unflushed changes"
         if not rows:
             return
-        with explained(self.path), Transaction(self.database) as transaction:
-            transaction.append(bucket, rows, sums)
+        with explained(self.path):
+            self.database.write_growing(partial(self._append, bucket, rows, sums))
         self._renew_reader()
+
+    def _append(self, bucket: int, rows: list[Row], sums: list[Row] | None) -> None:
+        with Transaction(self.database) as transaction:
+            transaction.append(bucket, rows, sums)
 
     def sync(self) -> None:
         """Fsync everything flushed so far. Needed only if the backend was opened with `sync=False`."""
@@ -426,10 +440,25 @@ class Backend(Layers):
             if self.waits_for_room and self.failure is None and isinstance(error, VolumeFull):
                 self._postpone(done)
                 return
+            if self.failure is None and isinstance(error, MapTooSmall):
+                self._exclusive.add(self, self._grow, partial(self._grown, batch, done))
+                return
             self._finish_flush(error)
         done(error)
         if self._flushes.waiting and not self._flushes.is_active:
             self.flush(self._flushes.take_waiting())
+
+    def _grow(self) -> None:
+        with explained(self.path):
+            self.database.grow()
+            self._renew_reader()
+
+    def _grown(self, batch: Batch, done: Done, error: BackendError | None) -> None:
+        """Repeat the flush that has filled the map, unless `flush_sync` has finished it meanwhile."""
+        if error is None and batch is self._frozen and self._flushes.is_active:
+            self._submit_frozen(done)
+        else:
+            self._flushed(batch, done, error)
 
     def _postpone(self, done: Done) -> None:
         """Suspend a flush that hit a full disk until `retry_flush` is called."""
@@ -545,7 +574,9 @@ class Backend(Layers):
 
     def fetch(self, queue: Queue, lookups: Lookups, done: Callable[[], None]) -> bool:
         """Load pages into the page cache. Return whether `done` follows (see `Fetcher.submit`)."""
-        return self._fetcher is not None and self._fetcher.submit(queue, self.database, lookups, done)
+        if self._fetcher is None or self._exclusive.waiting:
+            return False
+        return self._fetcher.submit(queue, self.database, lookups, done)
 
     def check_free_pages(self) -> Iterator[Lookups | None]:
         """Check LMDB's meta pages and free list in steps, with a view open. Raises BackendCorrupt.

@@ -9,6 +9,7 @@ LMDB, so page copies and the fsync run in parallel with the event loop.
 """
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from itertools import islice
 from queue import SimpleQueue
 from threading import Event, Thread
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
     from etcdpy.storage.backend.batch import Batch
     from etcdpy.storage.backend.environment import Database
     from etcdpy.storage.backend.metrics import BackendMetrics
+    from etcdpy.storage.backend.shelves import Changes
 
 SORT_RUN_KEYS: Final = 1000
 # Compiled code releases the interpreter lock only while calling LMDB, so a large batch is sorted and written
@@ -76,8 +78,14 @@ def write_in_parts(database: "Database", batch: "Batch") -> None:
         for values in batch.overlays[bucket].parts():
             keys = sorted(values)
             for start in range(0, len(keys), TRANSACTION_KEYS):
-                with explained(database.path), Transaction(database) as transaction:
-                    transaction.write(bucket, values, keys[start : start + TRANSACTION_KEYS])
+                part = keys[start : start + TRANSACTION_KEYS]
+                with explained(database.path):
+                    database.write_growing(partial(_write_part, database, bucket, values, part))
+
+
+def _write_part(database: "Database", bucket: int, values: "Changes", keys: list[bytes]) -> None:
+    with Transaction(database) as transaction:
+        transaction.write(bucket, values, keys)
 
 
 def sort_keys(keys: Iterable[bytes]) -> list[bytes]:

@@ -11,12 +11,15 @@ The other rows are picked up by later steps, so the copy is complete after the l
 Records are checked before they are copied, and get new checksums. A damaged record fails the copy.
 
 Each step is fsynced, so that the final fsync does not have to write the whole file. The copy then replaces
-the old file (see `replacement`). A crash leaves either of them, and both contain all flushed data.
+the old file (see `replacement`). A crash leaves either of them, and both contain all flushed data. Windows
+renames only closed files, so there the complete copy keeps following the batches until both can be closed.
 
 The database and the log take priority for disk space: free space is checked before each step, and a flush
 that hits a full disk deletes the copy and retries.
 """
 
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from threading import Lock
 from typing import TYPE_CHECKING, Any, Final
@@ -24,6 +27,7 @@ from typing import TYPE_CHECKING, Any, Final
 import lmdb
 
 from etcdpy.foundation.fsync import sync_path
+from etcdpy.foundation.systems.files import PINS_MAPPED_FILES
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.storage.backend.buckets import Bucket
 from etcdpy.storage.backend.budget import StepBudget
@@ -51,7 +55,7 @@ ESTIMATE_SHARE: Final = 0.7
 
 
 class Copy:
-    """Copy of a database in a new file. All methods but `cancel` and `close` run in the committer thread.
+    """Copy of a database in a new file. `step`, `discard` and `follow` run in the committer thread.
 
     Args:
         expected_bytes: estimated size of the complete copy.
@@ -80,6 +84,7 @@ class Copy:
         self._failure: BackendError | None = None
         self._target_lock = Lock()
         self._is_cancelled = False
+        self.is_complete = False
         self.is_placed = False
 
     @property
@@ -94,24 +99,22 @@ class Copy:
         return self._copy is not None and self._failure is None and not self.is_placed
 
     def step(self) -> None:
-        """Copy the next rows. If none are left, replace the source file with the copy.
+        """Copy the next rows. If none are left, replace the source file, unless it must be closed first.
 
         Raises:
             BackendError: the defragmentation failed. The source is unchanged unless `is_placed` is set.
         """
-        if self._failure is not None:
-            raise self._failure
-        if self._is_cancelled:
-            raise BackendError("the defragmentation was cancelled")
+        self.check_is_usable()
         try:
             if self._copy is None:
                 remove_file(self._path)
                 self._check_room(int(ESTIMATE_SHARE * self._expected_bytes))
                 self._copy = Database(self._path, self._map_bytes)
             if not self._copy_rows():
-                with self.database.env.begin(write=True) as txn:
-                    self._store_totals(txn)
-                self._replace_source()
+                self.database.write_growing(self._finish)
+                self.is_complete = True
+                if not PINS_MAPPED_FILES:
+                    self._replace_source()
         except lmdb.Error as error:
             raise self.discard(translate(error, self._target)) from error
         except OSError as error:
@@ -119,6 +122,22 @@ class Copy:
         except BackendError as error:
             self.discard(error)
             raise
+
+    def check_is_usable(self) -> None:
+        """Raise BackendError if the copy was discarded or cancelled."""
+        if self._failure is not None:
+            raise self._failure
+        if self._is_cancelled:
+            raise BackendError("the defragmentation was cancelled")
+
+    def close_and_replace(self) -> None:
+        """Close both files, and replace the source with the complete copy. Raises BackendError."""
+        self.database.close()
+        self._source.close()
+        self._replace_source()
+        if self._source.moved_to is not None:
+            with suppress(OSError):  # the next start tries again
+                remove_file(self._source.moved_to)
 
     def discard(self, reason: BackendError) -> BackendError:
         """Delete the copy, unless it has replaced the source. The next step raises `reason`."""
@@ -136,18 +155,23 @@ class Copy:
         if self._failure is not None or self._copy is None:
             return
         try:
-            with self._source.env.begin() as source_txn, self._copy.env.begin(write=True) as txn:
-                for bucket in Bucket:
-                    for part in batch.overlays[bucket].parts():
-                        for table, values in enumerate(self._changes(bucket, part, source_txn)):
-                            if values and table != Bucket.SUMS:
-                                _write_rows(txn, self._copy, table, values)
-                if self.is_placed:
-                    self._store_totals(txn)
-        except lmdb.Error as error:
-            failure = self.discard(translate(error, self._target))
+            self._copy.write_growing(partial(self._write_changes, batch))
+        except (lmdb.Error, BackendError) as error:
+            reason = error if isinstance(error, BackendError) else translate(error, self._target)
+            failure = self.discard(reason)
             if self.is_placed:
                 raise failure from error
+
+    def _write_changes(self, batch: "Batch") -> None:
+        copy = self.database
+        with self._source.env.begin() as source_txn, copy.env.begin(write=True) as txn:
+            for bucket in Bucket:
+                for part in batch.overlays[bucket].parts():
+                    for table, values in enumerate(self._changes(bucket, part, source_txn)):
+                        if values and table != Bucket.SUMS:
+                            _write_rows(txn, copy, table, values)
+            if self.is_complete:
+                self._store_totals(txn)
 
     def cancel(self) -> None:
         """Prevent the copy from replacing the source. Called on the event loop thread."""
@@ -157,8 +181,11 @@ class Copy:
     def close(self) -> None:
         """Close the copy, and remove it if it has not replaced the source. No step may be running."""
         try:
+            if PINS_MAPPED_FILES and self._copy is not None:
+                self._copy.close()
             if not self.is_placed:
-                remove_file(self._path)
+                with suppress(PermissionError):  # another program has it open; the next copy tries again
+                    remove_file(self._path)
                 if self._copy is not None:
                     self._copy.retire()
         finally:
@@ -193,10 +220,17 @@ class Copy:
         if not rows:
             return False
         self._check_room(sum([row_bytes(len(key) + len(value), copy.page_bytes) for key, value in rows]))
-        with copy.env.begin(write=True) as txn:
-            _put(txn, copy, self._table, rows)
+        copy.write_growing(partial(self._append, rows))
         self._last = rows[-1][0]
         return True
+
+    def _append(self, rows: "list[Row]") -> None:
+        with self.database.env.begin(write=True) as txn:
+            _put(txn, self.database, self._table, rows)
+
+    def _finish(self) -> None:
+        with self.database.env.begin(write=True) as txn:
+            self._store_totals(txn)
 
     def _next_rows(self) -> "list[Row]":
         """Return the next rows of the current table, or none at its end."""

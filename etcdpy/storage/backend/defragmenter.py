@@ -6,12 +6,14 @@ from pathlib import Path
 from time import perf_counter
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.foundation.systems.files import PINS_MAPPED_FILES
 from etcdpy.storage.backend.committer import Committer, Done, ignore
 from etcdpy.storage.backend.defragment import Copy
 from etcdpy.storage.backend.deletion import start_deletion
 from etcdpy.storage.backend.environment import Database, remove_file
-from etcdpy.storage.backend.errors import BackendError
-from etcdpy.storage.backend.replacement import COPY_SUFFIX
+from etcdpy.storage.backend.errors import BackendError, explained
+from etcdpy.storage.backend.exclusive import ExclusiveChanges
+from etcdpy.storage.backend.replacement import COPY_SUFFIX, finish_replacement
 
 if TYPE_CHECKING:
     from threading import Thread
@@ -31,11 +33,14 @@ class Defragmenter:
         copy: the copy in progress.
     """
 
-    def __init__(self, path: Path, map_bytes: int, committer: Committer | None) -> None:
+    def __init__(
+        self, path: Path, map_bytes: int, committer: Committer | None, exclusive: ExclusiveChanges
+    ) -> None:
         self.copy: Copy | None = None
         self._copy_path = path.with_name(path.name + COPY_SUFFIX)
         self._map_bytes = map_bytes
         self._committer = committer
+        self._exclusive = exclusive
         self._callbacks: list[Done] = []  # the first callback belongs to the defragmentation in progress
         self._started_at = 0.0
         self._deletion: Thread | None = None
@@ -98,7 +103,7 @@ class Defragmenter:
             self._continue(backend, None)
             return
         try:
-            while not copy.is_placed:
+            while not copy.is_complete:
                 copy.step()
         except BackendError as failure:
             self._continue(backend, failure)
@@ -110,11 +115,14 @@ class Defragmenter:
         copy = self.copy
         assert copy is not None, "no copy is in progress"
         error = backend.failure or error
-        if error is None and not copy.is_placed:
+        if error is None and not copy.is_complete:
             assert self._committer is not None, "a copy without a committer is complete at once"
             self._committer.submit(copy.step, lambda failure: self._continue(backend, failure))
             return
-        old = backend.switch_to(copy.database) if error is None else None
+        if error is None and not copy.is_placed:
+            self._exclusive.add(backend, partial(self._swap, backend, copy), partial(self._continue, backend))
+            return
+        old = backend.switch_to(copy.database) if error is None and not PINS_MAPPED_FILES else None
         if error is not None and not self._is_closed:
             copy.close()
             if copy.is_placed:
@@ -126,6 +134,25 @@ class Defragmenter:
             self._finish(backend, error)
         else:
             self._free(backend, old)
+
+    def _swap(self, backend: "Backend", copy: Copy) -> None:
+        """Replace the file while it is closed. If that fails, continue with the old one, which is as good."""
+        copy.check_is_usable()
+        try:
+            copy.close_and_replace()
+        finally:
+            self._reopen(backend)
+
+    def _reopen(self, backend: "Backend") -> None:
+        try:
+            finish_replacement(backend.path)
+            backend.path.stat()  # `Database` would create an empty file
+            with explained(backend.path):
+                backend.switch_to(Database(backend.path, self._map_bytes))
+        except (OSError, BackendError) as error:
+            failure = BackendError(f"cannot open {backend.path} again ({error}): restart this member")
+            backend.fail(failure)
+            raise failure from error
 
     def _free(self, backend: "Backend", old: Database) -> None:
         """Free the old file, then finish. The caller and the next copy expect its space to be available."""

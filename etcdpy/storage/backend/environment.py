@@ -1,8 +1,8 @@
 """Create, lock and open the database file, which is an LMDB environment.
 
 LMDB keeps its reader table in a separate file next to it. The memory map reserves address space so that the
-database can grow. After a defragmentation the old file is unlinked, but stays open until its views are
-closed.
+database can grow (see `address_space`). After a defragmentation the old file is unlinked, but stays open
+until its views are closed.
 """
 
 import mmap
@@ -16,9 +16,9 @@ from typing import Any, Final
 import lmdb
 
 from etcdpy.foundation.fsync import NO_ROOM, sync_path
-from etcdpy.foundation.systems.files import posix_files
+from etcdpy.foundation.systems.files import EXTENDS_MAPPED_FILES, posix_files
 from etcdpy.foundation.systems.locks import try_lock
-from etcdpy.storage.backend.address_space import fit_map
+from etcdpy.storage.backend.address_space import first_map_bytes, fit_map, next_map_bytes
 from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, DIGESTED, NAMES, TABLE_NAMES, Bucket
 from etcdpy.storage.backend.checksums import digest_of
 from etcdpy.storage.backend.deletion import close_deleted, has_links, is_large, start_deletion
@@ -28,6 +28,7 @@ from etcdpy.storage.backend.errors import (
     BackendError,
     BackendFull,
     BackendLocked,
+    MapTooSmall,
     damaged,
     explained,
     is_out_of_address_space,
@@ -77,7 +78,10 @@ class Database:
         """Where the file was moved to make way for its copy. It is deleted there when it is closed."""
         # Receives the files of a finished copy, before they replace those of this database.
         self.prepare_replacement: Callable[[Path, Path], None] | None = None
+        self._map_bytes_max = map_bytes
         self._views = 0
+        self._is_paused = False
+        self._on_unread: Callable[[], None] | None = None
         self._is_retired = False
         self._had_links = has_links(self.descriptor)
         self._views_lock = Lock()  # views may be closed by the threads that read them
@@ -156,6 +160,8 @@ class Database:
 
     def explain(self, error: lmdb.Error) -> BackendError:
         """Convert an LMDB write error to a `BackendError` that includes advice for the operator."""
+        if isinstance(error, lmdb.MapFullError) and self._can_grow():
+            return MapTooSmall(f"{self.path} cannot grow while it is being read")
         translated = translate(error, self.path)
         if isinstance(translated, BackendCorrupt):
             return translated
@@ -173,11 +179,13 @@ class Database:
 
     @property
     def size_bytes(self) -> int:
-        """Size of the file."""
+        """Size of the file, without the unused rest of a map that has extended it."""
         return (int(self.env.info()["last_pgno"]) + 1) * self.page_bytes
 
     def trim(self) -> None:
         """Remove the pages that a failed transaction left past the end of the database."""
+        if EXTENDS_MAPPED_FILES:
+            return
         # Best effort: LMDB refuses new transactions if it cannot tell which meta page reached the disk.
         with suppress(lmdb.Error, OSError):
             txn = self.env.begin(write=True)
@@ -186,6 +194,47 @@ class Database:
                     os.ftruncate(self.descriptor, self.size_bytes)
             finally:
                 txn.abort()
+
+    def _can_grow(self) -> bool:
+        return EXTENDS_MAPPED_FILES and int(self.env.info()["map_size"]) < self._map_bytes_max
+
+    def grow(self) -> None:
+        """Enlarge the map. This ends all transactions, also that of a `reader`. Raises BackendError."""
+        with explained(self.path):
+            map_bytes = next_map_bytes(int(self.env.info()["map_size"]))
+            self.env.set_mapsize(min(map_bytes, self._map_bytes_max))
+
+    def write_growing(self, write: Callable[[], None]) -> None:
+        """Run one write transaction, and repeat it after `grow` while the map is too small.
+
+        No other thread may use the file, except through a view. With a view open, the write fails instead.
+        """
+        while True:
+            try:
+                write()
+                return
+            except (lmdb.MapFullError, MapTooSmall):
+                if not self._can_grow() or not self.pause_views(None):
+                    raise
+            try:
+                self.grow()
+            finally:
+                self.resume_views()
+
+    def pause_views(self, on_unread: Callable[[], None] | None) -> bool:
+        """Refuse new views until `resume_views`. Return False instead if a view is open.
+
+        Args:
+            on_unread: after False, the thread that closes the last view calls this once.
+        """
+        with self._views_lock:
+            self._is_paused = self._views == 0
+            if not self._is_paused and on_unread is not None:
+                self._on_unread = on_unread
+            return self._is_paused
+
+    def resume_views(self) -> None:
+        self._is_paused = False
 
     def set_scanning(self, is_scanning: bool) -> None:
         """Mark the start or the end of a read in file order, which gains from read-ahead (see `warming`)."""
@@ -202,7 +251,7 @@ class Database:
         A database that is retired afterwards stays open until the view is closed.
         """
         with self._views_lock:
-            if self._is_retired:
+            if self._is_retired or self._is_paused:  # only a fetch can meet a pause
                 raise BackendClosed(f"{self.path} was replaced")
             self._views += 1
         try:
@@ -249,6 +298,9 @@ class Database:
     def _view_closed(self) -> None:
         with self._views_lock:
             self._views -= 1
+            if self._on_unread is not None and self._views == 0:
+                on_unread, self._on_unread = self._on_unread, None
+                on_unread()
             if not (self._is_retired and self._views == 0 and self._is_open):
                 return
             is_slow = is_large(self.descriptor)
@@ -269,7 +321,7 @@ def create_file(path: Path, *, sync: bool) -> None:
         open_environment(staging, MAP_BYTES_MIN, sync=False).close()
     if sync:
         sync_path(staging)
-    staging.rename(path)
+    posix_files.rename(staging, path)
     readers_of(staging).unlink()
     if sync:
         sync_path(path.parent)
@@ -277,8 +329,9 @@ def create_file(path: Path, *, sync: bool) -> None:
 
 def remove_file(path: Path) -> None:
     """Remove a database's files."""
-    path.unlink(missing_ok=True)
-    readers_of(path).unlink(missing_ok=True)
+    for file in (path, readers_of(path)):
+        with suppress(FileNotFoundError):
+            posix_files.unlink(file)
 
 
 def readers_of(path: Path) -> Path:
@@ -299,7 +352,7 @@ def lock_file(path: Path) -> int:
 
 
 def open_environment(path: Path, map_bytes: int, *, sync: bool) -> lmdb.Environment:
-    map_bytes = fit_map(path, map_bytes)
+    map_bytes = min(map_bytes, first_map_bytes(path)) if EXTENDS_MAPPED_FILES else fit_map(path, map_bytes)
     _create_readers(readers_of(path))
     while True:
         try:

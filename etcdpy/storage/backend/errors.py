@@ -44,6 +44,10 @@ class VolumeFull(BackendFull):
     """The disk is full. Unlike other backend errors, this one is recoverable without a restart."""
 
 
+class MapTooSmall(BackendFull):
+    """A write needs a larger map, and can be repeated after `Database.grow`."""
+
+
 class BackendCorrupt(BackendError):
     """The file is damaged or is not an etcdpy database."""
 

@@ -4,6 +4,7 @@ import os
 from itertools import islice
 from typing import Final
 
+from etcdpy.foundation.systems.files import EXTENDS_MAPPED_FILES
 from etcdpy.storage.backend.batch import Batch
 from etcdpy.storage.backend.buckets import ETCD_BUCKETS, Bucket
 from etcdpy.storage.backend.environment import Database
@@ -62,7 +63,7 @@ def estimate_growth(
         for bucket in _SCATTERED:  # skips shelved keys, which are usually adjacent and share pages
             copied += min(len(batch.values[bucket]) * page_bytes, reader.table_bytes(bucket))
     # Subtract what the running flush has already added to the file.
-    written = max(os.fstat(database.descriptor).st_size - size_bytes, 0)
+    written = 0 if EXTENDS_MAPPED_FILES else max(os.fstat(database.descriptor).st_size - size_bytes, 0)
     return max(added + max(copied - free_bytes, 0) - written, 0)
 
 
