@@ -21,10 +21,6 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from etcdpy.foundation.systems import NEEDS_UNIX, is_unix
-
-if not is_unix():
-    raise ImportError(NEEDS_UNIX.format("etcdpy.embed"))
 if not __debug__:
     raise RuntimeError("etcdpy checks its invariants with assertions; do not run it with -O")
 
@@ -41,7 +37,7 @@ from etcdpy.config import process
 from etcdpy.config.ineffective import find_ineffective
 from etcdpy.config.logs.logger import Logger, error_text
 from etcdpy.config.settings import Config
-from etcdpy.config.validation import missing_tracing_error
+from etcdpy.config.validation import check_system, missing_tracing_error
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.deprecated import add_aliases
 from etcdpy.foundation.memory import free_large_buffers_at_once, save_address_space
@@ -451,6 +447,7 @@ async def start(
         BootstrapError, ConfigError: there is no data, and the settings describe no cluster to create or join.
         OSError: an address cannot be bound.
     """
+    check_system(config)
     log = log or Logger.from_config(config)
     if config.enable_distributed_tracing:
         await _open_tracing(config).close()  # a wrong setting must fail before a member is created

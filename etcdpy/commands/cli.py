@@ -16,11 +16,6 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING
 
-from etcdpy.foundation.systems import NEEDS_UNIX, is_unix
-
-if not is_unix():
-    raise SystemExit(NEEDS_UNIX.format("The etcdpy server"))
-
 from etcdpy.commands import failed_start, quiet_log
 from etcdpy.commands.commandline.programs import find_program
 from etcdpy.commands.commandline.slips import server_advice

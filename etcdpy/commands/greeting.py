@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shlex
 import shutil
 import sys
 from contextlib import suppress
@@ -12,6 +11,8 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.compilation import PURE, is_compiled, wants_sources
 from etcdpy.foundation.installation import install_command, source_directory
+from etcdpy.foundation.systems.files import PROGRAM_SUFFIX
+from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.net.http1.listening import is_wildcard
 from etcdpy.proto.version import ETCD_VERSION, __version__
 
@@ -79,12 +80,12 @@ def _first_command(config: Config, *, has_authentication: bool) -> str:
             words += ["--cert=CERT-FILE", "--key=KEY-FILE"]
     if has_authentication:
         words.append("--user=root")
-    return shlex.join([*words, "put", "greeting", "hello"])
+    return SHELL.command([*words, "put", "greeting", "hello"])
 
 
 def _installed(name: str) -> str:
     """Return a program of this environment as a shell finds it, or "". The environment need not be active."""
-    path = Path(sys.executable).with_name(name)
+    path = Path(sys.executable).with_name(name + PROGRAM_SUFFIX)
     if not path.exists():
         return ""
     if (found := shutil.which(name)) and path.samefile(found):

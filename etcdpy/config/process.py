@@ -12,9 +12,10 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from etcdpy.config.logs.line_queue import flush_all, queue_standard_error
 from etcdpy.foundation.systems.signals import die_by, on_stop_signal
+from etcdpy.foundation.systems.sockets import new_event_loop
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
+    from collections.abc import Coroutine
 
     from etcdpy.config.logs.logger import Logger
 
@@ -33,16 +34,10 @@ def run(program: Coroutine[Any, Any, T]) -> T:
     exit status that the coroutine returned, or status 1 if it returned neither.
     """
     queue_standard_error()
-    try:
-        import uvloop
-
-        loop_factory: Callable[[], asyncio.AbstractEventLoop] = uvloop.new_event_loop
-    except ImportError:
-        loop_factory = asyncio.new_event_loop
     result: T | None = None
     watchdog = threading.Timer(THREADS_WAIT_S, lambda: _exit_now(result))
     try:
-        with asyncio.Runner(loop_factory=loop_factory) as runner:
+        with asyncio.Runner(loop_factory=new_event_loop) as runner:
             try:
                 result = runner.run(program)
                 if isinstance(result, signal.Signals):

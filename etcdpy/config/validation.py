@@ -12,7 +12,7 @@ from etcdpy.config.flags import AUDIT_LEVELS, NAME_DEFAULT
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.installation import EXTRAS, install_command
-from etcdpy.foundation.systems.features import CAN_LOCK_MEMORY
+from etcdpy.foundation.systems.features import CAN_LOCK_MEMORY, HAS_UNIX_FEATURES, needs_unix
 from etcdpy.state.auth.passwords import COST_DEFAULT, COST_MAX, COST_MIN, effective_cost
 from etcdpy.state.cluster.urls import BadUrl, check_bind_urls, check_host_urls
 
@@ -95,6 +95,7 @@ def check(config: Config) -> None:
         )
     if config.discovery_fallback == "proxy":
         raise ConfigError('v2 proxy is deprecated, and --discovery-fallback can\'t be configured as "proxy"')
+    check_system(config)
     _check_names(config)
     _check_urls(config)
     _check_bootstrap_choice(config)
@@ -200,6 +201,27 @@ def _check_names(config: Config) -> None:
             text.encode()
         except UnicodeEncodeError:
             raise ConfigError(f"--{flag} is not UTF-8; convert it, or use only ASCII") from None
+
+
+def check_system(config: Config) -> None:
+    """Raise ConfigError for a setting that this operating system does not support."""
+    if config.memory_mlock and not CAN_LOCK_MEMORY:
+        raise ConfigError("--memory-mlock works only on Linux; remove it")
+    if HAS_UNIX_FEATURES:
+        return
+    if config.backup_url:
+        raise ConfigError(needs_unix("--backup-url"))
+    if config.socket_reuse_port:
+        raise ConfigError(needs_unix("--socket-reuse-port"))
+    for url in (
+        *config.listen_client_urls,
+        *config.listen_client_http_urls,
+        *config.listen_metrics_urls,
+        *config.listen_peer_urls,
+        *config.initial_advertise_peer_urls,
+    ):
+        if url.is_unix:
+            raise ConfigError(needs_unix(f"the unix socket {url}"))
 
 
 def _check_urls(config: Config) -> None:
@@ -391,8 +413,6 @@ def _check_start(config: Config) -> None:
             raise ConfigError(
                 f"cannot bind both --listen-client-urls and --listen-client-http-urls on the same url {url}"
             )
-    if config.memory_mlock and not CAN_LOCK_MEMORY:
-        raise ConfigError("--memory-mlock works only on Linux; remove it")
     config.create_tokens()  # raises if the token options are invalid or the keys are unreadable
     _ = config.compaction_retention  # raises if the retention is invalid
 

@@ -17,8 +17,3 @@ lock                keeps a member from starting while its files are in use
 ownership           gives the files that root creates to the owner of the data
 output              results and log lines
 """
-
-from etcdpy.foundation.systems import NEEDS_UNIX, is_unix
-
-if not is_unix():
-    raise SystemExit(NEEDS_UNIX.format("etcdpyutl"))

@@ -21,6 +21,7 @@ from etcdpy.commands.utl.commands import ROOT
 from etcdpy.commands.utl.output import os_error_text
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
+from etcdpy.foundation.systems.features import HAS_UNIX_FEATURES, needs_unix
 from etcdpy.raft.errors import RaftError
 from etcdpy.server.startup.bootstrap import DataDirectoryError
 from etcdpy.state.cluster.bootstrap import BootstrapError
@@ -32,8 +33,11 @@ from etcdpy.storage.backend import BackendError
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from etcdpy.commands.commandline.parser import Command
+
 
 READ_NO_DATA: Final = ("completion", "link", "version")
+NEED_UNIX: Final = ("backup", "link", "recover", "salvage")
 # Errors caused by damaged files or disk failures. Unexpected exceptions are bugs and print a traceback.
 FILE_ERRORS: Final = (
     bolt.BoltError,
@@ -53,6 +57,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Run the command with `argv` (without the program's name) and return its exit code."""
     try:
         invocation = parse(ROOT, sys.argv[1:] if argv is None else argv, by_prefix=True)
+        _check_is_available(invocation.command)
         if invocation.command.name not in READ_NO_DATA and has_slow_checksums():
             sys.stderr.write(f"Warning: {slow_checksums_warning()}\n")
         invocation.run()
@@ -72,6 +77,12 @@ def main(argv: Sequence[str] | None = None) -> int:
     except FILE_ERRORS as error:
         return _report_error(str(error), EXIT_ERROR)
     return 0
+
+
+def _check_is_available(command: Command) -> None:
+    name = (*command.parents, command.name)[1]
+    if name in NEED_UNIX and not HAS_UNIX_FEATURES:
+        raise CommandError(needs_unix(f"`etcdpyutl {name}`"))
 
 
 def _report_error(text: str, code: int) -> int:

@@ -39,6 +39,7 @@ PINS_MAPPED_FILES: Final[bool] = sys.platform == "win32"
 EXTENDS_MAPPED_FILES: Final[bool] = sys.platform == "win32"
 # Whether the mode of a file says who may use it. Windows reports each file as open to all.
 HAS_MODES: Final[bool] = sys.platform != "win32"
+PROGRAM_SUFFIX: Final[str] = ".exe" if sys.platform == "win32" else ""
 # Writes of this size to a pipe are never mixed with those of another writer.
 ATOMIC_PIPE_BYTES: Final[int] = getattr(select, "PIPE_BUF", 512)
 # The flag that keeps a terminal from becoming the controlling one when it is opened.

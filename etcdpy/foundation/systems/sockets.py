@@ -10,6 +10,8 @@ import struct
 import sys
 from typing import TYPE_CHECKING, Any, Final
 
+from etcdpy.foundation.systems.features import HAS_UNIX_FEATURES, needs_unix
+
 if TYPE_CHECKING:
     from collections.abc import Callable
     from ssl import SSLContext
@@ -18,11 +20,19 @@ if TYPE_CHECKING:
 HAS_ABSTRACT_SOCKETS: Final[bool] = sys.platform == "linux"
 # With SO_REUSEADDR, Linux lets two sockets bind one address, and refuses only the second `listen`.
 BINDS_ADDRESS_TWICE: Final[bool] = sys.platform == "linux"
+# Whether `data_received` may get a `bytearray`, as it does from the proactor loop of Python 3.11.
+RECEIVES_BYTEARRAYS: Final[bool] = sys.platform == "win32"
 # Windows keeps the settings of its resolver in the registry.
 HAS_RESOLV_CONF: Final[bool] = sys.platform != "win32"
 # A Python that was built for an old glibc, such as conda's, has no name for this option.
 _LINUX_TCP_NOTSENT_LOWAT: Final = 25
 _CREDENTIALS: Final = struct.Struct("iII")
+
+
+def check_unix_sockets() -> None:
+    """Raise OSError if the event loop cannot connect to a unix socket."""
+    if not HAS_UNIX_FEATURES:
+        raise OSError(needs_unix("a unix socket"))
 
 
 def limit_unsent(connection: Any, size_bytes: int) -> None:
@@ -43,6 +53,8 @@ if sys.platform == "win32":
     import errno
     from asyncio.sslproto import SSLProtocol
 
+    from etcdpy.foundation.systems.windows_loop import EventLoop
+
     # Go has the system's texts here, which are translated. `os.strerror` knows none of these numbers.
     _TEXTS: Final = {
         errno.EADDRINUSE: "Address already in use",
@@ -51,6 +63,9 @@ if sys.platform == "win32":
         errno.ECONNRESET: "Connection reset by peer",
     }
     _WINSOCK_ERRORS_MIN: Final = 10_000
+
+    def new_event_loop() -> asyncio.AbstractEventLoop:
+        return EventLoop()
 
     def error_reason(error: OSError) -> str:
         import ctypes  # slow to import, and rarely needed
@@ -86,6 +101,15 @@ if sys.platform == "win32":
             raise
 
 else:
+
+    def new_event_loop() -> asyncio.AbstractEventLoop:
+        """Return an event loop for a server: uvloop's, if that is installed."""
+        try:
+            import uvloop
+        except ImportError:
+            return asyncio.new_event_loop()
+        loop: asyncio.AbstractEventLoop = uvloop.new_event_loop()
+        return loop
 
     def error_reason(error: OSError) -> str:
         """Return the system's text for the number of a socket's error."""

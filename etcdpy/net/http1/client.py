@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from httptools import HttpParserError, HttpResponseParser
 
-from etcdpy.foundation.systems.sockets import error_reason
+from etcdpy.foundation.systems.sockets import check_unix_sockets, error_reason
 from etcdpy.net.http1.flow_control import FlowControl
 from etcdpy.net.http1.listening import check_port, enable_keepalive
 from etcdpy.net.http1.name_lookups import find_addresses
@@ -221,6 +221,7 @@ class HttpClient:
             self._tls = self._tls or await asyncio.to_thread(_default_context)  # blocks on file I/O
             options = {"ssl": self._tls, "server_hostname": host or "localhost"}
         if scheme.startswith("unix"):
+            check_unix_sockets()
             _, protocol = await loop.create_unix_connection(
                 lambda: _ClientConnection(self._open), address, **options
             )

@@ -129,7 +129,8 @@ def enable_keepalive(connection: Any) -> None:
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in KEEPALIVE.items():
         if hasattr(socket, name):
-            connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+            with suppress(OSError):  # Python may name an option that the system lacks
+                connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
 def acknowledge_now(connection: Any) -> None:

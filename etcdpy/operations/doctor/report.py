@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import shlex
 from dataclasses import asdict, dataclass
 from enum import IntEnum
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_message
+from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.operations.doctor.pages import MANUAL, page_of
 
 if TYPE_CHECKING:
@@ -69,12 +69,11 @@ class Program:
         arguments = finding.remedy.partition(_BEFORE_COMMAND)[2]
         if not arguments:
             return ""
-        urls = shlex.quote(",".join(finding.endpoints or report.endpoints))
+        urls = ",".join(finding.endpoints or report.endpoints)
+        rest = " ".join([*map(SHELL.quote, self.flags), arguments])
         if self.has_endpoints_variable:
-            start = f"ETCDCTL_ENDPOINTS={urls} etcdpyctl"
-        else:
-            start = f"etcdpyctl --endpoints={urls}"
-        return safe_text(" ".join([start, *map(shlex.quote, self.flags), arguments]))
+            return safe_text(SHELL.with_variables({"ETCDCTL_ENDPOINTS": urls}, f"etcdpyctl {rest}"))
+        return safe_text(f"etcdpyctl --endpoints={SHELL.quote(urls)} {rest}")
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,6 +11,7 @@ from etcdpy.client.errors import AuthFailed, DeadlineExceeded, EtcdError, Permis
 from etcdpy.client.transport.retry import is_token_refused
 from etcdpy.client.transport.routes import TunneledTls
 from etcdpy.config.value_types import ConfigError
+from etcdpy.foundation.systems.sockets import check_unix_sockets
 from etcdpy.foundation.text_input import read_password_file
 from etcdpy.net.http1.listening import is_wildcard
 from etcdpy.net.tls.files import read_authorities, read_key_pair, refuse_flaw
@@ -213,6 +214,8 @@ def describe_failures(listings: Iterable[Listing]) -> str:
 
 async def _connect(url: Url) -> None:
     """Raise OSError if nothing listens at a URL. The gRPC client would retry until its timeout."""
+    if url.is_unix:
+        check_unix_sockets()
     opening = (
         asyncio.open_unix_connection(url.address)
         if url.is_unix

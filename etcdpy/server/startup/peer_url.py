@@ -6,10 +6,10 @@ that is restarted at a new address is unreachable, although its settings look ri
 
 from __future__ import annotations
 
-import shlex
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.config.flags import PEER_URL_DEFAULT
+from etcdpy.foundation.systems.shells import SHELL
 
 if TYPE_CHECKING:
     from etcdpy.config.settings import Config
@@ -32,7 +32,7 @@ def is_flag_ignored(config: Config, record: MemberRecord) -> bool:
 def warning_fields(config: Config, record: MemberRecord) -> dict[str, object]:
     """Return the log fields for `IGNORED`. Either URL can be the right one, so the hint covers both cases."""
     configured = ",".join(config.initial_advertise_peer_urls)
-    command = f"etcdpyctl member update {record.id:x} --peer-urls={shlex.quote(configured)}"
+    command = f"etcdpyctl member update {record.id:x} --peer-urls={SHELL.quote(configured)}"
     return {
         "stored": ",".join(record.peer_urls),
         "configured": configured,

@@ -5,10 +5,10 @@ Unknown values are null.
 
 from __future__ import annotations
 
-import shlex
 from base64 import b64encode
 from typing import TYPE_CHECKING
 
+from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.state.usage.advice import advise, limitations
 from etcdpy.state.usage.labels import key_label
 
@@ -31,7 +31,7 @@ def report_json(report: UsageReport, program: Sequence[str]) -> dict[str, object
             {
                 "action": step.action,
                 "text": step.text,
-                "command": shlex.join([*program, *step.arguments]) if step.arguments else None,
+                "command": SHELL.command([*program, *step.arguments]) if step.arguments else None,
                 "frees_bytes": step.frees_bytes or None,
             }
             for step in advise(report)
