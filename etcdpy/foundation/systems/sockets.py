@@ -83,7 +83,7 @@ if sys.platform == "win32":
         take(transport)
 
     async def serve_tls(
-        detached: Any, factory: Callable[[], asyncio.Protocol], context: SSLContext, timeout_s: float
+        detached: Any, factory: Callable[[], asyncio.BaseProtocol], context: SSLContext, timeout_s: float
     ) -> None:
         # `start_tls` would not call `connection_made`, and would deliver data before it returns.
         loop = asyncio.get_running_loop()
@@ -132,7 +132,7 @@ else:
         transport.abort()
 
     async def serve_tls(
-        detached: Any, factory: Callable[[], asyncio.Protocol], context: SSLContext, timeout_s: float
+        detached: Any, factory: Callable[[], asyncio.BaseProtocol], context: SSLContext, timeout_s: float
     ) -> None:
         """Make the server's handshake on a connection from `detach`, and give it to a new protocol."""
         await asyncio.get_running_loop().connect_accepted_socket(

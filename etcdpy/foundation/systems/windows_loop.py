@@ -16,8 +16,10 @@ import socket
 from contextlib import suppress
 from typing import Any, Final
 
-# ERROR_NETNAME_DELETED and WSAENOTCONN, for which Python raises no `ConnectionError`.
-_GONE: Final = (64, 10057)
+# ERROR_UNEXP_NET_ERR, ERROR_NETNAME_DELETED and WSAENOTCONN, for which Python raises no `ConnectionError`.
+_GONE: Final = (59, 64, 10057)
+# The pause after any other failed accept, such as for lack of memory. asyncio has the same on Unix.
+_ACCEPT_RETRY_S: Final = 1.0
 
 
 class EventLoop(asyncio.ProactorEventLoop):
@@ -48,8 +50,9 @@ class _Proactor(asyncio.IocpProactor):
             try:
                 return await super().accept(listener)
             except OSError as error:
-                if not _is_client_gone(error) or listener.fileno() < 0:
+                if listener.fileno() < 0:
                     raise
+                await asyncio.sleep(0 if _is_client_gone(error) else _ACCEPT_RETRY_S)
 
 
 class _ClosableSocket(socket.socket):
