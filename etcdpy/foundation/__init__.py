@@ -14,7 +14,7 @@
     repeats         limits how often an event is logged
     periodic        periodic actions that share one timer
     systems         the differences between operating systems
-    standard_streams  replaces those that are closed when a program starts
+    standard_streams  their encoding, and replacements for those that are closed
     interruption    cleanup when a signal ends a tool
     compilation     chooses between compiled modules and their sources
     installation    the commands that install a missing package

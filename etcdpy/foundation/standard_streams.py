@@ -1,9 +1,17 @@
-"""Replaces closed standard streams, as Go's runtime does."""
+"""Makes the standard streams behave like those of a Go program."""
 
 from __future__ import annotations
 
+import io
 import os
 import sys
+
+
+def write_utf8() -> None:
+    """Write UTF-8 and LF. Windows would give a pipe its legacy encoding, which lacks most letters."""
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper):
+            stream.reconfigure(encoding="utf-8", errors=stream.errors, newline="\n")
 
 
 def open_missing_streams() -> None:

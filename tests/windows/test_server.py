@@ -25,7 +25,12 @@ from tests.support.pki import Authority
 from tests.support.waiting import eventually
 from tests.support.writers import Writers
 
-PIPES = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+PIPES = {
+    "stdin": subprocess.DEVNULL,
+    "stdout": subprocess.PIPE,
+    "stderr": subprocess.STDOUT,
+    "encoding": "utf-8",
+}
 # A child inherits that Ctrl-C is ignored. The key reaches only the member, which has its own console.
 PRESSES_CTRL_C = """
 import ctypes, sys
@@ -168,13 +173,13 @@ def test_snapshot_is_saved_inspected_and_restored(tmp_path):
     packed = tmp_path / "snapshot.db.gz"
     packed.write_bytes(gzip.compress(snapshot.read_bytes(), 1))
     assert json.loads(utl("snapshot", "status", "-w=json", snapshot).stdout)["totalKey"] == 40
-    restored = Cluster(tmp_path / "new", 1)
+    restored = Cluster(tmp_path / "新しい", 1)
     (member,) = restored.members
     data = restored.directory / member.name
     flags = (f"--initial-cluster=m1={member.peer_url}", f"--initial-advertise-peer-urls={member.peer_url}")
     restore = ("snapshot", "restore", packed, "--name=m1", f"--data-dir={data}", *flags)
     with claimed(data, None):
-        assert "is being written by another command" in utl(*restore).stdout
+        assert '新しい\\m1" is being written by another command' in utl(*restore).stdout
     for words in (restore, ("defrag", f"--data-dir={data}"), ("verify", data)):
         done = utl(*words)
         assert done.returncode == 0, done.stdout

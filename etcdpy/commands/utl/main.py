@@ -21,6 +21,7 @@ from etcdpy.commands.utl.commands import ROOT
 from etcdpy.commands.utl.output import os_error_text
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
+from etcdpy.foundation.standard_streams import write_utf8
 from etcdpy.foundation.systems.features import HAS_UNIX_FEATURES, needs_unix
 from etcdpy.raft.errors import RaftError
 from etcdpy.server.startup.bootstrap import DataDirectoryError
@@ -92,4 +93,5 @@ def _report_error(text: str, code: int) -> int:
 
 if __name__ == "__main__":
     restart_in_utf8_mode()
+    write_utf8()
     raise SystemExit(main())

@@ -4,6 +4,7 @@ import gc
 from typing import Final
 
 from etcdpy.commands.commandline.utf8_mode import restart_in_utf8_mode
+from etcdpy.foundation.standard_streams import write_utf8
 
 # More than the rows of an import's batch, which are freed without the collector.
 GC_THRESHOLD: Final = 10_000
@@ -12,6 +13,7 @@ GC_THRESHOLD: Final = 10_000
 def run() -> int:
     """Run `main`. The collector never visits the loaded modules, not even at the exit."""
     restart_in_utf8_mode()
+    write_utf8()
     gc.disable()
     from etcdpy.commands.utl.main import main
 
