@@ -22,6 +22,9 @@ FOLDERS = ("etcdpy", "protos", "tests", "benchmarks", "examples")
 GENERATED = re.compile(r"_pb2\.pyi?$")
 UNNUMBERED = re.compile(r"\b(TODO|FIXME|XXX)\b(?!\(\d+\))")
 SYNC_MODULE, SYNCS = Path("etcdpy/foundation/fsync.py"), ("fsync", "fdatasync", "F_FULLFSYNC")
+SYSTEMS = Path("etcdpy/foundation/systems")
+SYSTEM_MODULES = ("fcntl", "resource", "msvcrt", "_winapi", "winreg")
+SYSTEM_CHECKS = ("sys.platform", "sys.getwindowsversion", "os.name", "os.uname", "platform.system")
 BROAD = {"Exception", "BaseException"}
 # `sleep(0)` is no polling: it steps through the iterations of the event loop.
 SLEEP = re.compile(r"(time|await asyncio)\.sleep\((?!0\)).*\)")
@@ -66,7 +69,7 @@ def complaints(path: Path, text: str) -> Iterator[str]:
             yield f"an exception handler in line {node.lineno} hides every error"
         elif path.parts[0] == "etcdpy" and is_print(node):
             yield "calls print"
-        elif path.parts[0] == "etcdpy" and path != SYNC_MODULE and is_sync(node):
+        elif path.parts[0] == "etcdpy" and path not in (SYNC_MODULE, SYSTEMS / "syncs.py") and is_sync(node):
             yield f"syncs without {SYNC_MODULE} in line {node.lineno}"
         elif isinstance(node, ast.ImportFrom) and node.module and is_missing(node.module):
             # Under TYPE_CHECKING, this would go unnoticed.
@@ -163,6 +166,34 @@ def binds_one(node: ast.AST) -> bool:
     if isinstance(node, ast.ExceptHandler | ast.MatchAs | ast.MatchStar):
         return node.name == "one"
     return isinstance(node, ast.arg) and node.arg == "one"
+
+
+def system_differences(text: str) -> Iterator[str]:
+    """Imports of modules that only some systems have, and checks of which system this is."""
+    for node in ast.walk(ast.parse(text)):
+        names = []
+        if isinstance(node, ast.Import):
+            names = [alias.name for alias in node.names]
+        elif isinstance(node, ast.ImportFrom):
+            names = [node.module, *(f"{node.module}.{alias.name}" for alias in node.names)]
+        elif isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name):
+            names = [f"{node.value.id}.{node.attr}"]
+        for name in names:
+            if name in SYSTEM_MODULES or name in SYSTEM_CHECKS:
+                yield f"line {node.lineno} uses {name}: move that to {SYSTEMS}"
+
+
+def test_only_one_package_knows_the_operating_system() -> None:
+    paths = [path for path in python_files(("etcdpy",)) if not path.is_relative_to(SYSTEMS)]
+    found = [
+        f"{path}: {use}" for path in paths for use in system_differences((ROOT / path).read_text("utf-8"))
+    ]
+    assert not found, "\n".join(found)
+    imports = ("import os, fcntl", "def f(): import resource as r", "from fcntl import flock")
+    checks = ("sys.platform == 'linux'", "from sys import platform", "os.name", "platform.system()")
+    for line in (*imports, *checks):
+        assert len(list(system_differences(line))) == 1, line
+    assert not list(system_differences("resource = place.resource; platform.clock(); platform.machine()"))
 
 
 def test_files_are_tidy() -> None:

@@ -2,6 +2,19 @@
 
 Each module has one topic, with its implementations for Unix and for Windows side by side. They are chosen at
 the import, so a frequent call costs no more than the function of the standard library that it stands for.
+
+    features        what does not run on Windows, and the sentence that refuses it
+    files           opening, reading, mapping and renaming; `windows_files` has the calls for Windows
+    syncs           the calls behind `foundation.fsync`
+    locks           locks on files and directories
+    limits, usage   the memory and the descriptors that a process may use, and what it has used
+    signals         the signals that end a process
+    sockets         socket options and the event loop; `windows_loop` is the loop for Windows
+    processes       starting, stopping and pausing children; `jobs` holds them together on Windows
+    programs        finding a program by its name
+    shells          the syntax of commands that are printed for a shell
+    terminal        whether a person types the input
+    waits           waits that Ctrl-C can end
 """
 
 from __future__ import annotations
@@ -14,25 +27,12 @@ from typing import TYPE_CHECKING, Any, Final
 if TYPE_CHECKING:
     from ctypes import CDLL
 
-NEEDS_UNIX: Final = (
-    "{} needs Linux or macOS; on Windows, run it in WSL or Docker. Only etcdpyctl and etcdpy.client run here."
-)
 # A clock that keeps running while the machine is suspended, unlike `time.monotonic` on Linux and macOS.
 BOOT_CLOCK: Final[int | None] = getattr(
     time, "CLOCK_MONOTONIC" if sys.platform == "darwin" else "CLOCK_BOOTTIME", None
 )
 # The system's name in version texts and logs, as Go has it.
 SYSTEM_NAME: Final = "windows" if sys.platform == "win32" else sys.platform
-
-
-def is_unix() -> bool:
-    """Return whether the system has the file locks and resource limits of Unix."""
-    try:
-        import fcntl  # noqa: F401
-        import resource  # noqa: F401
-    except ImportError:
-        return False
-    return sys.platform != "win32"
 
 
 @cache
