@@ -24,6 +24,8 @@ from typing import TYPE_CHECKING, Self
 
 from etcdpy.config.image_variables import ALLOW_NONE, DEBUG
 from etcdpy.foundation.deprecated import add_aliases
+from etcdpy.foundation.systems import processes
+from etcdpy.foundation.systems.signals import ENDING_SIGNALS
 from etcdpy.testing.ports import free_ports
 from etcdpy.testing.semaphores import remove_semaphores
 
@@ -180,10 +182,9 @@ class Cluster:
                 arguments, _environment(), member.log_path, member.working_directory
             )
             return
-        flags = map(_encode_flag, self.flags)
         with member.log_path.open("ab") as log:
-            member.process = subprocess.Popen(
-                [*member.command_prefix, *self.command, *self._arguments(member), *flags],
+            member.process = processes.start_server(
+                [*member.command_prefix, *self.command, *self._arguments(member), *self.flags],
                 cwd=member.working_directory,
                 env=_environment(),
                 stdin=subprocess.DEVNULL,
@@ -216,21 +217,24 @@ class Cluster:
 
     def kill(self, member: ClusterMember) -> None:
         """Kill a member with SIGKILL."""
-        self._signal(member, signal.SIGKILL)
+        self._end(member, is_clean=False)
 
     def stop_member(self, member: ClusterMember) -> int:
-        """Stop a member with SIGTERM and return its exit code, which is negative if a signal killed it."""
-        return self._signal(member, signal.SIGTERM)
+        """Stop a member with SIGTERM and return its exit code, which is negative if a signal killed it.
+
+        On Windows, the member gets Ctrl-Break instead.
+        """
+        return self._end(member, is_clean=True)
 
     def pause(self, member: ClusterMember) -> None:
         """Freeze a member with SIGSTOP."""
         if member.process is not None:
-            member.process.send_signal(signal.SIGSTOP)
+            processes.pause(member.process)
 
     def resume(self, member: ClusterMember) -> None:
         """Resume a paused member with SIGCONT."""
         if member.process is not None:
-            member.process.send_signal(signal.SIGCONT)
+            processes.resume(member.process)
 
     def leader(self) -> ClusterMember:
         """Wait for a leader and return it.
@@ -253,17 +257,21 @@ class Cluster:
         leader = self.leader()
         return [member for member in self.members if member.is_running and member is not leader]
 
-    def _signal(self, member: ClusterMember, which: signal.Signals) -> int:
+    def _end(self, member: ClusterMember, *, is_clean: bool) -> int:
         process, member.process = member.process, None
         if process is None:
             return 0
-        process.send_signal(which)
+        if is_clean:
+            processes.request_stop(process)
+        else:
+            process.kill()
         try:
             return process.wait(STOP_SECONDS_MAX)
         except subprocess.TimeoutExpired:
             process.kill()
             process.wait(STOP_SECONDS_MAX)
-            raise MemberFailed(f"{member.name} ignored {which.name}:\n{member.log_tail()}") from None
+            request = processes.STOP_REQUEST if is_clean else "SIGKILL"
+            raise MemberFailed(f"{member.name} ignored {request}:\n{member.log_tail()}") from None
         finally:
             remove_semaphores(self.directory / member.name)
 
@@ -320,14 +328,6 @@ def _reports_leadership(member: ClusterMember) -> bool:
         return False
 
 
-def _encode_flag(flag: str) -> bytes:
-    """Encode a flag like a path. Use UTF-8, which members expect, for text that the locale cannot encode."""
-    try:
-        return os.fsencode(flag)
-    except UnicodeEncodeError:
-        return flag.encode("utf-8", "surrogateescape")
-
-
 def _environment() -> dict[str, str]:
     """Return our environment without the settings of a member and systemd's `NOTIFY_SOCKET`."""
     return {
@@ -366,8 +366,9 @@ def main(argv: Sequence[str] | None = None) -> int:
 def _watch_members(cluster: Cluster) -> int:
     """Wait until a signal arrives or a member exits unexpectedly, and return the exit code."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    if signal.getsignal(signal.SIGHUP) is signal.SIG_DFL:  # the members would outlive a closed terminal
-        signal.signal(signal.SIGHUP, signal.default_int_handler)
+    for which in ENDING_SIGNALS:  # without a handler for SIGHUP, the members would outlive a closed terminal
+        if signal.getsignal(which) is signal.SIG_DFL:
+            signal.signal(which, signal.default_int_handler)
     try:
         while True:
             time.sleep(LOOK_SECONDS)

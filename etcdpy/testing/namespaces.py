@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar, Final, Self
 
 from etcdpy.foundation.deprecated import add_aliases
+from etcdpy.foundation.systems.processes import HAS_NETWORK_NAMESPACES
 from etcdpy.testing.firewall import Firewall, NetworkHost
 
 if TYPE_CHECKING:
@@ -49,6 +50,8 @@ class Namespace:
     """
 
     def __init__(self, address: str = "", port: int = 0) -> None:
+        if not HAS_NETWORK_NAMESPACES:
+            raise NetworkError("network faults need Linux; run these tests in WSL or a container")
         self.address = address
         program = str(Path(__file__).with_name("namespace_program.py"))
         with socket.create_server((HOST, port)) as listener:

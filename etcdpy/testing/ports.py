@@ -10,14 +10,19 @@ from __future__ import annotations
 import contextlib
 import random
 import socket
-import sys
+from collections import deque
 from typing import TYPE_CHECKING
+
+from etcdpy.foundation.systems.processes import CAN_HOLD_TCP_PORT
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
 # Below the ephemeral port range, which is 32768 to 60999 on Linux and starts at 49152 elsewhere.
 PORTS = range(10000, 30000)
+CAN_SHARE_PORTS = hasattr(socket, "SO_REUSEPORT")
+# On Windows, TIME_WAIT does not prevent a bind. There, only this list and `keep_reserved` reserve a port.
+_recent_ports: deque[int] = deque(maxlen=1000)
 
 
 def free_ports(count: int) -> list[int]:
@@ -33,12 +38,13 @@ def keep_reserved(ports: Sequence[int]) -> Iterator[Sequence[int]]:
     """
     # macOS neither accepts nor refuses a connection to a bound TCP port that does not listen, so clients of a
     # stopped server would hang. The UDP port with the same number marks the reservation instead.
-    kind = socket.SOCK_STREAM if sys.platform == "linux" else socket.SOCK_DGRAM
+    kind = socket.SOCK_STREAM if CAN_HOLD_TCP_PORT else socket.SOCK_DGRAM
     with contextlib.ExitStack() as stack:
         for port in ports:
             holder = stack.enter_context(socket.socket(type=kind))
             holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+            if CAN_SHARE_PORTS:
+                holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
             holder.bind(("127.0.0.1", port))
         yield ports
 
@@ -51,6 +57,8 @@ def _reserved_port() -> int:
     """
     while True:
         port = random.choice(PORTS)
+        if port in _recent_ports:
+            continue
         with socket.socket() as listener, socket.socket(type=socket.SOCK_DGRAM) as marker:
             try:
                 listener.bind(("127.0.0.1", port))
@@ -61,4 +69,5 @@ def _reserved_port() -> int:
             listener.listen()
             with socket.create_connection(("127.0.0.1", port)):
                 listener.accept()[0].close()
+        _recent_ports.append(port)
         return port

@@ -6,7 +6,6 @@ else is imported when a test uses a fixture. See `docs/program/testing.md`.
 
 from __future__ import annotations
 
-import shlex
 from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary
 
@@ -58,9 +57,10 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
 @pytest.fixture(scope="session")
 def etcd_servers(pytestconfig: pytest.Config) -> Iterator[Servers]:
     """A server factory for your own fixtures: `with etcd_servers.single() as etcd`, or `.cluster(5)`."""
+    from etcdpy.foundation.systems.shells import SHELL
     from etcdpy.testing.servers import Servers
 
-    with Servers(shlex.split(pytestconfig.getoption("--etcd-command"))) as servers:
+    with Servers(SHELL.split(pytestconfig.getoption("--etcd-command"))) as servers:
         yield servers
 
 

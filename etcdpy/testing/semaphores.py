@@ -7,11 +7,11 @@ has 10,000 names until its next boot, so a test suite that kills its servers wou
 from __future__ import annotations
 
 import re
-import sys
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.systems import c_library
+from etcdpy.foundation.systems.processes import LEAVES_SEMAPHORES
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -22,7 +22,7 @@ _NAME: Final = re.compile(rb"/MDB[rw][!-~]+")
 
 def remove_semaphores(data_dir: Path) -> None:
     """Remove the semaphores of a member that has exited. Its next start creates new ones."""
-    if sys.platform != "linux":
+    if LEAVES_SEMAPHORES:
         for table in data_dir.glob("member/snap/*-lock"):
             with suppress(OSError):
                 for name in _NAME.findall(table.read_bytes()):

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from etcdpy.testing.cluster import Cluster, ClusterMember, MemberFailed, NoLeaderFound
-from etcdpy.testing.ports import free_ports, keep_reserved
+from etcdpy.testing.ports import CAN_SHARE_PORTS, free_ports, keep_reserved
 from etcdpy.testing.starter import Starter, can_fork
 
 if TYPE_CHECKING:
@@ -30,7 +30,7 @@ HOST: Final = "127.0.0.1"
 # and the full defaults would slow down tests that wait for leases or elections.
 TIMES: Final = ("--heartbeat-interval=50", "--election-timeout=500")
 # Skipping fsync loses data only if the machine crashes, not if the process is killed.
-OWN_FLAGS: Final = ("--unsafe-no-fsync", "--socket-reuse-port")
+OWN_FLAGS: Final = ("--unsafe-no-fsync", *(["--socket-reuse-port"] if CAN_SHARE_PORTS else []))
 
 
 class Etcd:

@@ -30,6 +30,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 import etcdpy
 from etcdpy.config.logs.line_queue import flush_all
 from etcdpy.foundation.deprecated import add_aliases
+from etcdpy.foundation.systems.processes import CAN_FORK_SERVERS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -55,7 +56,7 @@ class StarterFailed(Exception):
 
 def can_fork() -> bool:
     """Return whether this platform supports starting members by fork."""
-    return sys.platform == "linux"
+    return CAN_FORK_SERVERS
 
 
 class StartedProcess:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
 import re
 import subprocess
 from dataclasses import dataclass
 from functools import cache
 from typing import TYPE_CHECKING, Final
+
+from etcdpy.foundation.systems import locks
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -122,7 +123,7 @@ def execute(*command: str, text: str = "") -> str:
             command, input=text, capture_output=True, text=True, timeout=COMMAND_SECONDS_MAX, check=False
         )
     except FileNotFoundError as error:
-        raise FirewallUnavailable(f"{error.filename} is not installed") from error
+        raise FirewallUnavailable(f"{command[0]} is not installed") from error
     except subprocess.TimeoutExpired as error:
         raise FirewallError(f"{' '.join(command)}: no result within {COMMAND_SECONDS_MAX} s") from error
     if done.returncode == 0:
@@ -137,9 +138,9 @@ def execute(*command: str, text: str = "") -> str:
 @contextlib.contextmanager
 def locked(path: str) -> Iterator[None]:
     """Hold an exclusive lock on a file, which blocks both other threads and other processes."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    descriptor = os.open(path, os.O_RDONLY | os.O_CREAT, 0o600)
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        locks.lock(descriptor, is_shared=False, waits=True)
         yield
     finally:
         os.close(descriptor)
