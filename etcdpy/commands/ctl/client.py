@@ -28,6 +28,7 @@ from etcdpy.commands.commandline.errors import (
     EXIT_BAD_ARGUMENTS,
     EXIT_BAD_CONNECTION,
     EXIT_ERROR,
+    EXIT_INTERRUPTED,
     CommandError,
 )
 from etcdpy.commands.commandline.parser import Options, value_text
@@ -38,6 +39,7 @@ from etcdpy.commands.ctl.printer import Printer, write
 from etcdpy.commands.ctl.standard_input import read_line
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_setting, looks_secret
+from etcdpy.foundation.systems.terminal import is_input_terminal
 from etcdpy.foundation.text_input import BOM, as_argument, typed_text
 
 if TYPE_CHECKING:
@@ -334,7 +336,7 @@ def read_credentials(
 def read_password(prompt: str, *, keep_mark: bool = False) -> str:
     """Read a line from standard input, without echo if that is a terminal. Raises CommandError."""
     write(prompt)
-    if os.isatty(0):
+    if is_input_terminal():
         import getpass
 
         try:
@@ -344,6 +346,8 @@ def read_password(prompt: str, *, keep_mark: bool = False) -> str:
             write("\n")
         except EOFError:
             raise CommandError("failed to ask password: no line of text was entered") from None
+        except KeyboardInterrupt:  # on Windows, `getpass` reads Ctrl-C as a character
+            raise CommandError("interrupted", EXIT_INTERRUPTED) from None
     else:
         password = as_argument(read_line(keep_mark=keep_mark)).removesuffix("\n").removesuffix("\r")
         write("\n")

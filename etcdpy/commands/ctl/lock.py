@@ -22,6 +22,7 @@ from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, C
 from etcdpy.commands.ctl import responses
 from etcdpy.commands.ctl.client import go_error_text, open_client
 from etcdpy.commands.ctl.watch import POLL_SECONDS, run_command
+from etcdpy.foundation.systems.signals import ENDING_SIGNALS
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -102,8 +103,9 @@ class BackgroundWork:
     def __init__(self, work: Callable[[], object]) -> None:
         self._events: queue.SimpleQueue[str] = queue.SimpleQueue()
         self._error: CommandError | None = None
-        for number in (signal.SIGINT, signal.SIGTERM):
-            signal.signal(number, lambda *_: self._events.put("signal"))
+        for number in ENDING_SIGNALS:
+            if number.name != "SIGHUP":  # as in etcdctl
+                signal.signal(number, lambda *_: self._events.put("signal"))
 
         def run() -> None:
             try:

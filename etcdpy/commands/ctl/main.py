@@ -25,6 +25,7 @@ from etcdpy.commands.ctl.commands import ROOT
 from etcdpy.commands.ctl.connection_log import forget_failures, write_causes
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
+from etcdpy.foundation.standard_streams import write_utf8
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -76,10 +77,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 def run() -> None:
     """Run the console script. Exit at once instead of waiting for threads and open connections."""
     restart_in_utf8_mode()
-    for stream in (sys.stdout, sys.stderr):
-        if isinstance(stream, io.TextIOWrapper):
-            # Like a Go program, write UTF-8 and LF on every platform
-            stream.reconfigure(encoding="utf-8", errors=stream.errors, newline="\n")
+    write_utf8()
     if isinstance(sys.stderr, io.TextIOWrapper) and hasattr(signal, "SIGPIPE"):
         messages = io.BufferedWriter(_MessageFile(sys.stderr.fileno(), "w", closefd=False))
         sys.stderr = io.TextIOWrapper(messages, "utf-8", "backslashreplace", "\n", line_buffering=True)

@@ -15,6 +15,7 @@ from etcdpy.commands.ctl import flags
 from etcdpy.foundation.systems.processes import start_command
 from etcdpy.foundation.systems.programs import DEFAULT_EDITOR, POSIX_SHELL, find_program
 from etcdpy.foundation.systems.shells import SHELL
+from etcdpy.foundation.systems.terminal import is_input_terminal
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -33,7 +34,7 @@ def find_editor() -> list[str]:
     """Return the command that precedes the name of the file. Raises CommandError."""
     setting = os.environ.get("VISUAL", "").strip() or os.environ.get("EDITOR", "").strip()
     if not setting:
-        if not os.isatty(0):
+        if not is_input_terminal():
             raise CommandError("there is no terminal for an editor; set VISUAL or EDITOR", EXIT_BAD_ARGUMENTS)
         setting = DEFAULT_EDITOR
     if program := find_program(setting):  # its path may contain spaces

@@ -12,7 +12,7 @@ from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.changes.steps import error_text
 from etcdpy.commands.ctl.history.changes import Findings
-from etcdpy.foundation.systems import NEEDS_UNIX, is_unix
+from etcdpy.foundation.systems.features import HAS_UNIX_FEATURES, needs_unix
 from etcdpy.proto.kv_pb2 import KeyValue
 
 if TYPE_CHECKING:
@@ -27,8 +27,8 @@ if TYPE_CHECKING:
 @contextmanager
 def reading_snapshot(options: Options) -> Iterator[Snapshot]:
     """Check the snapshot, and keep it open. Raises CommandError."""
-    if not is_unix():
-        raise CommandError(NEEDS_UNIX.format("--from-snapshot"))
+    if not HAS_UNIX_FEATURES:
+        raise CommandError(needs_unix("--from-snapshot"))
     from etcdpy.commands.utl.snapshot_keys import open_snapshot
 
     path = Path(options.text("from-snapshot"))

@@ -17,7 +17,7 @@ from etcdpy.commands.ctl.changes.history import net_events
 from etcdpy.commands.ctl.rollback.evidence import SAMPLE_KEYS, OtherHistory, check_keys, check_position
 from etcdpy.commands.ctl.rollback.request import Target
 from etcdpy.commands.time_flags import read_time
-from etcdpy.foundation.systems import NEEDS_UNIX, is_unix
+from etcdpy.foundation.systems.features import HAS_UNIX_FEATURES, needs_unix
 from etcdpy.foundation.text_input import unwrap
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog, time_text
@@ -164,8 +164,8 @@ class ArchivedKeys:
 @contextmanager
 def archive_errors() -> Iterator[None]:
     """Convert a BackupError to a CommandError. Also raises that on a system that cannot replay archives."""
-    if not is_unix():
-        raise CommandError(NEEDS_UNIX.format("--from-backup"))
+    if not HAS_UNIX_FEATURES:
+        raise CommandError(needs_unix("--from-backup"))
     try:
         yield
     except BackupError as error:
