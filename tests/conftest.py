@@ -10,7 +10,6 @@ sources, which they may patch; with `ETCDPY_PURE=0` in the environment they run 
 from __future__ import annotations
 
 import os
-import resource
 import signal
 import sys
 import tempfile
@@ -53,6 +52,8 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
     pluginmanager.register(groups)
     pluginmanager.register(lists)
     pluginmanager.register(speed)
+    if sys.platform == "win32":
+        pluginmanager.import_plugin("tests.windows.skips")
     group = parser.getgroup("etcdpy", "tests against real etcd")
     group.addoption("--candidate", default="etcdpy", help="server under test: etcdpy, etcd, or a path")
     group.addoption("--seed", type=int, default=1, help="seed of the differential and the crash test")
@@ -80,6 +81,7 @@ def socket_dir() -> Iterator[Path]:
 @pytest.fixture
 def slow_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let each lookup in this process seem to wait for the disk, so that steps end as early as they can."""
+    resource = pytest.importorskip("resource", reason="Windows does not count the disk reads of a thread")
     reads = count()
     monkeypatch.setattr("etcdpy.storage.backend.budget.perf_counter", map(float, count()).__next__)
     monkeypatch.setattr(resource, "getrusage", lambda _: resource.struct_rusage([next(reads)] * 16))
@@ -100,7 +102,7 @@ def seed(request: pytest.FixtureRequest) -> int:
     return int(request.config.getoption("--seed"))
 
 
-@pytest.fixture(params=["asyncio", "uvloop"])
+@pytest.fixture(params=["asyncio"] if sys.platform == "win32" else ["asyncio", "uvloop"])
 def loop_name(request: pytest.FixtureRequest) -> str:
     """The event loop of a test that runs on both, see `tests.api.rpc.listening.on_both_loops`."""
     name: str = request.param

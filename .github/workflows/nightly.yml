@@ -18,6 +18,19 @@ jobs:
         with:
           python-version: "3.11"
       - run: bash .ci/newest
+  windows:
+    runs-on: windows-2025
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: python -m pip install -c pins.txt '.[test]'
+      - run: pytest -n auto --dist loadfile
+      - run: pytest -m "not external" -n auto --dist loadfile tests/windows
   slow:
     runs-on: ubuntu-24.04
     timeout-minutes: 360

@@ -1,6 +1,5 @@
-"""The programs on Windows and macOS, as far as `tests/support/other_systems.py` simulates them."""
+"""The programs on macOS, as far as `tests/support/other_systems.py` simulates it."""
 
-import os
 import subprocess
 import sys
 import tempfile
@@ -14,7 +13,7 @@ from tests.support.server import Server
 
 pytestmark = [
     pytest.mark.cluster,
-    pytest.mark.skipif(sys.platform != "linux", reason="the imitations translate to the calls of Linux"),
+    pytest.mark.skipif(sys.platform != "linux", reason="the imitation translates to the calls of Linux"),
 ]
 
 ROOT = Path(__file__).parents[2]
@@ -110,33 +109,14 @@ def test_tests_of_the_readme_pass_on_macos():
         subprocess.run(command, cwd=ROOT, env=clean_environment(TMPDIR=str(temporary)), check=True)
 
 
-@pytest.mark.parametrize("system", ["win32", pytest.param("darwin", marks=pytest.mark.slow)])
-def test_client_and_commands_run(server, system, tmp_path):
+@pytest.mark.slow
+def test_client_and_commands_run(server, tmp_path):
     (tmp_path / "program.py").write_text(PROGRAM)
-    done = run(system, "program", server.endpoint, directory=tmp_path)
+    done = run("darwin", "program", server.endpoint, directory=tmp_path)
     assert (done.returncode, done.stderr) == (0, b"")
     assert (tmp_path / "db").stat().st_size
-
-
-def test_pipes_on_windows_carry_utf8_and_may_close(server):
-    ctl = ("win32", "etcdpy.commands.ctl.main", f"--endpoints={server.endpoint}")
-    done = run(*ctl, "txn", input="\r\nput grün €\r\nget grün\r\n\r\n\r\n".encode())
-    assert done.stdout == "SUCCESS\n\nOK\n\ngrün\n€\n".encode()
-    reader, writer = os.pipe()
-    os.close(reader)
-    done = run(*ctl, "get", "grün", stdout=writer)
-    os.close(writer)
-    assert (done.returncode, done.stderr) == (1, b"")
 
 
 @pytest.mark.slow
 def test_memory_is_locked_only_on_linux(tmp_path):
     assert b"works only on Linux" in run("darwin", "etcdpy", "--memory-mlock", directory=tmp_path).stderr
-
-
-@pytest.mark.parametrize("module", ["etcdpy", "etcdpy.commands.utl.main"])
-def test_program_that_needs_unix_says_so_in_one_line(module):
-    done = run("win32", module)
-    (line,) = done.stderr.decode().splitlines()
-    assert done.returncode == 1
-    assert "needs Linux or macOS" in line

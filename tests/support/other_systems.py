@@ -1,8 +1,8 @@
-"""Runs a module as if on Windows or macOS: `python other_systems.py win32|darwin MODULE [ARGUMENT...]`.
+"""Runs a module as if on macOS: `python other_systems.py darwin MODULE [ARGUMENT...]`.
 
-The modules, functions, signals and files that the system lacks are removed. Libraries are imported before,
+The functions, signals and files that the system lacks are removed. Libraries are imported before,
 because they would load their own code for that system. Kernel and file system remain those of Linux.
-For macOS, `macos/darwin_calls.py` also changes the calls that differ there, and child processes take part.
+`macos/darwin_calls.py` also changes the calls that differ there, and child processes take part.
 """
 
 import asyncio
@@ -18,8 +18,7 @@ import tempfile
 from pathlib import Path
 
 MACOS = Path(__file__).resolve().parent / "macos"
-LIBRARIES = ("ctypes.util", "getpass", "grpc", "ssl", "urllib.request")
-MORE_LIBRARIES = {"win32": ("dns.asyncresolver", "lmdb"), "darwin": ("lmdb", "uvloop")}
+LIBRARIES = ("ctypes.util", "getpass", "grpc", "ssl", "urllib.request", "lmdb", "uvloop")
 ONLY_LINUX = {
     "os": "copy_file_range eventfd fdatasync memfd_create O_DIRECT O_TMPFILE pidfd_open pipe2 posix_fadvise "
     "posix_fallocate sched_getaffinity sched_setaffinity splice",
@@ -30,15 +29,6 @@ ONLY_LINUX = {
     "socket": "AF_NETLINK SO_PEERCRED TCP_CORK TCP_KEEPIDLE TCP_QUICKACK TCP_USER_TIMEOUT",
     "time": "CLOCK_BOOTTIME pthread_getcpuclockid",
 }
-ONLY_UNIX = {
-    "os": "fchmod fchown fork getegid geteuid getgid getuid killpg O_CLOEXEC O_DIRECTORY O_NONBLOCK pread "
-    "pwrite register_at_fork setsid statvfs sysconf uname",
-    "signal": "alarm pthread_sigmask setitimer SIGALRM SIGCHLD SIGCONT SIGHUP SIGKILL SIGPIPE SIGQUIT "
-    "SIGSTOP SIGUSR1 SIGUSR2",
-    "socket": "SO_REUSEPORT",
-    "time": "CLOCK_MONOTONIC clock_gettime",
-}
-UNIX_MODULES = ("fcntl", "grp", "pty", "pwd", "resource", "termios", "uvloop")
 
 
 def remove(names_by_module):
@@ -67,20 +57,14 @@ def include_children():
 def simulate(system):
     remove(ONLY_LINUX)
     os.process_cpu_count = os.cpu_count  # Linux's version, since Python 3.13, calls sched_getaffinity
-    for name in (*LIBRARIES, *MORE_LIBRARIES[system]):
+    for name in LIBRARIES:
         importlib.import_module(name)
     asyncio.new_event_loop().close()  # since Python 3.14, the first loop imports the system's own code
     sysconfig.get_config_vars()  # they are in a module that is named after the system
     tempfile._O_TMPFILE_WORKS = shutil._USE_CP_COPY_FILE_RANGE = False
-    if system == "win32":
-        remove(ONLY_UNIX)
-        sys.modules.update(dict.fromkeys(UNIX_MODULES))
-        for stream in (sys.stdin, sys.stdout):
-            stream.reconfigure(encoding="cp1252", newline="\r\n" if stream is sys.stdout else None)
-    else:
-        os.environ["ETCDPY_PURE"] = "1"  # compiled code has its platform built in
-        runpy.run_path(str(MACOS / "darwin_calls.py"))["install"]()
-        include_children()
+    os.environ["ETCDPY_PURE"] = "1"  # compiled code has its platform built in
+    runpy.run_path(str(MACOS / "darwin_calls.py"))["install"]()
+    include_children()
     sys.addaudithook(hide_linux_files)
     sys.platform = system
 

@@ -13,7 +13,6 @@ error.
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import os
 import re
 import shutil
@@ -23,6 +22,8 @@ import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
+
+from etcdpy.foundation.systems import locks
 
 from .groups import check_marker, installed_program, is_in_first_group
 
@@ -212,7 +213,7 @@ def locked_cache(lock_name: str = "lock") -> Iterator[Path]:
     """Yield the directory of built programs. Other processes with the same lock wait meanwhile."""
     CACHE.mkdir(parents=True, exist_ok=True)
     with (CACHE / lock_name).open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+        locks.lock(lock.fileno(), is_shared=False, waits=True)
         yield CACHE
 
 

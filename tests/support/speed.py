@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import fcntl
 import gc
 import os
 import sys
 from typing import TYPE_CHECKING
 
 import pytest
+
+from etcdpy.foundation.systems import locks
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Generator
@@ -59,7 +60,7 @@ def pytest_make_collect_report(
     if not isinstance(collector, pytest.Module) or not hasattr(collector.config, "workerinput"):
         return (yield)
     with collector.path.open() as file:
-        fcntl.flock(file, fcntl.LOCK_EX)
+        locks.lock(file.fileno(), is_shared=False, waits=True)
         return (yield)
 
 

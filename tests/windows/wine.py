@@ -29,6 +29,13 @@ ROOT = Path(__file__).resolve().parents[2]
 # Later versions call functions that Wine 8 lacks, in `platform` and `shutil`.
 PYTHON_VERSION = "3.11"
 PROGRAMS = ("wine", "wineserver", "micromamba", "ld", "unshare", "ip")
+# T: is removed after a run. pytest's bytecode contains paths, so Linux must not find it in the checkout.
+WINDOWS_VARIABLES = r"""
+[Environment]
+"TEMP"="T:\\"
+"TMP"="T:\\"
+"PYTHONPYCACHEPREFIX"="C:\\bytecode"
+"""
 # Wine's services keep the handles of the command that starts them, so they start first, with none.
 SESSION = """
 ip link set lo up
@@ -58,7 +65,7 @@ MARKS = [pytest.mark.slow, needs(find_problem), pytest.mark.timeout(900)]
 
 
 def run(command: list[str], **options) -> subprocess.CompletedProcess:
-    """Run a Linux command in which `wine python`, `wine etcdpy` and so on work. All its processes end with it.
+    """Run a Linux command in which `wine python` and `wine etcdpy` work. All its processes end with it.
 
     Each run has a Wine server of its own, because that server opens the sockets of its programs.
     """
@@ -72,7 +79,7 @@ def run(command: list[str], **options) -> subprocess.CompletedProcess:
         (prefix / "temp").mkdir()
         (prefix / "dosdevices" / "t:").symlink_to(prefix / "temp")
         with (prefix / "user.reg").open("a") as registry:
-            registry.write('\n[Environment]\n"TEMP"="T:\\\\"\n"TMP"="T:\\\\"\n')
+            registry.write(WINDOWS_VARIABLES)
         return _run_in(prefix, command, **options)
 
 
@@ -116,7 +123,7 @@ def _install_python(target: Path) -> None:
     create = ["micromamba", "create", "--quiet", "--yes", f"--prefix={target}", "--platform=win-64"]
     channel = ["--override-channels", "--channel=conda-forge"]
     subprocess.run([*create, *channel, f"python={PYTHON_VERSION}"], check=True)
-    # Extensions in Rust get random bytes from a library that Wine 8 lacks. An older one has the same function.
+    # Extensions in Rust get random bytes from a library that Wine 8 lacks. An older one has the function.
     with tempfile.TemporaryDirectory() as directory:
         Path(directory, "random.def").write_text("EXPORTS\nProcessPrng = advapi32.SystemFunction036\n")
         for command in (
@@ -154,8 +161,6 @@ def _run_in(prefix: Path, command: list[str], **options) -> subprocess.Completed
         "WINEDLLOVERRIDES": "mscoree,mshtml,winemenubuilder.exe,winedbg.exe=",
         "LC_ALL": "C.UTF-8",
         "ETCDPY_PURE": "1",
-        # pytest's bytecode contains paths, so Linux must not find it in the checkout.
-        "PYTHONPYCACHEPREFIX": r"C:\bytecode",
     }
     unshare = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
     if os.geteuid() != 0:

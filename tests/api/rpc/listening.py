@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import ssl
+import sys
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from functools import wraps
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, ClassVar, Self
-
-import uvloop
 
 from etcdpy.api.rpc.port.member_port import member_listeners
 from etcdpy.config.logs.logger import Level
@@ -32,10 +31,13 @@ if TYPE_CHECKING:
 
 # A test that runs longer hangs.
 TIMEOUT_S = 60.0
-LOOPS: dict[str, Callable[[], asyncio.AbstractEventLoop]] = {
-    "asyncio": asyncio.new_event_loop,
-    "uvloop": uvloop.new_event_loop,
-}
+LOOPS: dict[str, Callable[[], asyncio.AbstractEventLoop]] = {"asyncio": asyncio.new_event_loop}
+if sys.platform != "win32":
+    import uvloop
+
+    LOOPS["uvloop"] = uvloop.new_event_loop
+# The loop on which a member runs.
+USUAL_LOOP = "uvloop" if "uvloop" in LOOPS else "asyncio"
 HASH = "/etcdserverpb.Maintenance/Hash"
 STATUS = "/etcdserverpb.Maintenance/Status"
 WATCH = "/etcdserverpb.Watch/Watch"

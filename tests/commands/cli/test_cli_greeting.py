@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import pty
 import shlex
 import subprocess
 import sys
@@ -27,7 +26,7 @@ def member(directory, *flags, on_terminal=True, **variables):
     client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
     urls = [f"--listen-client-urls={client}", f"--advertise-client-urls={client}"]
     command = [sys.executable, "-m", "etcdpy", *urls, f"--listen-peer-urls={peer}", *flags]
-    reading, writing = pty.openpty() if on_terminal else os.pipe()
+    reading, writing = os.openpty() if on_terminal else os.pipe()
     process = subprocess.Popen(command, cwd=directory, stderr=writing, env=os.environ | variables)
     os.close(writing)
     lines = []

@@ -2,22 +2,24 @@
 
 import asyncio
 import socket
+import sys
+from importlib import import_module
 
 import pytest
-import uvloop
 
 from etcdpy.config.settings import Config
 from etcdpy.net.http1.listening import bind, bind_url, close_listeners, is_local, start_listeners
 from etcdpy.state.cluster.urls import Url
 from etcdpy.testing.ports import free_ports
 
+LOOP_CLASS = asyncio.ProactorEventLoop if sys.platform == "win32" else import_module("uvloop").Loop
 HAS_IPV6 = is_local(socket.AF_INET6, ("::1", 0))
 
 
 def listen(hosts, port, lines):
     """Listen on `hosts`, where `localhost` has one address for each of `lines`. Return the addresses."""
 
-    class Loop(uvloop.Loop):
+    class Loop(LOOP_CLASS):
         async def getaddrinfo(self, host, port, **options):
             return [
                 (socket.AF_INET6 if ":" in one else socket.AF_INET, socket.SOCK_STREAM, 0, "", (one, port))

@@ -6,11 +6,11 @@ import asyncio
 import socket
 
 import pytest
-import uvloop
 
 from etcdpy.net.http1.listening import bind, close_listeners, existing_addresses
 from etcdpy.net.http1.messages import Request, Response
 from etcdpy.net.http1.server import HttpServer
+from tests.api.rpc.listening import run_on
 from tests.support.loopback import needs_more_addresses
 
 SECONDS_MAX = 60
@@ -20,14 +20,13 @@ async def respond(request: Request) -> Response:
     return Response(200, request.path)
 
 
-@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
 @pytest.mark.parametrize("port", [65536, 257135])
-def test_port_out_of_range_is_refused(run, port):
+def test_port_out_of_range_is_refused(loop_name, port):
     async def scenario():
         (await bind(asyncio.Protocol, "127.0.0.1", port)).close()
 
     with pytest.raises(OSError, match=f"address {port}: invalid port"):
-        run(scenario())
+        run_on(loop_name, scenario)
 
 
 @pytest.mark.parametrize("iterations", range(5))

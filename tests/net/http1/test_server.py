@@ -11,7 +11,7 @@ import pytest
 
 from etcdpy.net.http1.limits import BODY_STEP_BYTES
 from etcdpy.net.http1.messages import Body, BodyError, BodyTooLarge, Response
-from tests.api.rpc.listening import on_both_loops, run_with_timeout
+from tests.api.rpc.listening import USUAL_LOOP, on_both_loops, run_with_timeout
 from tests.net.http1.serving import body_of, get, post, serving
 from tests.support.waiting import wait_until
 
@@ -164,7 +164,7 @@ def test_malformed_request_gets_an_error_response(request_bytes: bytes, status_l
             assert b"Connection: close\r\n" in second
             assert not server.errors
 
-    test("uvloop")  # type: ignore[call-arg]  # the decorator adds the name
+    test(USUAL_LOOP)  # type: ignore[call-arg]  # the decorator adds the name
 
 
 @on_both_loops
