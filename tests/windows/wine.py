@@ -98,12 +98,20 @@ def install() -> Path:
     with locked_cache("wine.lock"):
         if not (prefix / "complete").exists():
             shutil.rmtree(prefix, ignore_errors=True)
+            _remove_abandoned_prefixes()
             prefix.mkdir()
             _run_in(prefix, ["wine", "winecfg", "-v", "win10"], check=True)
             _install_python(prefix / "drive_c" / "python")
             _install_packages(prefix, requirements)
-            (prefix / "complete").touch()
+            (prefix / "complete").write_text(str(ROOT))
     return prefix
+
+
+def _remove_abandoned_prefixes() -> None:
+    """A prefix takes over a gigabyte, and `.ci/slow` has a checkout for each commit."""
+    for marker in list(CACHE.glob("wine-*/complete")):
+        if not Path(marker.read_text()).exists():
+            shutil.rmtree(marker.parent)
 
 
 def _requirements() -> list[str]:
