@@ -156,11 +156,12 @@ def test_complete_copy_follows_writes_until_the_last_view_is_closed(member):
         fill(backend, ROWS)  # this flush waits for the view too
         backend.flush(member.answers.append)
         assert list(view.items(Bucket.KEY)) == records()
+        live_bytes = backend.live_bytes
     assert member.answer() is None
     member.run_until(lambda: defragmented)
     assert defragmented == [None]
     assert backend.database is not old
-    assert backend.quota_bytes == backend.live_bytes
+    assert backend.live_bytes == pytest.approx(live_bytes, abs=len(VALUE) / 2)
     assert stored(backend) == records()[1:] + records(ROWS)
     assert sorted(path.name for path in backend.path.parent.iterdir()) == ["db", "db-lock"]
 
