@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from etcdpy.foundation.metrics.exposition import Family
+from etcdpy.foundation.systems import HAS_PROC
 from etcdpy.foundation.systems.limits import address_limit_bytes, descriptor_limit
 
 _PROC = Path("/proc/self")
@@ -24,6 +25,8 @@ _UNLIMITED = 2**64 - 1
 
 def process_families() -> Iterator[Family]:
     """Yield the metrics of the Prometheus process collector, plus etcd's two file descriptor metrics."""
+    if not HAS_PROC:
+        return
     try:
         fields = (_PROC / "stat").read_text(errors="replace").rpartition(")")[2].split()
         open_descriptors = len(os.listdir(_PROC / "fd"))

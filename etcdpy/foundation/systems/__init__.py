@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 BOOT_CLOCK: Final[int | None] = getattr(
     time, "CLOCK_MONOTONIC" if sys.platform == "darwin" else "CLOCK_BOOTTIME", None
 )
+# Whether `/proc` describes this process. Wine shows that of Linux, without the calls to interpret it.
+HAS_PROC: Final[bool] = sys.platform == "linux"
 # The system's name in version texts and logs, as Go has it.
 SYSTEM_NAME: Final = "windows" if sys.platform == "win32" else sys.platform
 
