@@ -42,7 +42,7 @@ assert main([f"--endpoints={sys.argv[1]}", "--dial-timeout=30s", "doctor"]) < 2
 DARWIN_CALLS = """
 import select, socket, struct, subprocess, sys, types
 from etcdpy.commands.proxy.tcp_forwarding import _Connection
-from etcdpy.config.process import raise_descriptor_limit
+from etcdpy.foundation.systems.limits import raise_descriptor_limit
 from etcdpy.server.process.descriptors import descriptors_max
 
 assert subprocess.check_output([sys.executable, "-c", "import sys; print(sys.platform)"]) == b"darwin\\n"

@@ -43,7 +43,7 @@ def check_logs(cluster):
 
 def check_hashes(cluster):
     with cluster.client() as client:
-        revision = client.put("last", "").revision
+        revision = client.put("last", "").header.revision
     hashes = set()
     for endpoint in cluster.endpoints:
         with Client(endpoint) as client:
@@ -98,10 +98,12 @@ def test_kill_during_a_growth_of_the_map_and_a_rotation_of_the_log(tmp_path):
         (member,) = cluster.members
         cluster.kill_at("after growth")
         with Writers(2, lambda: cluster.endpoints, LARGE_VALUE_BYTES) as writers:
-            for next_step in (r"before rename 0\.tmp .*\.wal", r"after rename 0\.tmp .*\.wal", "never"):
+            for next_step in (r"before rename 0\.tmp .*\.wal", r"after rename 0\.tmp .*\.wal"):
                 cluster.wait_for_kill(member)
                 cluster.kill_at(next_step)
-                cluster.start_member(member)
+                cluster.launch(member)
+            cluster.wait_for_kill(member)
+            cluster.start_member(member)
             writers.wait_for_progress(2)
         writers.check_history()
     assert len(list((tmp_path / "m1/member/wal").glob("*.wal"))) >= 2

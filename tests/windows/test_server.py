@@ -73,7 +73,7 @@ def test_files_start_short_and_grow_under_load(tmp_path):
             writers.wait_for_progress(2)
         writers.check_history()
         assert (data / "member/snap/db").stat().st_size <= 2 * client.status().db_size + FIRST_MAP_BYTES
-        client.compact(client.put("a", "").revision, physical=True)
+        client.compact(client.put("a", "").header.revision, physical=True)
         client.defragment()
         assert (data / "member/snap/db").stat().st_size == FIRST_MAP_BYTES
     assert not has_errors(cluster.members[0])
