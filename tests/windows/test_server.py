@@ -18,9 +18,11 @@ from etcdpy.commands.utl.data_directory import claimed
 from etcdpy.config.logs.outputs import RotatedFile, Rotation
 from etcdpy.config.settings import Config
 from etcdpy.config.value_types import ConfigError
+from etcdpy.foundation.systems import processes
 from etcdpy.state.cluster.urls import parse_urls
 from etcdpy.storage.backend.address_space import FIRST_MAP_BYTES
 from etcdpy.testing.cluster import Cluster
+from etcdpy.testing.ports import free_ports
 from tests.support.pki import Authority
 from tests.support.waiting import eventually
 from tests.support.writers import Writers
@@ -185,6 +187,56 @@ def test_snapshot_is_saved_inspected_and_restored(tmp_path):
         assert done.returncode == 0, done.stdout
     with restored, Client(member.endpoint) as client:
         assert client.hash_kv().hash == before
+
+
+def test_member_is_converted_to_etcd_and_back(tmp_path):
+    with Cluster(tmp_path, 1) as cluster, cluster.client() as client:
+        client.put("a", b"\r\n\x1a\n")
+        before = client.hash_kv().hash
+        cluster.stop_member(cluster.members[0])
+        (tmp_path / "m1").rename(tmp_path / "old")
+        for words in (
+            ("export", "--from=old", "--data-dir=etcd"),
+            ("defrag", "--data-dir=etcd"),
+            ("migrate", "--data-dir=etcd", "--target-version=3.6"),
+            ("hashkv", "etcd/member/snap/db"),
+            ("import", "--from=etcd", "--data-dir=m1"),
+        ):
+            done = utl(*words, cwd=tmp_path)
+            assert done.returncode == 0, done.stdout
+        cluster.start_member(cluster.members[0])
+        assert client.hash_kv().hash == before
+
+
+def test_member_joins(tmp_path):
+    with Cluster(tmp_path, 1) as cluster, cluster.client() as client:
+        client.put("a", "kept")
+        joiner = Cluster(tmp_path / "new", 1)
+        (member,) = joiner.members
+        member.name = "joiner"
+        flags = [flag for flag in joiner._arguments(member) if not flag.startswith("--initial-cluster=")]
+        joiner._arguments = lambda _: [*flags, f"--join={cluster.members[0].url}"]
+        with joiner, joiner.client() as other:
+            assert other.get("a").value == b"kept"
+
+
+@pytest.mark.parametrize("proxy", ["gateway", "grpc-proxy"])
+def test_proxy_forwards_and_stops(tmp_path, proxy):
+    with Cluster(tmp_path, 1) as cluster:
+        address = f"127.0.0.1:{free_ports(1)[0]}"
+        flags = (f"--endpoints={cluster.endpoints[0]}", f"--listen-addr={address}")
+        command = [sys.executable, "-m", "etcdpy", proxy, "start", *flags]
+        with (tmp_path / "proxy.log").open("wb") as log:
+            streams = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
+            process = processes.start_server(command, cwd=tmp_path, **streams)
+        try:
+            with Client(address) as client:
+                eventually(lambda: client.put("a", "b"), 60)
+                assert client.get("a").value == b"b"
+            processes.request_stop(process)
+            assert process.wait(60) == 0
+        finally:
+            process.kill()
 
 
 def test_damaged_database_is_repaired_by_a_peer(tmp_path):

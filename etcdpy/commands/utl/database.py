@@ -150,7 +150,7 @@ def rewrite_bbolt(path: Path, unlock: Callable[[], None], meta: Mapping[bytes, b
         staging = staging.rename(complete_path(path))
         sync_path(path.parent)
         unlock()
-        staging.rename(path)
+        staging.replace(path)
     finally:
         check_is_placed(
             path

@@ -61,6 +61,7 @@ def test_a_rewritten_database_has_its_owner_at_every_rename(utl, data, access, i
         return rename(source, target)
 
     monkeypatch.setattr(Path, "rename", checked_rename)
+    monkeypatch.setattr(Path, "replace", checked_rename)
     utl.run_ok("defrag", "--data-dir=data")
     utl.run_ok("migrate", "--data-dir=data", "--target-version=3.6", "--force")
     assert accesses(data) == {access}

@@ -85,6 +85,7 @@ def refused_rename(monkeypatch):
         return rename(source, target)
 
     monkeypatch.setattr(Path, "rename", failing)
+    monkeypatch.setattr(Path, "replace", failing)
 
 
 def test_a_failed_move_takes_the_earlier_ones_back(tmp_path, refused_rename):
