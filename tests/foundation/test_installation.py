@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from etcdpy.foundation import installation
+from etcdpy.foundation.systems.shells import PosixShell
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -28,6 +29,7 @@ def test_the_command_uses_the_installer_of_the_environment(tmp_path, monkeypatch
     monkeypatch.setattr(sys, "prefix", str(tmp_path))
     monkeypatch.setattr(sys, "executable", "/my env/python")
     monkeypatch.setattr(installation, "find_spec", lambda _: has_pip)
+    monkeypatch.setattr(installation, "SHELL", PosixShell())
     assert installation.install_command("a>=1") == expected.format(name=tmp_path.name) + " 'a>=1'"
 
 
@@ -39,7 +41,8 @@ def test_the_source_is_named_only_while_it_exists(tmp_path, monkeypatch):
     assert installation.source_directory() is None
     (metadata / "direct_url.json").write_text(json.dumps({"url": clone.as_uri()}))
     assert installation.source_directory() is None
-    clone.symlink_to(ROOT)
+    (clone / "etcdpy").mkdir(parents=True)
+    (clone / "etcdpy" / "embed.py").touch()
     assert installation.source_directory() == str(clone)
 
 
@@ -52,4 +55,4 @@ def test_the_extras_are_those_of_the_project():
 def test_no_text_advises_our_name_on_the_package_index():
     by_name = re.compile(r"etcdpy(-server)?\[|(pipx?|tool) install '?etcdpy")
     files = [ROOT / "README.md", *ROOT.glob("etcdpy/**/*.py"), *ROOT.glob("docs/**/*.md")]
-    assert [path for path in files if by_name.search(path.read_text())] == []
+    assert [path for path in files if by_name.search(path.read_text("utf-8"))] == []

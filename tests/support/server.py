@@ -7,7 +7,9 @@ with TLS and leaves the metrics at zero. Errors contain the last lines of the se
 from __future__ import annotations
 
 import contextlib
+import signal
 import subprocess
+import sys
 from typing import TYPE_CHECKING
 
 from etcdpy.testing.cluster import READY_SECONDS_MAX, STOP_SECONDS_MAX, ClusterMember, MemberFailed
@@ -23,6 +25,8 @@ if TYPE_CHECKING:
     from .programs import Kind
 
 READY_LINE = "ready to serve client requests"
+# What `stop` returns after a clean shutdown.
+STOPPED_CODE = 0 if sys.platform == "win32" else -signal.SIGTERM
 
 
 class _BareCluster(ForkingCluster):

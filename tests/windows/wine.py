@@ -108,7 +108,7 @@ def install() -> Path:
 
 
 def _remove_abandoned_prefixes() -> None:
-    """A prefix takes over a gigabyte, and `.ci/slow` has a checkout for each commit."""
+    """A prefix takes a gigabyte, and `.ci/slow` has a checkout for each commit."""
     for marker in list(CACHE.glob("wine-*/complete")):
         if not Path(marker.read_text()).exists():
             shutil.rmtree(marker.parent)

@@ -16,6 +16,8 @@ import pytest
 from etcdpy.commands import greeting
 from etcdpy.config.sources import load
 from etcdpy.config.validation import find_warnings, is_harmless
+from etcdpy.foundation.systems import processes
+from etcdpy.foundation.systems.files import PROGRAM_SUFFIX
 from etcdpy.proto.version import __version__
 from etcdpy.testing.ports import free_ports
 
@@ -23,17 +25,19 @@ from etcdpy.testing.ports import free_ports
 @contextlib.contextmanager
 def member(directory, *flags, on_terminal=True, **variables):
     """Yield a function that reads the member's output up to a text, or stops it and reads the rest."""
+    if on_terminal and not hasattr(os, "openpty"):
+        pytest.skip("Windows has no `openpty`")
     client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
     urls = [f"--listen-client-urls={client}", f"--advertise-client-urls={client}"]
     command = [sys.executable, "-m", "etcdpy", *urls, f"--listen-peer-urls={peer}", *flags]
     reading, writing = os.openpty() if on_terminal else os.pipe()
-    process = subprocess.Popen(command, cwd=directory, stderr=writing, env=os.environ | variables)
+    process = processes.start_server(command, cwd=directory, stderr=writing, env=os.environ | variables)
     os.close(writing)
     lines = []
 
     def read(until=None):
         if until is None:
-            process.terminate()
+            processes.request_stop(process)
         with contextlib.suppress(OSError):  # Linux reports the end of a terminal as an error
             for line in output:
                 lines.append(line.rstrip())
@@ -97,19 +101,31 @@ def test_the_greeting_names_the_port_that_has_the_console(capsys):
     assert "Console: http://127.0.0.1:12379/console/" in text
 
 
-def test_the_greeting_names_the_programs_of_an_environment_that_is_not_active(tmp_path, monkeypatch, capsys):
+@pytest.fixture
+def programs(tmp_path, monkeypatch):
+    """The programs of an environment that is not active."""
     programs = tmp_path / ".venv/bin"
     programs.mkdir(parents=True)
-    (programs / "etcdpyctl").touch()
+    (programs / f"etcdpyctl{PROGRAM_SUFFIX}").touch()
     monkeypatch.setattr(sys, "executable", str(programs / "python"))
     monkeypatch.setattr(greeting, "is_compiled", lambda: False)
     monkeypatch.chdir(tmp_path)
+    return programs
+
+
+def test_the_greeting_names_the_programs_of_an_environment_that_is_not_active(programs, capsys):
     text = greeting_for(capsys, "http://127.0.0.1:2379", "http://127.0.0.1:2379")
-    assert ".venv/bin/etcdpyctl put" in text
+    assert os.path.normpath(".venv/bin/etcdpyctl put") in text
+
+
+def test_the_greeting_advises_the_compiled_build_for_its_environment(programs, capsys):
+    text = greeting_for(capsys, "http://127.0.0.1:2379", "http://127.0.0.1:2379")
     advice = shlex.split(text.strip().splitlines()[-1])
     assert str(programs / "python") in advice
     assert os.path.isabs(advice[-1])  # neither the working directory nor a name on the package index
 
+
+def test_the_greeting_needs_no_working_directory(programs, tmp_path, monkeypatch, capsys):
     (tmp_path / "deleted").mkdir()
     monkeypatch.chdir(tmp_path / "deleted")
     (tmp_path / "deleted").rmdir()

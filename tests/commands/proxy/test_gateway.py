@@ -6,7 +6,6 @@ import asyncio
 import json
 import random
 import re
-import signal
 import socket
 import ssl
 import subprocess
@@ -29,7 +28,7 @@ from tests.support.dns_server import dns_server
 from tests.support.pki import Authority
 from tests.support.programs import reference_program
 from tests.support.proxies import Gateway
-from tests.support.server import Server
+from tests.support.server import STOPPED_CODE, Server
 from tests.support.waiting import eventually, wait_until
 
 if TYPE_CHECKING:
@@ -250,7 +249,7 @@ def test_calls_with_tls_continue_while_servers_are_replaced(candidate: Kind, tmp
         second.kill()
         with Client(proxy.endpoint, credentials=credentials) as client:
             client.put(b"k", b"first")
-            assert proxy.stop() == -signal.SIGTERM
+            assert proxy.stop() == STOPPED_CODE
         assert "Traceback" not in proxy.log_tail()
 
 
@@ -264,7 +263,7 @@ def test_signal_ends_the_gateway_while_a_client_does_not_read(candidate: Kind, t
         server.settimeout(0.1)
         with pytest.raises(TimeoutError):
             server.sendall(bytes(96 * MEBIBYTE))
-        assert proxy.stop() == -signal.SIGTERM
+        assert proxy.stop() == STOPPED_CODE
 
 
 COMMAND_LINES = (

@@ -5,6 +5,7 @@ import gzip
 import importlib
 import io
 import lzma
+import mmap
 import os
 import random
 import subprocess
@@ -248,7 +249,7 @@ def test_archive_with_two_snapshots_is_refused(sample, utl):
 @pytest.mark.sized
 def test_database_with_a_wrong_page_is_refused_or_read_whole(sample, utl):
     """A copy of a running member's file can have pages that were reused while it was made."""
-    rng, whole, page = random.Random(1), sample["database"], os.sysconf("SC_PAGE_SIZE")
+    rng, whole, page = random.Random(1), sample["database"], mmap.PAGESIZE
     refused = 0
     for start in range(2 * page, len(whole), sized(3, 1) * page):
         other = rng.randrange(2, len(whole) // page) * page

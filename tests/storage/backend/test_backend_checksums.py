@@ -1,12 +1,12 @@
 """A changed, missing or stale row is noticed by whoever reads it, and an earlier release's writes are not."""
 
-import os
 from itertools import pairwise
 from unittest.mock import patch
 
 import lmdb
 import pytest
 
+from etcdpy.foundation.systems.files import posix_files
 from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, DamagedRecord
 from etcdpy.storage.backend.budget import StepBudget
@@ -186,10 +186,10 @@ def test_a_walk_in_steps_visits_every_page_while_the_file_changes(reopen):
     data, size = backend.path.read_bytes(), backend.database.page_bytes
     for number in range(RECORDS + 1, RECORDS + 150, 3):
         page = data.index(b"mark %04d;" % number) // size * size
-        os.pwrite(backend.database.descriptor, bytes([data[page] ^ 1]), page)
+        posix_files.pwrite(backend.database.descriptor, bytes([data[page] ^ 1]), page)
         with pytest.raises(BackendCorrupt, match="wrong page number"):
             list(backend.check_table_pages())
-        os.pwrite(backend.database.descriptor, data[page : page + 1], page)
+        posix_files.pwrite(backend.database.descriptor, data[page : page + 1], page)
 
 
 @pytest.mark.patches
