@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.compilation import PURE, is_compiled, wants_sources
 from etcdpy.foundation.installation import install_command, source_directory
+from etcdpy.foundation.systems.features import HAS_COMPILED_BUILD
 from etcdpy.foundation.systems.files import PROGRAM_SUFFIX
 from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.net.http1.listening import is_wildcard
@@ -43,7 +44,7 @@ def greet(server: Server) -> None:
     }
     lines = [f"etcdpy {__version__} is ready. It serves the API of etcd {ETCD_VERSION}.", ""]
     lines += [f"  {name + ':':9}{text}" for name, text in rows.items()]
-    if not is_compiled():
+    if HAS_COMPILED_BUILD and not is_compiled():
         lines += ["", *_faster_build()]
     sys.stderr.write("\n" + "\n".join(lines) + "\n\n")
 

@@ -7,6 +7,8 @@ from typing import Final
 
 # Whether the backup, recoveries, unix sockets and the like are available.
 HAS_UNIX_FEATURES: Final[bool] = sys.platform != "win32"
+# `setup.py` compiles nothing on Windows.
+HAS_COMPILED_BUILD: Final[bool] = sys.platform != "win32"
 CAN_LOCK_MEMORY: Final[bool] = sys.platform == "linux"
 
 
