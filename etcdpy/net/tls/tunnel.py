@@ -84,7 +84,8 @@ class Tunnel:
             try:
                 if not self._is_lazy:
                     await self._try_once()
-                server = await asyncio.start_unix_server(self._serve, self._choose_path(stack))
+                path = self._choose_path(stack)  # first, because Windows lacks the next function
+                server = await asyncio.start_unix_server(self._serve, path)
             except Exception as error:  # noqa: BLE001 (the constructor waits for a result)
                 ready.set_exception(OSError(_reason(error)))
                 return
