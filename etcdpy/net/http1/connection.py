@@ -124,7 +124,9 @@ class ServerConnection(FlowControl):
         ):
             return True
         receiving = self._receiving
-        return receiving is not None and receiving.body.buffered_bytes >= self.limits.buffered_bytes
+        if receiving is None or receiving.has_response:  # nobody would ever empty that body's buffer
+            return False
+        return receiving.body.buffered_bytes >= self.limits.buffered_bytes
 
     def _set_reading(self, buffered_bytes: int) -> None:
         """Pause reading from the socket while too many bytes are buffered."""

@@ -338,6 +338,26 @@ async def test_unread_body_is_discarded_or_closes_the_connection() -> None:
 
 
 @on_both_loops
+async def test_unread_body_is_discarded_even_if_it_has_filled_the_buffer() -> None:
+    may_respond = asyncio.Event()
+
+    async def ignore(request: Request) -> Response:
+        await may_respond.wait()
+        return Response(200, "no")
+
+    async with serving(ignore) as server:
+        peer = await server.connect()
+        requests = post(bytes(100_000)) + get("/", CLOSE)
+        peer.write(requests[:1000])
+        await wait_until(lambda: server.http.tasks)
+        peer.write(requests[1000:])
+        (connection,) = server.http.connections
+        await wait_until(lambda: connection.current.body.buffered_bytes >= connection.limits.buffered_bytes)
+        may_respond.set()
+        assert (await asyncio.wait_for(peer.read_to_end(), 30)).count(b"200 OK") == 2
+
+
+@on_both_loops
 async def test_socket_is_not_read_while_the_handler_does_not_read() -> None:
     may_read = asyncio.Event()
 
