@@ -34,7 +34,7 @@ def test_a_power_cut_leaves_a_whole_new_log_or_none(existing, syncs):
         after = disk.after_crash(random.Random(seed))
         if not wal.exists(directory, files=after):
             assert log is None
-            assert after.is_directory(directory) == (existing == str(directory))
+            assert after.is_directory(directory) == (Path(existing) == directory)
             wal.Log.create(directory, metadata, segment_bytes=4096, files=after).close()
         _, found = wal.Log.open(directory, wal.SnapshotRecord(), segment_bytes=4096, files=after)
         assert found.metadata == metadata
@@ -92,7 +92,8 @@ def test_the_tools_name_a_copy_that_could_not_take_its_place(backend, monkeypatc
     fail_renames(monkeypatch, lambda source, target: target == "db")
     assert "refused" in str(defragment(backend))
     with pytest.raises(BackendError, match="restart this member"):
-        backend.close()
+        backend.flush_sync()
+    backend.close()
     assert utl.main([word.format(tmp_path) for word in command.split()]) == 1
     assert f"rename {backend.path}.defragmented to {backend.path}" in capsys.readouterr().err
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import binascii
 import codecs
+import os
 import re
 import ssl
 from dataclasses import dataclass, field
@@ -161,11 +162,12 @@ class _PemFile:
         if isinstance(data, FileNotFoundError):
             where = "" if file.path.is_absolute() else f", which is relative to {Path.cwd()}"
             raise MissingFile(f"{self.name} does not exist; check the path{where}") from data
+        # Windows refuses to open a directory with a `PermissionError`.
+        if isinstance(data, OSError) and os.path.isdir(file.path):
+            raise self.error("is a directory", "give the path of the PEM file") from data
         if isinstance(data, PermissionError):
             remedy = "let the user of this process read the file and enter its directories"
             raise ForbiddenFile(f"{self.name} cannot be read: permission denied; {remedy}") from data
-        if isinstance(data, IsADirectoryError):
-            raise self.error("is a directory", "give the path of the PEM file") from data
         if not isinstance(data, bytes):
             reason = getattr(data, "strerror", None) or str(data)
             raise self.error(f"cannot be read: {reason.lower()}", "check the path") from data

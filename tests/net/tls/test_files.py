@@ -3,6 +3,7 @@
 import base64
 import datetime
 import errno
+import re
 from pathlib import Path
 
 import pytest
@@ -69,12 +70,12 @@ def test_files_are_read_as_people_save_them(member, change, warning):
 def test_the_message_names_the_file_and_the_cause(member, tmp_path, change, cause):
     bad = tmp_path / "bad"
     bad.write_bytes(change(member.cert.read_bytes()))
-    with pytest.raises(BadTls, match=f"^certificate file {bad} .*{cause}"):
+    with pytest.raises(BadTls, match=f"^certificate file {re.escape(str(bad))} .*{cause}"):
         read_key_pair(bad, member.key)
-    with pytest.raises(BadTls, match=f"^CA file {bad} .*{cause}"):
+    with pytest.raises(BadTls, match=f"^CA file {re.escape(str(bad))} .*{cause}"):
         read_authorities(bad)
     bad.write_bytes(change(member.key.read_bytes()))
-    with pytest.raises(BadTls, match=f"^key file {bad} .*{cause}"):
+    with pytest.raises(BadTls, match=f"^key file {re.escape(str(bad))} .*{cause}"):
         read_key_pair(member.cert, bad)
 
 
@@ -85,7 +86,10 @@ def test_wrong_files_are_named(authority, member, tmp_path):
     for files, cause in [
         ((member.key, member.cert), "swapped"),
         ((cert, cert), "swapped"),
-        ((member.cert, authority.member("other").key), f"other.key does not match .* {member.cert}"),
+        (
+            (member.cert, authority.member("other").key),
+            f"other.key does not match .* {re.escape(str(member.cert))}",
+        ),
         ((authority.ca.read_bytes() + cert, member.key), "position 2; put it first"),
         ((cert, key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, secret)), "encrypted"),
         ((cert, key.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, secret)), "encrypted"),
@@ -93,7 +97,10 @@ def test_wrong_files_are_named(authority, member, tmp_path):
         ((pkcs12.serialize_key_and_certificates(b"", key, member.certificate, None, plain), b""), "PKCS#12"),
         ((cert.replace(b"CERTIFICATE", b"CERTIFICATE REQUEST"), member.key), "signing request"),
         ((tmp_path, member.key), "is a directory"),
-        (("none.pem", member.key), "none.pem does not exist; check the path, which is relative to /"),
+        (
+            ("none.pem", member.key),
+            f"none.pem does not exist; check the path, which is relative to {re.escape(Path.cwd().anchor)}",
+        ),
         (
             (cert, member.key.read_text()),
             "^the key is PEM text where a path is expected; give the path of a file$",
@@ -127,7 +134,7 @@ def test_errors_of_the_system_keep_their_classes(tmp_path, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(Path, "open", deny)
         with pytest.raises(PermissionError, match="permission denied; let the user"):
-            read_authorities(tmp_path)
+            read_authorities(tmp_path / "ca.pem")
 
 
 def test_flaws_of_a_bundle_are_warnings(authority, member):

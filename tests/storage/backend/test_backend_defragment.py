@@ -8,6 +8,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from etcdpy.foundation.systems.files import EXTENDS_MAPPED_FILES
 from etcdpy.storage.backend import Backend, BackendError, BackendFull, Bucket
 from etcdpy.storage.backend.committer import write_batch
 from etcdpy.storage.backend.long_keys import CHUNK
@@ -41,7 +42,7 @@ def test_the_file_shrinks_and_keeps_what_is_in_use(tmp_path: Path) -> None:
     backend.defragment(answers.append)
     assert answers == [None]
     assert backend.size_bytes < before / 2
-    assert (tmp_path / "db").stat().st_size < before / 2
+    assert EXTENDS_MAPPED_FILES or (tmp_path / "db").stat().st_size < before / 2
     assert rows(backend) == ROWS // 10
     assert backend.consistent_index == 7
     backend.put(Bucket.LEASE, b"later", b"y")
