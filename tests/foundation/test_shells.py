@@ -15,7 +15,7 @@ PRINT = [sys.executable, "-c", "import json, os, sys; print(json.dumps([os.geten
 WORDS = [
     *("", "--", "-a.b", "-a:b", "--endpoints=a:1,b:2", "--revert=1-2", "0x10", "1kb", "1e3", "007", "/a/b"),
     *("a b", "it's", "it\u2019s", '{"a": 1}', "C:\\a b\\", "@a", "$HOME", "~", "*", "#", "a;b", "a&b", "(a)"),
-    *("grün", "a\nb", '\t`$(exit)"\u201d\\', "\U000e0001"),
+    *(".50", ".venv/a", "grün", "a\nb", '\t`$(exit)"\u201d\\', "\U000e0001"),
 ]
 
 

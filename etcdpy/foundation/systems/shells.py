@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 # PowerShell gives a meaning to more characters than a POSIX shell, such as `,` and `@`. It also splits a word
 # like `-a.b`, and takes typographic quotes for plain ones.
-_BARE_WORD: Final = re.compile(r"(--)?[\w/\\][\w/\\:.=-]*|-[A-Za-z]", re.ASCII)
+_BARE_WORD: Final = re.compile(r"(--|\.)?[\w/\\][\w/\\:.=-]*|-[A-Za-z]", re.ASCII)
 _SINGLE_QUOTE: Final = re.compile("['\u2018-\u201b]")
 _NEEDS_BACKTICK: Final = '`$"\u201c\u201d\u201e'
 
