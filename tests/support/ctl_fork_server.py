@@ -74,6 +74,9 @@ def serve() -> None:
         importlib.import_module(f"etcdpy.commands.ctl.{module}")
     for line in sys.stdin:
         command = json.loads(line)
+        if not hasattr(os, "fork"):
+            print(run_program(command), flush=True)  # noqa: T201 - a program
+            continue
         child = os.fork()
         if child == 0:
             os.environ.clear()
@@ -86,6 +89,14 @@ def serve() -> None:
         _, status = os.waitpid(child, 0)
         sys.stdout.write(f"{os.waitstatus_to_exitcode(status)}\n")
         sys.stdout.flush()
+
+
+def run_program(command: dict) -> int:
+    """Start a new Python for a command, on a system that cannot fork."""
+    source, out, err = command["streams"]
+    words = [sys.executable, "-m", "etcdpy.commands.ctl.main", *command["arguments"]]
+    with open(source, "rb") as stdin, open(out, "wb") as stdout, open(err, "wb") as stderr:
+        return subprocess.call(words, env=command["environment"], stdin=stdin, stdout=stdout, stderr=stderr)
 
 
 if __name__ == "__main__":

@@ -303,8 +303,10 @@ def doubling_links(path):
         (lambda path: path.symlink_to("x"), "broken link"),
         (lambda path: path.symlink_to("missing"), "broken link"),
         (lambda path: os.mkfifo(path), "neither a regular file"),
-        (lambda path: path.mkdir(), "has no files"),
-        (lambda path: path.joinpath(*"x" * LEVELS_MAX).mkdir(parents=True), "nested too deeply"),
+        pytest.param(lambda path: path.mkdir(), "has no files", id="empty"),
+        pytest.param(
+            lambda path: path.joinpath(*"x" * LEVELS_MAX).mkdir(parents=True), "nested too deeply", id="deep"
+        ),
         (doubling_links, "more than 100 names"),
     ],
 )

@@ -35,7 +35,7 @@ def ctl(server, tmp_path_factory):
         if not any(argument.startswith("--endpoints") for argument in arguments):
             variables.setdefault("ETCDCTL_ENDPOINTS", server.endpoint)
         code = forks.run(arguments, clean_environment(**variables), source, out, err)
-        return code, out.read_bytes(), err.read_text()
+        return code, out.read_bytes(), err.read_text("utf-8")
 
     with ForkServer() as forks:
         yield run

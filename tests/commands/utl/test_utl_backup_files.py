@@ -70,9 +70,12 @@ def sample(tmp_path_factory):
     utl = Utl(tmp_path_factory.mktemp("sample"))
     (utl.directory / "file").write_bytes(sample_snapshot())
     utl.run_ok(*RESTORE, "file")
+    database = utl.directory / "outer/new/member/snap/db"
+    with open_lmdb(database) as backend:
+        used_bytes = backend.size_bytes  # on Windows, the file is as long as its map
     return {
         "snapshot": sample_snapshot(),
-        "database": (utl.directory / "outer/new/member/snap/db").read_bytes(),
+        "database": database.read_bytes()[:used_bytes],
         "rows": restored_rows(utl),
         "hashkv": utl.run_ok("hashkv", "file"),
     }
@@ -265,7 +268,7 @@ def test_other_places_are_explained(sample, utl):
     (utl.directory / "file").write_bytes(sample["snapshot"])
     assert "snapshot restore" in utl.run("import", "--from=file", "--data-dir=new").error_text
     utl.run_ok("snapshot", "restore", "file", "--data-dir=old")
-    assert "old/member/snap/db" in utl.run(*RESTORE, "old").error_text
+    assert os.path.normpath("old/member/snap/db") in utl.run(*RESTORE, "old").error_text
 
 
 def test_missing_decoder_is_explained(utl, monkeypatch):

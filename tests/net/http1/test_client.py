@@ -148,7 +148,7 @@ def test_response_may_end_with_the_connection_or_follow_a_continue() -> None:
 
 
 @on_both_loops
-async def test_timeout_and_refused_connection_raise(socket_dir: Path) -> None:
+async def test_timeout_and_refused_connection_raise() -> None:
     client = HttpClient()
     server = FixedResponseServer(b"", is_closed=False)
     url = await server.start()
@@ -158,6 +158,12 @@ async def test_timeout_and_refused_connection_raise(socket_dir: Path) -> None:
     address = url.removeprefix("http://")
     with pytest.raises(ConnectionError, match=f"^dial tcp {address}: connect: connection refused$"):
         await client.request("GET", url, "/", seconds=SECONDS)
+    await client.close()
+
+
+@on_both_loops
+async def test_missing_unix_socket_raises(socket_dir: Path) -> None:
+    client = HttpClient()
     with pytest.raises(ConnectionError, match=r"^dial unix .*: connect: no such file or directory$"):
         await client.request("GET", f"unix://{socket_dir}/none", "/", seconds=SECONDS)
     await client.close()

@@ -4,6 +4,7 @@ import asyncio
 import errno
 import gc
 import http.client
+import re
 import socket
 import ssl
 import subprocess
@@ -205,7 +206,8 @@ def test_the_tunnel_verifies_the_server_and_says_why_it_fails(server, tmp_path):
         open_tunnel(server, issue(days=(-9, -2)))
     table.case(key=table.key("ed25519")).write(tmp_path)
     for name in ("cert.pem", "key.pem"):
-        (tmp_path / name).replace(server.directory / "pki" / name)
+        # Windows refuses this while the server reads the file.
+        eventually(lambda name=name: (tmp_path / name).replace(server.directory / "pki" / name))
     await_certificate(server)
     with pytest.raises(OSError, match="signed by an unknown authority"):
         open_tunnel(server, issue())
@@ -243,13 +245,17 @@ def test_another_process_cannot_use_the_tunnel(server):
     tunnel.close()
 
 
-def test_other_systems_use_a_directory_or_name_the_form(server, monkeypatch):
+def test_other_systems_use_a_directory(server, monkeypatch):
     monkeypatch.setattr("etcdpy.net.tls.tunnel.HAS_ABSTRACT_SOCKETS", False)
     tunnel = open_tunnel(server, issue())
     directory = Path(tunnel.target.removeprefix("unix:")).parent
     assert directory.stat().st_mode & 0o777 == 0o700
     tunnel.close()
     eventually(lambda: not directory.exists())
+
+
+def test_without_unix_sockets_the_error_names_the_form(server, monkeypatch):
+    monkeypatch.delattr(asyncio, "start_unix_server", raising=False)
     monkeypatch.setattr("etcdpy.net.tls.tunnel.socket", type("Sockets", (), {"AF_INET": socket.AF_INET}))
     with pytest.raises(OSError, match="grpcio cannot use their form on this system"):
         open_tunnel(server, issue())
@@ -270,8 +276,8 @@ def test_a_member_at_an_address_outside_its_certificate_learns_the_reason(server
 def test_etcdpyctl_names_a_wrong_file_before_it_connects(tmp_path):
     cert, key, _ = issue().write(tmp_path / "one")
     other = issue().write(tmp_path / "other")[1]
-    with pytest.raises(CommandError, match=f"key file {other} does not match"):
+    with pytest.raises(CommandError, match=f"key file {re.escape(str(other))} does not match"):
         load_tls(TlsOptions(cert=str(cert), key=str(other)))
-    with pytest.raises(CommandError, match=f"CA file {key} contains a private key"):
+    with pytest.raises(CommandError, match=f"CA file {re.escape(str(key))} contains a private key"):
         load_tls(TlsOptions(cacert=str(key)))
     assert TlsOptions(skip_verify=True).load() == Tls(verify=False)

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from etcdpy.commands.ctl.doctor_text import report_text
+from etcdpy.foundation.systems.shells import PosixShell
 from etcdpy.operations.doctor.causes import Cause, Failure
 from etcdpy.operations.doctor.gathering import may_receive_token
 from etcdpy.operations.doctor.metrics import SHARED_FLAGS, parse_command_line, parse_metrics
@@ -512,7 +513,8 @@ def test_read_replicas_do_not_outvote_a_voter():
     assert (finding.code, finding.member_ids) == ("different-data", (2, 3))
 
 
-def test_the_remedy_for_an_unstarted_learner_has_a_command_that_can_be_copied():
+def test_the_remedy_for_an_unstarted_learner_has_a_command_that_can_be_copied(monkeypatch):
+    monkeypatch.setattr("etcdpy.operations.doctor.report.SHELL", PosixShell())
     found = report(member(1), replace(member(3, is_learner=True), contact=None))
     command = "etcdpyctl --endpoints=https://10.0.0.1:2379 member remove 3"
     assert f"      {command}" in report_text(found, has_borders=False).splitlines()

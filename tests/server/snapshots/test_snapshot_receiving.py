@@ -131,6 +131,10 @@ def frees_parts_of_files(directory):
     return False
 
 
+def allocated_bytes(status):
+    return 512 * status.st_blocks if hasattr(status, "st_blocks") else status.st_size
+
+
 def convert_on_volume(directory, monkeypatch, share, page_bytes=4096):
     """Receive and convert on a volume of `share` times the size of the received file."""
     received, (data, page), unnamed = ReceivedDatabases(directory), snapshot_of(RECORDS, page_bytes), []
@@ -138,7 +142,7 @@ def convert_on_volume(directory, monkeypatch, share, page_bytes=4096):
     def volume_of(path):
         files = [*map(os.fstat, unnamed), *(file.stat() for file in directory.iterdir())]
         total = int(share * len(data))
-        return Volume(0, total, total - 512 * sum(file.st_blocks for file in files))
+        return Volume(0, total, total - sum(map(allocated_bytes, files)))
 
     monkeypatch.setattr(incoming, "volume_of", volume_of)
     with received.open_staging(page) as staging:
