@@ -3,7 +3,6 @@
     wal         the write-ahead log: Raft's entries and hard state, in etcd's format
     backend     ordered buckets of bytes in LMDB, behind an in-memory write batch
     bolt        reads and writes etcd's database format, for snapshots and migration
-    locks       file locks that work beside etcd's, also on NFS and SMB
 
 The log provides durability: a write is acknowledged only after a quorum has synced it. The backend is a cache
 of the log. It is flushed later, together with the index of the last applied entry, and a flush never contains

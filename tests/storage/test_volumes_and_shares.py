@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from etcdpy.commands.utl import main as utl
+from etcdpy.foundation.systems.files import posix_files
 from etcdpy.storage import wal
 from etcdpy.storage.backend import Backend, BackendError, Bucket, replacement
 from etcdpy.testing.simulation.disk import PowerLost, SimDisk
@@ -57,14 +58,14 @@ def defragment(backend):
 
 
 def fail_renames(monkeypatch, is_refused):
-    rename = Path.rename
+    rename = posix_files.rename
 
     def failing(source, target):
         if is_refused(source.name, target.name):
             raise OSError(errno.EIO, "refused")
         return rename(source, target)
 
-    monkeypatch.setattr(Path, "rename", failing)
+    monkeypatch.setattr(posix_files, "rename", failing)
 
 
 def test_a_file_that_was_moved_aside_stays_until_its_last_view_ends(backend):

@@ -68,8 +68,7 @@ def test_files_start_short_and_grow_under_load(tmp_path):
         assert sum(path.stat().st_size for path in data.rglob("*") if path.is_file()) < 200_000_000
         with Writers(3, lambda: cluster.endpoints, 500_000) as writers:
             while client.status().db_size < 2 * FIRST_MAP_BYTES:
-                get_hash = [sys.executable, "-m", "etcdpy.commands.ctl.main", "endpoint", "hashkv"]
-                subprocess.run([*get_hash, f"--endpoints={cluster.endpoints[0]}"], check=True, **PIPES)
+                client.save_snapshot(tmp_path / "snapshot.db")  # its views must survive each growth
                 writers.wait_for_progress(5)
             client.defragment()
             writers.wait_for_progress(2)

@@ -25,6 +25,7 @@ from etcdpy.commands.utl.database import open_lmdb
 from etcdpy.commands.utl.ownership import Owner, find_owner, hand_over, hand_over_tree
 from etcdpy.foundation.fsync import sync_path
 from etcdpy.foundation.interruption import DeferredSignals
+from etcdpy.foundation.systems.files import posix_files
 from etcdpy.foundation.systems.locks import claim_directory
 from etcdpy.proto.etcdserver_pb2 import Metadata
 from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
@@ -122,7 +123,7 @@ def create_data_directory(layout: Layout, sources: Iterable[Layout] = ()) -> Ite
                 _move(list(staging.snap_dir.glob("*.snap")), layout.snap_dir, moved)
                 _move([staging.backend], layout.snap_dir, moved)
             else:
-                (staging_dir / MEMBER_DIRECTORY).rename(member_dir)
+                posix_files.rename(staging_dir / MEMBER_DIRECTORY, member_dir)
         except BaseException as error:
             with suppress(OSError):  # if a moved file stays, the staging directory must stay too
                 for path in reversed(moved):

@@ -147,10 +147,11 @@ def rewrite_bbolt(path: Path, unlock: Callable[[], None], meta: Mapping[bytes, b
                     posix_files.fchmod(file.fileno(), stat.S_IMODE(path.stat().st_mode))
                 sync_file(file.fileno())
         hand_over(find_owner(path), staging)
-        staging = staging.rename(complete_path(path))
+        posix_files.rename(staging, complete_path(path))
+        staging = complete_path(path)
         sync_path(path.parent)
         unlock()
-        staging.replace(path)
+        posix_files.rename(staging, path)
     finally:
         check_is_placed(
             path

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.foundation.advice import ADD_ARCHIVE, REPLACE, SEE_RECOVERY
 from etcdpy.foundation.redaction import hide_in_setting
+from etcdpy.foundation.systems.features import HAS_UNIX_FEATURES
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -43,7 +44,8 @@ def way_out(
         command += " --allow-missing-log"
     elif _is_log_apart(data_dir, wal_dir):
         command += f" --from-wal-dir={quote(str(wal_dir))}"
-    rescue = f"keep {_FROM_OWN_DATA} with `{command}`. {ADD_ARCHIVE}. {SEE_RECOVERY}"
+    place = "" if HAS_UNIX_FEATURES else " in WSL or Docker, with the paths that it has there"
+    rescue = f"keep {_FROM_OWN_DATA} with `{command}`{place}. {ADD_ARCHIVE}. {SEE_RECOVERY}"
     if not has_database:
         rescue = f"{_PUT_BACK}. Then {rescue}"
     if is_alone is None:

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from etcdpy.foundation.fsync import sync_path
+from etcdpy.foundation.systems.files import posix_files
 from etcdpy.storage.backend.environment import Database, readers_of
 
 COMPLETE_SUFFIX: Final = ".defragmented"
@@ -30,22 +31,22 @@ def replace_database(old: Database, copy: Path) -> None:
     aside = None if can_rename_over_open(target) else _spent_path(target)
     if old.prepare_replacement is not None:
         old.prepare_replacement(copy, readers_of(copy))
-    copy.rename(complete)
+    posix_files.rename(copy, complete)
     try:
         sync_path(target.parent)
         if aside is not None:
             with suppress(FileNotFoundError):
-                readers_of(target).rename(readers_of(aside))
-            target.rename(aside)
-        readers_of(copy).rename(readers_of(target))
-        complete.rename(target)
+                posix_files.rename(readers_of(target), readers_of(aside))
+            posix_files.rename(target, aside)
+        posix_files.rename(readers_of(copy), readers_of(target))
+        posix_files.rename(complete, target)
     except OSError:
         with suppress(OSError):
             if aside is not None and not target.exists():
-                aside.rename(target)
+                posix_files.rename(aside, target)
                 sync_path(target.parent)
             if target.exists():
-                complete.rename(copy)
+                posix_files.rename(complete, copy)
         raise
     old.moved_to = aside
 
@@ -79,7 +80,7 @@ def unplaced_copy(path: Path) -> Path | None:
 def finish_replacement(path: Path) -> None:
     """Finish a replacement that has left no database. The caller must hold the data directory's lock."""
     if (copy := unplaced_copy(path)) is not None:
-        copy.rename(path)
+        posix_files.rename(copy, path)
         sync_path(path.parent)
 
 

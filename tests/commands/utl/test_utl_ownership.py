@@ -10,6 +10,7 @@ import pytest
 
 from etcdpy.commands.utl.database import open_lmdb
 from etcdpy.commands.utl.ownership import Owner, hand_over, hand_over_tree
+from etcdpy.foundation.systems.files import posix_files
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 
@@ -53,15 +54,14 @@ def test_a_rewritten_database_has_its_owner_at_every_rename(utl, data, access, i
         shutil.move(data, data.with_name("source"))
         utl.run_ok("export", "--from=source", "--data-dir=data")
     give(data, access)
-    rename = Path.rename
+    rename = posix_files.rename
 
     def checked_rename(source, target):
         if not target.name.startswith("db.tmp"):  # a start removes those
             assert accesses(data) == {access}
         return rename(source, target)
 
-    monkeypatch.setattr(Path, "rename", checked_rename)
-    monkeypatch.setattr(Path, "replace", checked_rename)
+    monkeypatch.setattr(posix_files, "rename", checked_rename)
     utl.run_ok("defrag", "--data-dir=data")
     utl.run_ok("migrate", "--data-dir=data", "--target-version=3.6", "--force")
     assert accesses(data) == {access}

@@ -9,6 +9,7 @@ import pytest
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.utl.data_directory import create_data_directory, resolve_layout
 from etcdpy.commands.utl.database import open_bbolt, rewrite_bbolt
+from etcdpy.foundation.systems.files import posix_files
 from etcdpy.server.startup.bootstrap import DataDirectoryError, check_is_usable
 from etcdpy.storage import bolt
 
@@ -76,16 +77,17 @@ def test_no_empty_member_starts_while_a_job_has_moved_its_data_aside(tmp_path):
 @pytest.fixture
 def refused_rename(monkeypatch):
     """A rename to `db` fails after it has deleted its target, as on SMB."""
-    rename = Path.rename
+    rename = posix_files.rename
 
     def failing(source, target):
         if target.name == "db":
             target.unlink(missing_ok=True)
             raise OSError(errno.EACCES, "refused")
-        return rename(source, target)
+        rename(source, target)
+        return target
 
     monkeypatch.setattr(Path, "rename", failing)
-    monkeypatch.setattr(Path, "replace", failing)
+    monkeypatch.setattr(posix_files, "rename", failing)
 
 
 def test_a_failed_move_takes_the_earlier_ones_back(tmp_path, refused_rename):

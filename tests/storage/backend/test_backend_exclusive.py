@@ -1,10 +1,10 @@
 """The map that grows, and the defragmentation with closed files. Only Windows uses them."""
 
 import queue
-from pathlib import Path
 
 import pytest
 
+from etcdpy.foundation.systems.files import posix_files
 from etcdpy.storage.backend import Backend, BackendClosed, BackendFull, Bucket, address_space
 from etcdpy.storage.backend.fetching import Queue
 
@@ -166,17 +166,23 @@ def test_complete_copy_follows_writes_until_the_last_view_is_closed(member):
     assert sorted(path.name for path in backend.path.parent.iterdir()) == ["db", "db-lock"]
 
 
+def test_copy_that_a_failed_rollback_has_left_does_not_block_the_next_one(member):
+    member.backend.path.with_name("db.defragmented").touch()
+    member.backend.defragment(member.answers.append)
+    assert member.answer() is None
+
+
 def test_member_continues_with_the_old_file_if_the_rename_is_refused(member, monkeypatch):
     fill(member.backend)
     assert member.flush() is None
-    rename = Path.rename
+    rename = posix_files.rename
 
     def refuse_the_database(source, target):
         if source == member.backend.path:
             raise PermissionError("another program has it open")
         return rename(source, target)
 
-    monkeypatch.setattr(Path, "rename", refuse_the_database)
+    monkeypatch.setattr(posix_files, "rename", refuse_the_database)
     monkeypatch.setattr("etcdpy.storage.backend.replacement.can_rename_over_open", lambda _: False)
     member.backend.defragment(member.answers.append)
     assert "another program has it open" in str(member.answer())
