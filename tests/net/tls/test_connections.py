@@ -206,8 +206,7 @@ def test_the_tunnel_verifies_the_server_and_says_why_it_fails(server, tmp_path):
         open_tunnel(server, issue(days=(-9, -2)))
     table.case(key=table.key("ed25519")).write(tmp_path)
     for name in ("cert.pem", "key.pem"):
-        # Windows refuses this while the server reads the file.
-        eventually(lambda name=name: (tmp_path / name).replace(server.directory / "pki" / name))
+        (tmp_path / name).replace(server.directory / "pki" / name)
     await_certificate(server)
     with pytest.raises(OSError, match="signed by an unknown authority"):
         open_tunnel(server, issue())
