@@ -66,6 +66,16 @@ def test_command_runs_once_for_each_word(shell, names):
     assert run(syntax.for_each_word(listing, syntax.command(PRINT))) == [["before", name] for name in names]
 
 
+@pytest.mark.external
+@pytest.mark.parametrize("code", [0, 1])
+def test_second_command_needs_the_success_of_the_first(shell, code):
+    syntax, run = shell
+    first = syntax.with_variables({"A": "1"}, syntax.command([sys.executable, "-c", f"exit({code})"]))
+    second = syntax.with_variables({"A": "2"}, syntax.command(PRINT))
+    printed = run(syntax.if_successful(first, second), syntax.command(PRINT))
+    assert printed == ([["before"]] if code else [["2"], ["before"]])
+
+
 def test_setting_on_windows_keeps_its_backslashes():
     words = PowerShell().split(r'"C:\Program Files\etcd.exe" --log-outputs=\\host\#1')
     assert words == [r"C:\Program Files\etcd.exe", r"--log-outputs=\\host\#1"]

@@ -1,7 +1,7 @@
 """The syntax of commands that a user pastes into a shell, or gives us in a setting.
 
 `SHELL` is a POSIX shell, or PowerShell on Windows. PowerShell passes an empty word or a double quote on to a
-program unchanged only since version 7.3.
+program unchanged only since version 7.3, and never the word `--%`.
 """
 
 from __future__ import annotations
@@ -50,6 +50,10 @@ class PosixShell:
         """Return a line that runs `command` with each word that `listing` prints as its last argument."""
         return f"{listing} | xargs -r -n1 {command}"
 
+    def if_successful(self, first: str, second: str) -> str:
+        """Return two lines that run `second` only if `first` succeeds. The second line is indented."""
+        return f"{first} &&\n  {second}"
+
     def split(self, setting: str) -> list[str]:
         """Split the command in a setting such as EDITOR into words. Raises ValueError."""
         return shlex.split(setting)
@@ -75,6 +79,10 @@ class PowerShell(PosixShell):
 
     def for_each_word(self, listing: str, command: str) -> str:
         return f"-split ({listing}) | Where-Object {{ $_ }} | ForEach-Object {{ {command} $_ }}"
+
+    def if_successful(self, first: str, second: str) -> str:
+        # For `&&`, the block from `with_variables` would always count as a success.
+        return f"{first}; if ($LASTEXITCODE -eq 0) {{\n  {second} }}"
 
     def split(self, setting: str) -> list[str]:
         lexer = shlex.shlex(setting, posix=True)

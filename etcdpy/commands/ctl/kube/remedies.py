@@ -75,10 +75,10 @@ def helm_remedies(kept: Sequence[KubeObject], live: Mapping[Place, KubeObject]) 
         if target != max(records):
             effect += f", and deletes what only revision {max(records)} has, even a PVC"
         command = SHELL.command(["helm", "rollback", name, str(target), "-n", namespace])
-        driver = "" if newest.place.resource == SECRETS else "HELM_DRIVER=configmap "
+        variables = {} if newest.place.resource == SECRETS else {"HELM_DRIVER": "configmap"}
         yield Remedy(
             f"{problem} after the undelete, when the controller manager runs. This also {effect}:",
-            driver + printable(command),
+            SHELL.with_variables(variables, command),
         )
     for namespace, name in sorted(installed - releases.keys()):
         if name:

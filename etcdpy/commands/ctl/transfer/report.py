@@ -14,6 +14,7 @@ from etcdpy.commands.ctl.changes.steps import UNCHANGED, check_sizes, oversized_
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.transfer.plan import MISSING_KEYS_MAX
 from etcdpy.commands.ctl.transfer.revisions import revisions_text
+from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.state.usage.labels import hex_label, key_label
 
 if TYPE_CHECKING:
@@ -210,7 +211,7 @@ class UndoReport(TransferReport):
         raise CommandError(
             f"the old values of {key_label(change.key)} and {key_label(partner.key)} are too large for one "
             f"request. {UNCHANGED}. Put them back in two steps, and then run this command again:\n"
-            f"  {copy_back} &&\n  {restore}"
+            f"  {SHELL.if_successful(copy_back, restore)}"
         )
 
     def _conflict_advice(self) -> Iterator[str]:
