@@ -27,7 +27,7 @@ def test_killed_member_leaves_no_semaphore(tmp_path, monkeypatch):
         library.sem_close(ctypes.c_void_p(semaphore))
     cluster = Cluster(tmp_path, 1, command=(sys.executable, "-c", "import signal; signal.pause()"))
     cluster.launch(cluster.members[0])
-    monkeypatch.setattr(sys, "platform", "darwin")
+    monkeypatch.setattr("etcdpy.testing.semaphores.LEAVES_SEMAPHORES", True)
     cluster.stop()
     assert [library.sem_unlink(name) for name in names] == [-1, -1]
 
@@ -41,7 +41,7 @@ def test_reserved_port_has_no_tcp_socket_that_would_swallow_connections(monkeypa
         bind(bound, address)
 
     reserved = ports.free_ports(1)
-    monkeypatch.setattr(sys, "platform", "darwin")
+    monkeypatch.setattr(ports, "CAN_HOLD_TCP_PORT", False)
     monkeypatch.setattr(socket.socket, "bind", note_kind)
     with ports.keep_reserved(reserved):
         assert kinds == [socket.SOCK_DGRAM]
