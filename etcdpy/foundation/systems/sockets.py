@@ -75,7 +75,12 @@ if sys.platform == "win32":
         return _TEXTS.get(number) or (ctypes.FormatError(code).rstrip(".") if code else os.strerror(number))
 
     def stop_accepting(listener: asyncio.Server) -> None:
-        """Do nothing: this loop creates the transport in the iteration in which it accepts a connection."""
+        """Do nothing: this loop cannot pause a listener. See `has_accepted`."""
+
+    def has_accepted(listener: asyncio.Server) -> bool:
+        accepts = getattr(asyncio.get_running_loop(), "_accept_futures", {})  # only the proactor loop has it
+        futures = (accepts.get(listening.fileno()) for listening in listener.sockets)
+        return any(future is not None and future.done() for future in futures)
 
     def detach(transport: Any, take: Callable[[Any], None]) -> None:
         # A socket cannot leave its completion port, and closing a transport shuts down all duplicates.
@@ -119,6 +124,10 @@ else:
         """Accept no further connection, but keep the listener open."""
         for listening in listener.sockets:
             asyncio.get_running_loop().remove_reader(listening.fileno())
+
+    def has_accepted(listener: asyncio.Server) -> bool:
+        """Return whether a connection still lacks its transport, one iteration after `stop_accepting`."""
+        return False
 
     def detach(transport: Any, take: Callable[[Any], None]) -> None:
         """Pass a new connection to `take` for `serve_tls`, before any data is read. Or else close it."""

@@ -13,7 +13,7 @@ from itertools import combinations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from etcdpy.foundation.systems.sockets import BINDS_ADDRESS_TWICE, error_reason, stop_accepting
+from etcdpy.foundation.systems.sockets import BINDS_ADDRESS_TWICE, error_reason, has_accepted, stop_accepting
 from etcdpy.state.cluster.urls import is_ip
 
 if TYPE_CHECKING:
@@ -26,6 +26,8 @@ WILDCARDS: Final = {"0.0.0.0": socket.AF_INET, "::": socket.AF_INET6}
 # TCP keepalive settings: as in Go, an unresponsive connection is closed after 150 seconds. macOS calls the
 # idle time TCP_KEEPALIVE.
 KEEPALIVE: Final = {"TCP_KEEPIDLE": 15, "TCP_KEEPALIVE": 15, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 9}
+# On Windows, a listener goes on accepting until it is closed, so a flood must not delay that forever.
+CLOSE_ITERATIONS_MAX = 1000
 
 
 async def bind_url(
@@ -212,7 +214,10 @@ async def close_listeners(listeners: Sequence[asyncio.Server]) -> None:
     """
     for listener in listeners:
         stop_accepting(listener)
-    await asyncio.sleep(0)
+    for _ in range(CLOSE_ITERATIONS_MAX):
+        await asyncio.sleep(0)
+        if not any(map(has_accepted, listeners)):
+            break
     for listener in listeners:
         listener.close()
 
