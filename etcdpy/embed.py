@@ -21,10 +21,6 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from etcdpy.foundation.systems import NEEDS_UNIX, is_unix
-
-if not is_unix():
-    raise ImportError(NEEDS_UNIX.format("etcdpy.embed"))
 if not __debug__:
     raise RuntimeError("etcdpy checks its invariants with assertions; do not run it with -O")
 
@@ -41,12 +37,14 @@ from etcdpy.config import process
 from etcdpy.config.ineffective import find_ineffective
 from etcdpy.config.logs.logger import Logger, error_text
 from etcdpy.config.settings import Config
-from etcdpy.config.validation import missing_tracing_error
+from etcdpy.config.validation import check_system, missing_tracing_error
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.deprecated import add_aliases
 from etcdpy.foundation.memory import free_large_buffers_at_once, save_address_space
 from etcdpy.foundation.metrics.process import process_families
 from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
+from etcdpy.foundation.systems.limits import raise_descriptor_limit
+from etcdpy.foundation.systems.signals import on_hangup
 from etcdpy.net.http1.listening import check_listen_urls
 from etcdpy.operations.console.console import Console, routes_when_off
 from etcdpy.operations.fencing.first_start import check_set_aside
@@ -450,6 +448,7 @@ async def start(
         BootstrapError, ConfigError: there is no data, and the settings describe no cluster to create or join.
         OSError: an address cannot be bound.
     """
+    check_system(config)
     log = log or Logger.from_config(config)
     if config.enable_distributed_tracing:
         await _open_tracing(config).close()  # a wrong setting must fail before a member is created
@@ -617,7 +616,7 @@ def run(
         on_ready: called when the member has begun to serve clients.
         on_failure: called with the cause after the last log line, if the member cannot start or go on.
     """
-    process.raise_descriptor_limit()
+    raise_descriptor_limit()
     save_address_space()
     free_large_buffers_at_once()
     if descriptors_max() <= RESERVED_DESCRIPTORS:
@@ -647,7 +646,7 @@ async def _run(
     faults = ExceptionHandler(log)
     loop.set_exception_handler(faults)
     signalled = process.stop_signal()
-    loop.add_signal_handler(signal.SIGHUP, lambda: None)  # logrotate may send it at any time
+    on_hangup(loop, lambda: None)  # logrotate may send it at any time
     where = bootstrap.layout(config)
     crash_note = CrashNote(where.snap_dir)
     if os.access(where.lock, os.W_OK):  # a directory that is new or belongs to etcd gets no note yet
@@ -671,7 +670,7 @@ async def _run(
         raise
     crash_note.arm()
     faults.member = server.member
-    loop.add_signal_handler(signal.SIGHUP, server._reopen_audit_log)
+    on_hangup(loop, server._reopen_audit_log)
     if server._listeners is not None:
         server._listeners.every(heap.CHECK_INTERVAL_S, heap.HeapTrimmer().check)
     if not server.failed.done():

@@ -9,18 +9,12 @@ from __future__ import annotations
 
 import gc
 import os
-import signal
 import socket
 import sys
 import threading
 from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING
-
-from etcdpy.foundation.systems import NEEDS_UNIX, is_unix
-
-if not is_unix():
-    raise SystemExit(NEEDS_UNIX.format("The etcdpy server"))
 
 from etcdpy.commands import failed_start, quiet_log
 from etcdpy.commands.commandline.programs import find_program
@@ -44,6 +38,7 @@ from etcdpy.config.sources import (
     parse_arguments,
 )
 from etcdpy.config.value_types import ConfigError
+from etcdpy.foundation.systems.signals import hangups_ignored
 from etcdpy.foundation.text_input import unwrap
 
 if TYPE_CHECKING:
@@ -90,11 +85,8 @@ def ignoring_hangups() -> Iterator[None]:
     if threading.current_thread() is not threading.main_thread():
         yield
         return
-    previous = signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    try:
+    with hangups_ignored():
         yield
-    finally:
-        signal.signal(signal.SIGHUP, previous)
 
 
 def run_member(arguments: list[str], root_password: str) -> int:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shlex
 import shutil
 import sys
 from contextlib import suppress
@@ -12,6 +11,9 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.compilation import PURE, is_compiled, wants_sources
 from etcdpy.foundation.installation import install_command, source_directory
+from etcdpy.foundation.systems.features import HAS_COMPILED_BUILD
+from etcdpy.foundation.systems.files import PROGRAM_SUFFIX
+from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.net.http1.listening import is_wildcard
 from etcdpy.proto.version import ETCD_VERSION, __version__
 
@@ -42,7 +44,7 @@ def greet(server: Server) -> None:
     }
     lines = [f"etcdpy {__version__} is ready. It serves the API of etcd {ETCD_VERSION}.", ""]
     lines += [f"  {name + ':':9}{text}" for name, text in rows.items()]
-    if not is_compiled():
+    if HAS_COMPILED_BUILD and not is_compiled():
         lines += ["", *_faster_build()]
     sys.stderr.write("\n" + "\n".join(lines) + "\n\n")
 
@@ -79,12 +81,12 @@ def _first_command(config: Config, *, has_authentication: bool) -> str:
             words += ["--cert=CERT-FILE", "--key=KEY-FILE"]
     if has_authentication:
         words.append("--user=root")
-    return shlex.join([*words, "put", "greeting", "hello"])
+    return SHELL.command([*words, "put", "greeting", "hello"])
 
 
 def _installed(name: str) -> str:
     """Return a program of this environment as a shell finds it, or "". The environment need not be active."""
-    path = Path(sys.executable).with_name(name)
+    path = Path(sys.executable).with_name(name + PROGRAM_SUFFIX)
     if not path.exists():
         return ""
     if (found := shutil.which(name)) and path.samefile(found):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import resource
 import signal
 import socket
 import threading
@@ -12,9 +11,11 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from etcdpy.config.logs.line_queue import flush_all, queue_standard_error
+from etcdpy.foundation.systems.signals import die_by, on_stop_signal
+from etcdpy.foundation.systems.sockets import new_event_loop
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
+    from collections.abc import Coroutine
 
     from etcdpy.config.logs.logger import Logger
 
@@ -22,8 +23,6 @@ T = TypeVar("T")
 
 # The signals that stop a server, with the names that Go writes to the log.
 SIGNAL_NAMES = {signal.SIGINT: "interrupt", signal.SIGTERM: "terminated"}
-# OPEN_MAX on macOS. macOS reports an infinite hard limit but may reject a soft limit above this value.
-MACOS_DESCRIPTORS_MAX = 10_240
 # How long an exiting process waits for its threads. A thread may hang in a DNS lookup, for example.
 THREADS_WAIT_S = 3.0
 
@@ -35,16 +34,10 @@ def run(program: Coroutine[Any, Any, T]) -> T:
     exit status that the coroutine returned, or status 1 if it returned neither.
     """
     queue_standard_error()
-    try:
-        import uvloop
-
-        loop_factory: Callable[[], asyncio.AbstractEventLoop] = uvloop.new_event_loop
-    except ImportError:
-        loop_factory = asyncio.new_event_loop
     result: T | None = None
     watchdog = threading.Timer(THREADS_WAIT_S, lambda: _exit_now(result))
     try:
-        with asyncio.Runner(loop_factory=loop_factory) as runner:
+        with asyncio.Runner(loop_factory=new_event_loop) as runner:
             try:
                 result = runner.run(program)
                 if isinstance(result, signal.Signals):
@@ -60,7 +53,7 @@ def run(program: Coroutine[Any, Any, T]) -> T:
 def _exit_now(result: object) -> None:
     flush_all()
     if isinstance(result, signal.Signals):
-        os.kill(os.getpid(), result)
+        die_by(result)
         result = 0  # PID 1 survives the signal
     os._exit(result if isinstance(result, int) else 1)
 
@@ -74,8 +67,7 @@ def stop_signal() -> asyncio.Future[signal.Signals]:
         if not received.done():
             received.set_result(which)
 
-    for which in SIGNAL_NAMES:
-        loop.add_signal_handler(which, on_signal, which)
+    on_stop_signal(loop, on_signal)
     return received
 
 
@@ -86,21 +78,8 @@ def end_by(which: signal.Signals) -> int:
     """
     flush_all()
     signal.signal(which, signal.SIG_DFL)
-    os.kill(os.getpid(), which)
+    die_by(which)
     return 0
-
-
-def raise_descriptor_limit() -> None:
-    """Raise the soft file descriptor limit to the hard limit, as Go programs do.
-
-    Each connection needs a descriptor. The limit is process-wide, so do not call this in an embedded member.
-    """
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    for wanted in (hard, MACOS_DESCRIPTORS_MAX):
-        if soft != hard and (wanted == hard or wanted > soft):
-            with suppress(ValueError, OSError):
-                resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
-                return
 
 
 def notify_init(log: Logger) -> None:

@@ -7,13 +7,13 @@ import errno
 import ipaddress
 import os
 import socket
-import sys
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from itertools import combinations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from etcdpy.foundation.systems.sockets import BINDS_ADDRESS_TWICE, error_reason, has_accepted, stop_accepting
 from etcdpy.state.cluster.urls import is_ip
 
 if TYPE_CHECKING:
@@ -26,6 +26,8 @@ WILDCARDS: Final = {"0.0.0.0": socket.AF_INET, "::": socket.AF_INET6}
 # TCP keepalive settings: as in Go, an unresponsive connection is closed after 150 seconds. macOS calls the
 # idle time TCP_KEEPALIVE.
 KEEPALIVE: Final = {"TCP_KEEPIDLE": 15, "TCP_KEEPALIVE": 15, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 9}
+# On Windows, a listener goes on accepting until it is closed, so a flood must not delay that forever.
+CLOSE_ITERATIONS_MAX = 1000
 
 
 async def bind_url(
@@ -101,7 +103,7 @@ def naming_address(address: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        reason = os.strerror(error.errno).lower() if error.errno and error.errno > 0 else error
+        reason = error_reason(error).lower() if error.errno and error.errno > 0 else error
         text = f"listen {address}: bind: {reason}"
         raise OSError(error.errno, text) if error.errno else OSError(text) from error
 
@@ -129,7 +131,8 @@ def enable_keepalive(connection: Any) -> None:
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in KEEPALIVE.items():
         if hasattr(socket, name):
-            connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+            with suppress(OSError):  # Python may name an option that the system lacks
+                connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
 def acknowledge_now(connection: Any) -> None:
@@ -209,11 +212,12 @@ async def close_listeners(listeners: Sequence[asyncio.Server]) -> None:
     If the listener is closed in between, the transport fails, the connection is never closed and its client
     hangs. So the listeners stop accepting first and are closed one iteration later.
     """
-    loop = asyncio.get_running_loop()
     for listener in listeners:
-        for listening in listener.sockets:
-            loop.remove_reader(listening.fileno())
-    await asyncio.sleep(0)
+        stop_accepting(listener)
+    for _ in range(CLOSE_ITERATIONS_MAX):
+        await asyncio.sleep(0)
+        if not any(map(has_accepted, listeners)):
+            break
     for listener in listeners:
         listener.close()
 
@@ -240,7 +244,7 @@ async def check_listen_urls(config: Config) -> None:
             bound.callback(listener.close)
             if not url.is_unix:
                 tcp_sockets += listener.sockets
-        if sys.platform == "linux" and not config.socket_reuse_port:
+        if BINDS_ADDRESS_TWICE and not config.socket_reuse_port:
             _check_no_overlap(tcp_sockets)
 
 

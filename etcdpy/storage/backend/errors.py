@@ -12,7 +12,7 @@ from typing import Final
 
 import lmdb
 
-from etcdpy.foundation.memory import address_limit_bytes
+from etcdpy.foundation.systems.limits import address_limit_bytes
 from etcdpy.storage.backend.volume import volume_of
 
 # A failed write is reported as a full disk if less than this is free, because one batch can be this large.
@@ -42,6 +42,10 @@ class BackendFull(BackendError):
 
 class VolumeFull(BackendFull):
     """The disk is full. Unlike other backend errors, this one is recoverable without a restart."""
+
+
+class MapTooSmall(BackendFull):
+    """A write needs a larger map, and can be repeated after `Database.grow`."""
 
 
 class BackendCorrupt(BackendError):

@@ -5,6 +5,7 @@ import gzip
 import importlib
 import io
 import lzma
+import mmap
 import os
 import random
 import subprocess
@@ -69,9 +70,12 @@ def sample(tmp_path_factory):
     utl = Utl(tmp_path_factory.mktemp("sample"))
     (utl.directory / "file").write_bytes(sample_snapshot())
     utl.run_ok(*RESTORE, "file")
+    database = utl.directory / "outer/new/member/snap/db"
+    with open_lmdb(database) as backend:
+        used_bytes = backend.size_bytes  # on Windows, the file is as long as its map
     return {
         "snapshot": sample_snapshot(),
-        "database": (utl.directory / "outer/new/member/snap/db").read_bytes(),
+        "database": database.read_bytes()[:used_bytes],
         "rows": restored_rows(utl),
         "hashkv": utl.run_ok("hashkv", "file"),
     }
@@ -248,7 +252,7 @@ def test_archive_with_two_snapshots_is_refused(sample, utl):
 @pytest.mark.sized
 def test_database_with_a_wrong_page_is_refused_or_read_whole(sample, utl):
     """A copy of a running member's file can have pages that were reused while it was made."""
-    rng, whole, page = random.Random(1), sample["database"], os.sysconf("SC_PAGE_SIZE")
+    rng, whole, page = random.Random(1), sample["database"], mmap.PAGESIZE
     refused = 0
     for start in range(2 * page, len(whole), sized(3, 1) * page):
         other = rng.randrange(2, len(whole) // page) * page
@@ -264,7 +268,7 @@ def test_other_places_are_explained(sample, utl):
     (utl.directory / "file").write_bytes(sample["snapshot"])
     assert "snapshot restore" in utl.run("import", "--from=file", "--data-dir=new").error_text
     utl.run_ok("snapshot", "restore", "file", "--data-dir=old")
-    assert "old/member/snap/db" in utl.run(*RESTORE, "old").error_text
+    assert os.path.normpath("old/member/snap/db") in utl.run(*RESTORE, "old").error_text
 
 
 def test_missing_decoder_is_explained(utl, monkeypatch):

@@ -11,7 +11,7 @@ import pytest
 
 from etcdpy.net.http1.limits import BODY_STEP_BYTES
 from etcdpy.net.http1.messages import Body, BodyError, BodyTooLarge, Response
-from tests.api.rpc.listening import on_both_loops, run_with_timeout
+from tests.api.rpc.listening import USUAL_LOOP, on_both_loops, run_with_timeout
 from tests.net.http1.serving import body_of, get, post, serving
 from tests.support.waiting import wait_until
 
@@ -164,7 +164,7 @@ def test_malformed_request_gets_an_error_response(request_bytes: bytes, status_l
             assert b"Connection: close\r\n" in second
             assert not server.errors
 
-    test("uvloop")  # type: ignore[call-arg]  # the decorator adds the name
+    test(USUAL_LOOP)  # type: ignore[call-arg]  # the decorator adds the name
 
 
 @on_both_loops
@@ -335,6 +335,26 @@ async def test_unread_body_is_discarded_or_closes_the_connection() -> None:
         assert response.count(b"200 OK") == 2
         response = await server.send(post(bytes(MIB)) + get("/", CLOSE))
         assert response.count(b"200 OK") == 1
+
+
+@on_both_loops
+async def test_unread_body_is_discarded_even_if_it_has_filled_the_buffer() -> None:
+    may_respond = asyncio.Event()
+
+    async def ignore(request: Request) -> Response:
+        await may_respond.wait()
+        return Response(200, "no")
+
+    async with serving(ignore) as server:
+        peer = await server.connect()
+        requests = post(bytes(100_000)) + get("/", CLOSE)
+        peer.write(requests[:1000])
+        await wait_until(lambda: server.http.tasks)
+        peer.write(requests[1000:])
+        (connection,) = server.http.connections
+        await wait_until(lambda: connection.current.body.buffered_bytes >= connection.limits.buffered_bytes)
+        may_respond.set()
+        assert (await asyncio.wait_for(peer.read_to_end(), 30)).count(b"200 OK") == 2
 
 
 @on_both_loops
