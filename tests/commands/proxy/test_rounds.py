@@ -14,6 +14,7 @@ class ManualTime:
     """Makes an event loop's time move only when the test moves it."""
 
     now = 0.0
+    cpu_share = 1.0
 
     def time(self):
         return self.now
@@ -33,8 +34,9 @@ class ManualUvloop(ManualTime, uvloop.Loop):
 
 
 @pytest.fixture(params=[ManualLoop])
-def loop(request):
+def loop(request, monkeypatch):
     loop = request.param()
+    monkeypatch.setattr("etcdpy.commands.proxy.grpc.rounds.thread_time", lambda: loop.now * loop.cpu_share)
     yield loop
     loop.close()
 
@@ -64,8 +66,10 @@ def test_a_long_round_is_followed_by_a_pause(loop, round_s, pause_s):
     assert delivery.call_count == 1
 
 
-def test_a_short_round_has_no_pause(loop):
-    rounds = rounds_after_one_of(0.0005, loop)
+@pytest.mark.parametrize(("round_s", "cpu_share"), [(0.0005, 1.0), (0.03, 0.01)])
+def test_a_round_with_little_work_has_no_pause(loop, round_s, cpu_share):
+    loop.cpu_share = cpu_share
+    rounds = rounds_after_one_of(round_s, loop)
     delivery = Mock()
     rounds.add(delivery)
     loop.advance()

@@ -9,6 +9,7 @@ time reach each client in one response.
 from __future__ import annotations
 
 import asyncio
+from time import thread_time
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -71,6 +72,7 @@ class Rounds:
         self._waits_for_pause = False
         self._waiting_bytes = 0
         began = self._loop.time()
+        cpu_began = thread_time()
         deliveries = self._deliveries
         self._deliveries = {}
         for delivery in deliveries:
@@ -79,5 +81,8 @@ class Rounds:
             except Exception as error:  # noqa: BLE001  # must not stop the other watches
                 self._loop.call_exception_handler({"message": "a watch has failed", "exception": error})
         self._flush()
-        ended = self._loop.time()
-        self._pause_ends_at = ended + min(ended - began, PAUSE_S_MAX)
+        # A small round also takes long if the kernel runs another process meanwhile, such as a client that
+        # the round has woken. A pause would then only add to the delay.
+        if thread_time() - cpu_began >= PAUSE_S_MIN:
+            ended = self._loop.time()
+            self._pause_ends_at = ended + min(ended - began, PAUSE_S_MAX)
