@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Self
 from etcdpy.config.image_variables import ALLOW_NONE, DEBUG
 from etcdpy.foundation.deprecated import add_aliases
 from etcdpy.foundation.systems import processes
+from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.foundation.systems.signals import ENDING_SIGNALS
 from etcdpy.testing.ports import free_ports
 from etcdpy.testing.semaphores import remove_semaphores
@@ -358,7 +359,9 @@ def main(argv: Sequence[str] | None = None) -> int:
         except MemberFailed as error:
             sys.stderr.write(f"{error}\n")
             return 1
-        sys.stdout.write(f"endpoints: {','.join(cluster.endpoints)}\nlogs: {directory}/*.log\n")
+        endpoints = ",".join(cluster.endpoints)
+        export = SHELL.export("ETCDCTL_ENDPOINTS", endpoints)
+        sys.stdout.write(f"endpoints: {endpoints}\nlogs: {directory}/*.log\nFor etcdpyctl:\n  {export}\n")
         sys.stdout.flush()
         return _watch_members(cluster)
 

@@ -42,6 +42,8 @@ def test_command_starts_three_members_until_it_is_interrupted() -> None:
         line = process.stdout.readline()
         endpoints = re.fullmatch(r"endpoints: (.*)\n", line)
         assert endpoints is not None, line
+        *_, export = (process.stdout.readline() for _ in range(3))
+        assert export == f"  export ETCDCTL_ENDPOINTS={endpoints[1]}\n"
         for endpoint in endpoints[1].split(","):
             with Client(endpoint) as client:
                 client.put(b"a", endpoint.encode())

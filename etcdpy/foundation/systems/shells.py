@@ -46,6 +46,10 @@ class PosixShell:
         """Return a line that sets environment variables only for this command. Append nothing to it."""
         return " ".join([*(f"{name}={self.quote(text)}" for name, text in variables.items()), command])
 
+    def export(self, name: str, text: str) -> str:
+        """Return a line that sets an environment variable for all later commands."""
+        return f"export {name}={self.quote(text)}"
+
     def for_each_word(self, listing: str, command: str) -> str:
         """Return a line that runs `command` with each word that `listing` prints as its last argument."""
         return f"{listing} | xargs -r -n1 {command}"
@@ -76,6 +80,9 @@ class PowerShell(PosixShell):
         names = ", ".join(f"$env:{name}" for name in variables)
         values = ", ".join(map(_string, variables.values()))
         return f"& {{ $old = {names}; try {{ {names} = {values}; {command} }} finally {{ {names} = $old }} }}"
+
+    def export(self, name: str, text: str) -> str:
+        return f"$env:{name} = {_string(text)}"
 
     def for_each_word(self, listing: str, command: str) -> str:
         return f"-split ({listing}) | Where-Object {{ $_ }} | ForEach-Object {{ {command} $_ }}"

@@ -84,7 +84,10 @@ def test_the_default_map_uses_no_disk_space(tmp_path: Path) -> None:
 
 
 def test_a_map_that_is_too_large_for_the_system_is_halved(tmp_path: Path) -> None:
-    Backend.open(tmp_path / "db", map_bytes=1 << 50).close()
+    backend = Backend.open(tmp_path / "db", map_bytes=1 << 60)
+    map_bytes = backend.database.env.info()["map_size"]
+    backend.close()
+    assert map_bytes in [1 << bits for bits in range(28, 60)]
 
 
 def test_a_full_map_fails_the_flush_and_every_later_one(tmp_path: Path) -> None:
