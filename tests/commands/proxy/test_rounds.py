@@ -76,18 +76,19 @@ def test_a_round_with_little_work_has_no_pause(loop, round_s, cpu_share):
     assert delivery.call_count == 1
 
 
-def test_outside_a_pause_the_clients_get_an_event_before_the_next_message_is_read(loop):
+def test_a_round_begins_after_the_next_read_and_writes_at_its_end(loop):
     steps = Mock()
 
     async def receive():
         rounds = Rounds(steps.flush)
         rounds.add(steps.deliver)
-        rounds.run_if_due(pb.WatchResponse())
+        rounds.count_waiting(pb.WatchResponse())
         steps.read()
+        loop.call_soon(steps.other_work)
 
     loop.run_until_complete(receive())
     loop.advance()
-    assert [name for name, *_ in steps.mock_calls] == ["deliver", "flush", "read"]
+    assert [name for name, *_ in steps.mock_calls] == ["read", "deliver", "flush", "other_work"]
 
 
 @pytest.mark.parametrize("loop", [ManualLoop, ManualUvloop], indirect=True)
@@ -97,7 +98,7 @@ def test_large_events_end_a_pause(loop):
     message = pb.WatchResponse(events=[{"kv": {"value": bytes(WAITING_BYTES_MAX // 2)}}])
     for calls in (0, 1):
         rounds.add(delivery)
-        rounds.run_if_due(message)
+        rounds.count_waiting(message)
         assert delivery.call_count == calls
 
 

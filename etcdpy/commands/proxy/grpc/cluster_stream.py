@@ -136,7 +136,7 @@ class ClusterStream(WatchStream):
         self._note_header(max(responses, key=attrgetter("header.revision")).header)
         for unpacked in responses:
             super().on_response(unpacked)
-        self._rounds.run_if_due(response)
+        self._rounds.count_waiting(response)
 
     def _notify(self, watch: WatchState) -> None:
         callback = self._callbacks.get(watch)

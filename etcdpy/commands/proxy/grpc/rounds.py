@@ -46,22 +46,17 @@ class Rounds:
         if self._next_round is not None:
             return
         if self._pause_ends_at - self._loop.time() < PAUSE_S_MIN:
+            # Not at once: grpcio must first start its next read, which then runs beside the round.
             self._next_round = self._loop.call_soon(self.run)
         else:
             self._next_round = self._loop.call_at(self._pause_ends_at, self.run)
             self._waits_for_pause = True
 
-    def run_if_due(self, message: Message) -> None:
-        """Run the deliveries that a message has added, unless they can wait for the end of a pause.
-
-        The next iteration of the event loop would be later than it seems: before that, grpcio starts to
-        read the next message, which takes longer than the delivery.
-        """
+    def count_waiting(self, message: Message) -> None:
+        """Record the size of a message whose deliveries have been added, if they wait for a pause."""
         if self._waits_for_pause:
             self._waiting_bytes += message.ByteSize()
-            if self._waiting_bytes <= WAITING_BYTES_MAX:
-                return
-        if self._deliveries:
+        if self._waiting_bytes > WAITING_BYTES_MAX:
             self.run()
 
     def run(self) -> None:
