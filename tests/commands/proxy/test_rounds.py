@@ -54,8 +54,10 @@ def rounds_after_one_of(seconds, loop):
     return rounds
 
 
+@pytest.mark.parametrize("cpu_share", [1.0, 0.02])
 @pytest.mark.parametrize(("round_s", "pause_s"), [(0.03, 0.03), (5.0, PAUSE_S_MAX)])
-def test_a_long_round_is_followed_by_a_pause(loop, round_s, pause_s):
+def test_a_long_round_is_followed_by_a_pause(loop, round_s, pause_s, cpu_share):
+    loop.cpu_share = cpu_share
     rounds = rounds_after_one_of(round_s, loop)
     delivery = Mock()
     for _ in range(2):
@@ -66,7 +68,7 @@ def test_a_long_round_is_followed_by_a_pause(loop, round_s, pause_s):
     assert delivery.call_count == 1
 
 
-@pytest.mark.parametrize(("round_s", "cpu_share"), [(0.0005, 1.0), (0.03, 0.01)])
+@pytest.mark.parametrize(("round_s", "cpu_share"), [(0.0005, 1.0), (0.03, 0.005)])
 def test_a_round_with_little_work_has_no_pause(loop, round_s, cpu_share):
     loop.cpu_share = cpu_share
     rounds = rounds_after_one_of(round_s, loop)

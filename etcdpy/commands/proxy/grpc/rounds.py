@@ -20,6 +20,10 @@ if TYPE_CHECKING:
 PAUSE_S_MAX: Final = 0.1
 # The event loop's timers are not more exact than this, so a shorter pause is left out.
 PAUSE_S_MIN: Final = 0.001
+# A round with a few events also takes long if the kernel runs another process meanwhile, such as a client
+# that the round has woken. A pause would only add to the delay, so it needs a round with this much CPU time.
+# A round with one full pack must reach it, or a proxy that is short of CPU would never pause.
+BUSY_CPU_S_MIN: Final = 0.0003
 # The events that wait for a round are outside the memory budget, so this much ends a pause.
 WAITING_BYTES_MAX: Final = 1024 * 1024
 
@@ -76,8 +80,6 @@ class Rounds:
             except Exception as error:  # noqa: BLE001  # must not stop the other watches
                 self._loop.call_exception_handler({"message": "a watch has failed", "exception": error})
         self._flush()
-        # A small round also takes long if the kernel runs another process meanwhile, such as a client that
-        # the round has woken. A pause would then only add to the delay.
-        if thread_time() - cpu_began >= PAUSE_S_MIN:
+        if thread_time() - cpu_began >= BUSY_CPU_S_MIN:
             ended = self._loop.time()
             self._pause_ends_at = ended + min(ended - began, PAUSE_S_MAX)
