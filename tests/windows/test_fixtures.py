@@ -84,6 +84,8 @@ def test_command_runs_a_cluster_until_ctrl_c():
         try:
             endpoints = command.stdout.readline().decode().removeprefix("endpoints: ").strip().split(",")
             directory = Path(command.stdout.readline().decode().removeprefix("logs: ").strip()).parent
+            *_, export = (command.stdout.readline().decode().strip() for _ in range(2))
+            assert export == f"$env:ETCDCTL_ENDPOINTS = '{','.join(endpoints)}'"
             with Client(endpoints, timeout=30) as client:
                 assert len(client.member_list()) == 3
             processes.request_stop(command)
