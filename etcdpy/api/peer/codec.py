@@ -175,7 +175,7 @@ class AppDecoder:
         self._term = 0
         self._index = 0
         # A frame can end in a later chunk. These fields keep what was read of it: its first byte, its entry
-        # count, and its entries so far.
+        # count, and the entries decoded.
         self._kind = b""
         self._count: int | None = None
         self._entries: list[Entry] = []

@@ -1,4 +1,4 @@
-"""The differences between operating systems. No other package asks which system this is.
+"""The differences between operating systems. Only this package checks the platform.
 
 Each module has one topic, with its implementations for Unix and for Windows side by side. They are chosen at
 the import, so a frequent call costs no more than the function of the standard library that it stands for.

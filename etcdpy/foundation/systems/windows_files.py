@@ -148,7 +148,7 @@ def unlock(descriptor: int) -> None:
 
 @contextmanager
 def claim_name(name: str) -> Iterator[bool]:
-    """Keep a kernel object of this name during the block. Yield whether nobody else has one."""
+    """Hold a named mutex during the block. Yield False if another holder has the same name."""
     handle = _kernel32.CreateMutexW(None, False, name)
     if not handle:
         raise _last_error()

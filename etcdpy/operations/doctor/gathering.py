@@ -83,7 +83,7 @@ class _Examination:
         self._given: list[Visit] = []
         self._own: list[Visit] = []  # given and discovered endpoints of the examined cluster
         self._found: dict[int, Visit | None] = {}
-        """By member id, for each member that was listed so far. None if it advertises no client URL."""
+        """By member id, for each member of any list received. None if it advertises no client URL."""
         self._accounts: dict[Visit, Accounts | str] = {}
         self._cluster_id = 0
         self._token = ""

@@ -488,7 +488,7 @@ class _FlushMonitor:
 
         Large values can fill a small member's memory between two ticks, so each batch checks this. The first
         call during a new flush also resets `committed.queued_bytes`, because that flush writes the entries
-        that were counted so far.
+        that were already counted.
         """
         state = self._member.state
         backend = state.backend
