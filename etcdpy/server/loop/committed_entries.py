@@ -62,8 +62,7 @@ class CommittedEntries:
     Attributes:
         waiting: the queued entries, without a gap. The first has the index after `Member.applied_index`.
         rows_left: the remaining row budget. It is reset at each Raft loop turn and each scheduler step.
-        queued_bytes: the size of the entries added during the running flush, or since the member has stopped
-            applying them. The Raft loop resets it.
+        added_bytes: the size of all entries that were ever added. It only grows.
         awaits_flush: whether the first entry is large, and waits for a flush.
     """
 
@@ -84,7 +83,7 @@ class CommittedEntries:
         self._fetches = EntryFetches(self.waiting, self._job.wake)
         self.rows_left = member.scheduler.rows_max
         self._budget = StepBudget()  # of the current step
-        self.queued_bytes = 0
+        self.added_bytes = 0
         self.awaits_flush = False
         # A copy of `history_id.is_deriving`, which stays false once it is false. It saves each later batch a
         # slow lookup in uncompiled code.
@@ -103,7 +102,7 @@ class CommittedEntries:
             self._may_derive_history_id = history_id.is_deriving
         self.waiting.extend(entries)
         for entry in entries:
-            self.queued_bytes += len(entry.data)
+            self.added_bytes += len(entry.data)
         if self._apply_some():
             self._job.wake()
 

@@ -135,7 +135,7 @@ class RaftLoop:
             self._lost.received(message)
         if kind is MessageType.PROP:
             is_repeated = member.state.membership.may_include_3_5
-            self._forwarded.is_slowed = self._flush.count_queued_bytes() > OVERLOAD_BYTES_OF_FOLLOWER
+            self._forwarded.is_slowed = self._flush.update_queued_bytes() > OVERLOAD_BYTES_OF_FOLLOWER
             self._forwarded.step(repeat_forwarded_login(message) if is_repeated else message)
         elif (
             kind is MessageType.APP
@@ -164,7 +164,7 @@ class RaftLoop:
 
     def _is_follower_full(self) -> bool:
         """Return whether too many entries wait to be flushed or applied."""
-        if self._flush.count_queued_bytes() > OVERLOAD_BYTES_OF_FOLLOWER:
+        if self._flush.update_queued_bytes() > OVERLOAD_BYTES_OF_FOLLOWER:
             return True
         unapplied = len(self.committed.waiting)
         if not unapplied:
@@ -211,8 +211,7 @@ class RaftLoop:
         if member.is_read_replica:
             member.node.forget_silent_leader()
         self._background.tick(now)
-        is_watched = self._flush.state is not _FlushState.NORMAL
-        if is_watched or self.committed.queued_bytes or self._background.has_changes:
+        if self._flush.needs_check or self._background.has_changes:
             self._check_flush()
         member.wakeup.wake()
 
@@ -269,7 +268,7 @@ class RaftLoop:
         node = member.node
         inbox = member.inbox
         if self._forwarded.held:
-            self._forwarded.is_slowed = self._flush.count_queued_bytes() > OVERLOAD_BYTES_OF_FOLLOWER
+            self._forwarded.is_slowed = self._flush.update_queued_bytes() > OVERLOAD_BYTES_OF_FOLLOWER
             self._forwarded.release()
         if inbox.decisions:
             for data in inbox.propose_decisions(member.led_term):
@@ -278,7 +277,7 @@ class RaftLoop:
         if inbox.requests and (node.leader == member.member_id or self._can_forward()):
             is_overloaded = self._flush.state is _FlushState.OVERLOADED
             is_behind = is_overloaded or len(self.committed.waiting) > UNAPPLIED_ENTRIES_MAX
-            if not is_behind and self._flush.count_queued_bytes() <= OVERLOAD_BYTES:
+            if not is_behind and self._flush.update_queued_bytes() <= OVERLOAD_BYTES:
                 inbox.propose_requests()
         if inbox.changes and (node.leader == member.member_id or self._can_forward()):
             inbox.propose_changes()
@@ -467,40 +466,49 @@ class _FlushMonitor:
         self._election_ticks = member.config.election_ticks
         self.state = _FlushState.NORMAL
         self._flushed_batches = 0  # the backend's count at the last check
-        # The backend's count of flushes when `count_queued_bytes` last began to count for a new one.
-        self._counted_flush = -1
+        # The queued entries are those that were added since `committed.added_bytes` had this value. Only this
+        # class moves the mark: when a new flush has taken the entries before it, or when no flush is running.
+        self._queue_start = 0
+        self._counted_flush = -1  # the backend's count of flushes when the mark last moved for a new one
         self._held_ticks = 0  # the ticks for which the running flush has held back writes
         self._extra_ticks = 0  # by how much the size of that flush extends its deadline
         self._flush_bytes = 0  # an estimate: the size of the entries that had queued up before it began
 
     @property
+    def _queued_bytes(self) -> int:
+        return self._committed.added_bytes - self._queue_start
+
+    @property
+    def needs_check(self) -> bool:
+        """Whether entries were added since the last `check`, or that check has found anything unusual."""
+        return self.state is not _FlushState.NORMAL or self._queued_bytes > 0
+
+    @property
     def is_queue_full(self) -> bool:
         """Whether the queued entries exceed even a follower's limit. Valid right after `check`."""
-        return self._committed.queued_bytes > OVERLOAD_BYTES_OF_FOLLOWER
+        return self._queued_bytes > OVERLOAD_BYTES_OF_FOLLOWER
 
     @property
     def is_stuck(self) -> bool:
         """Whether writes have been held back for an election timeout, or the member is not healthy."""
         return self._held_ticks >= self._election_ticks or not self._member.state.damage.is_healthy
 
-    def count_queued_bytes(self) -> int:
-        """Return the size of the entries that wait for the running flush, or for the member to resume.
+    def update_queued_bytes(self) -> int:
+        """Notice a new flush. Return the size of the entries that wait for it, or for the member to resume.
 
-        Large values can fill a small member's memory between two ticks, so each batch checks this. The first
-        call during a new flush also resets `committed.queued_bytes`, because that flush writes the entries
-        that were already counted.
+        Large values can fill a small member's memory between two ticks, so each batch asks for this.
         """
         state = self._member.state
         backend = state.backend
-        committed = self._committed
         if state.damage.is_healthy or state.damage.applies_entries:
             if not backend.is_flushing or backend.lack_of_room is not None:
                 return 0
             if backend.flushed_batches != self._counted_flush:
+                # The new flush writes the entries that have queued up so far, so the queue starts anew.
                 self._counted_flush = backend.flushed_batches
-                self._flush_bytes = committed.queued_bytes
-                committed.queued_bytes = 0
-        return committed.queued_bytes
+                self._flush_bytes = self._queued_bytes
+                self._queue_start = self._committed.added_bytes
+        return self._queued_bytes
 
     def check(self) -> None:
         """Decide whether new writes must wait for the running flush, and whether it has stalled."""
@@ -511,10 +519,12 @@ class _FlushMonitor:
         # raises the NOSPACE alarm. So skip backpressure there, and let that alarm block the writes.
         has_room = backend.lack_of_room is None
         is_same_flush = has_room and backend.is_flushing and backend.flushed_batches == self._flushed_batches
-        committed.queued_bytes = self.count_queued_bytes()
+        queued_bytes = self.update_queued_bytes()
+        if not queued_bytes:
+            self._queue_start = committed.added_bytes
         self._flushed_batches = backend.flushed_batches
         is_overloaded = has_room and (
-            backend.open_operations > OVERLOAD_OPERATIONS or committed.queued_bytes > OVERLOAD_BYTES
+            backend.open_operations > OVERLOAD_OPERATIONS or queued_bytes > OVERLOAD_BYTES
         )
         if is_same_flush and (is_overloaded or committed.awaits_flush):
             self._count_held_tick()
