@@ -33,8 +33,8 @@ from etcdpy.server.requests.member_api import MemberApi
 from etcdpy.state.lease import Lessor
 from etcdpy.state.lease.stalls import Stalls
 from etcdpy.state.mvcc import Store
-from etcdpy.state.mvcc.watch import WatchHub
 from etcdpy.state.mvcc.watcher import Cause, WatcherState
+from etcdpy.state.mvcc.watcher_states import WatcherStates
 from etcdpy.storage.wal import Log as WalLog
 from etcdpy.testing.simulation import database
 from etcdpy.testing.simulation.backend import MemoryBackend
@@ -338,15 +338,15 @@ def heartbeat_commits_all() -> Any:
 
 def forget_slow_watchers() -> Any:
     """A watcher whose buffer was full for an event continues with the next one."""
-    move = WatchHub._move
+    move = WatcherStates.move
 
-    def skip_refused(self: WatchHub, watcher: Any, cause: Cause, next_revision: int) -> None:
+    def skip_refused(self: WatcherStates, watcher: Any, cause: Cause, next_revision: int) -> None:
         if cause is not Cause.REFUSED:
             move(self, watcher, cause, next_revision)
         elif watcher.state is WatcherState.UNSYNCED:
-            move(self, watcher, Cause.CAUGHT_UP, self.revision + 1)
+            move(self, watcher, Cause.CAUGHT_UP, self._source.revision + 1)
 
-    return patch.object(WatchHub, "_move", skip_refused)
+    return patch.object(WatcherStates, "move", skip_refused)
 
 
 def forward_revocations() -> Any:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 from etcdpy.state.mvcc.errors import MvccError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from etcdpy.state.mvcc.compaction import ReadHold
     from etcdpy.state.mvcc.records import Event
@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
 # A connection with more watchers than this is *crowded* (see `watch_pauses`).
 FEW_WATCHERS_MAX: Final = 10
+# Maximum rows or responses per step, unless the store's `rows_max` is lower.
+STEP_ROWS_MAX: Final = 1024
 
 # A key, the end of its range, `prev_kv`, the filters, and whether the connection is crowded.
 GroupKey = tuple[bytes, bytes, bool, int, bool]
@@ -49,8 +51,8 @@ class Cause(IntEnum):
     CANCELLED = auto()
 
 
-# Every permitted transition: state -> cause -> next state. `WatchHub._move` enforces it. A lagging watcher is
-# synced again only after it has read every missed revision, so no event is lost or repeated.
+# Every permitted transition: state -> cause -> next state. `WatcherStates.move` enforces it. A lagging
+# watcher is synced again only after it has read every missed revision, so no event is lost or repeated.
 TRANSITIONS: Final[dict[WatcherState, dict[Cause, WatcherState]]] = {
     WatcherState.NEW: {
         Cause.START_IN_PAST: WatcherState.UNSYNCED,
@@ -117,6 +119,35 @@ class WatchableStore(Protocol):
 
     def events_between(self, start_revision: int, end_revision: int, /) -> Iterator[Event]:
         """Yield the events of an inclusive revision range in order. Safe to interleave with writes."""
+
+
+class WatchSource:
+    """The store, as all parts of the hub see it.
+
+    Attributes:
+        revision: the last revision that was published to the hub. The store may be ahead of it.
+        rows_max: the rows or responses of one step.
+        explain: see `WatchHub.explain`.
+    """
+
+    def __init__(self, store: WatchableStore) -> None:
+        self.explain: Callable[[Exception], Exception] = _unchanged
+        self.switch_to(store)
+
+    def switch_to(self, store: WatchableStore) -> None:
+        """Read from `store`, and count all its revisions as published."""
+        self.store = store
+        self.revision = store.revision
+        self.rows_max = min(store.rows_max, STEP_ROWS_MAX)
+
+    def advance_to(self, revision: int) -> None:
+        """Count the next revision as published."""
+        assert revision == self.revision + 1, f"revision {revision} published after {self.revision}"
+        self.revision = revision
+
+
+def _unchanged(error: Exception) -> Exception:
+    return error
 
 
 class WatchSink(Protocol):

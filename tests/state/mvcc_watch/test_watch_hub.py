@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from etcdpy.state.mvcc import watch, watch_history
+from etcdpy.state.mvcc import watch_history, watch_outbox
 from etcdpy.state.mvcc.watch import NO_DELETE, NO_PUT, EmptyWatchRange, WatchHub
 from etcdpy.state.mvcc.watcher import TRANSITIONS, Cause, WatcherState
 
@@ -259,7 +259,7 @@ def test_victim_is_cancelled_if_its_history_is_compacted(
 def test_a_transition_that_is_not_in_the_table_fails_and_changes_nothing(hub: WatchHub, sink: Any) -> None:
     watcher = hub.watch(b"a", watch_id=1, sink=sink)
     with pytest.raises(AssertionError, match=r"SYNCED\) has no transition for RESUMED"):
-        hub._move(watcher, Cause.RESUMED, 1)
+        hub._states.move(watcher, Cause.RESUMED, 1)
     assert (watcher.state, hub.synced_watchers, hub.slow_watchers) == (WatcherState.SYNCED, 1, 0)
 
 
@@ -480,7 +480,7 @@ def test_refused_response_is_read_again_from_its_first_revision(
 def test_responses_of_several_revisions_are_limited_in_size(hub: WatchHub, collect: Write, sink: Any) -> None:
     """Clients limit the size of a message, so large revisions are not joined. One revision is never split."""
     hub.watch(b"a", b"c", watch_id=1, sink=sink)
-    large = bytes(watch.PENDING_BYTES_MAX // 2)
+    large = bytes(watch_outbox.PENDING_BYTES_MAX // 2)
     collect(b"a", value=b"small")
     for _ in range(2):
         collect(b"a", value=large)

@@ -15,7 +15,7 @@ import pytest
 
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import WatchResponse
-from etcdpy.state.mvcc import Event, EventType, watch, watch_events
+from etcdpy.state.mvcc import Event, EventType, watch_events, watch_outbox
 from etcdpy.state.mvcc.watch import Watcher, WatchHub
 from etcdpy.state.mvcc.watcher import WatchConnection, WatcherState
 from tests.state.mvcc_watch.conftest import FakeStore
@@ -43,7 +43,7 @@ def test_watchers_against_the_model(seed: int, request: pytest.FixtureRequest) -
 @pytest.mark.parametrize("seed", range(sized(12, 300)))
 def test_filled_writes_against_the_model(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     # Filling begins above 128 connections, and the model has two.
-    monkeypatch.setattr(watch, "RESPONSES_PER_WRITE", watch.STEP_ROWS_MAX + 8)
+    monkeypatch.setattr(watch_outbox, "RESPONSES_PER_WRITE", watch_outbox.STEP_ROWS_MAX + 8)
     play(seed)
 
 

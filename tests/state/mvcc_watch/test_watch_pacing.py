@@ -5,8 +5,9 @@ from itertools import product
 import pytest
 
 from etcdpy.state.mvcc import WatchHub
-from etcdpy.state.mvcc.watch import LARGE_PASSES_MAX, STEP_ROWS_MAX, UNSENT_STEPS_MAX
-from etcdpy.state.mvcc.watcher import WatchConnection, WatcherState
+from etcdpy.state.mvcc.watch_catch_up import LARGE_PASSES_MAX
+from etcdpy.state.mvcc.watch_outbox import UNSENT_STEPS_MAX
+from etcdpy.state.mvcc.watcher import STEP_ROWS_MAX, WatchConnection, WatcherState
 from etcdpy.state.mvcc.watcher_index import WatcherIndex
 from tests.state.mvcc_watch.test_watch_endings import finish, held_revisions, put
 

@@ -1,0 +1,112 @@
+"""Moves watchers between their states, and decides for which of them compactions wait.
+
+A watcher that lags reads its events from the store, where a compaction may remove them. That ends the watch,
+and its client has to list all keys again. If the client has caused the lag, that is etcd's behavior too. But
+the hub itself makes watchers lag, when a revision is too large or the server is short of memory. Those
+watchers get a *hold*, which delays compactions until they have caught up.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import TYPE_CHECKING
+
+from etcdpy.state.mvcc.watcher import FEW_WATCHERS_MAX, TRANSITIONS, Cause, WatcherState
+from etcdpy.state.mvcc.watcher_sets import ProgressTimers, WatcherSets
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.state.mvcc.watcher import WatchConnection, Watcher, WatchSink, WatchSource
+
+
+class WatcherStates:
+    """The only place where a watcher changes its state.
+
+    Attributes:
+        sets: every open watcher, in the collection for its state.
+        progress_timers: one for each open watcher that has asked for progress notifications.
+        on_unsynced: called when the first watcher becomes unsynced.
+    """
+
+    def __init__(
+        self, source: WatchSource, progress_interval_s: float, on_unsynced: Callable[[], None]
+    ) -> None:
+        self._source = source
+        self.sets = WatcherSets()
+        self.progress_timers: ProgressTimers[Watcher] = ProgressTimers(progress_interval_s)
+        self.on_unsynced = on_unsynced
+        # The sinks that refuse responses because the server lacks memory, not because their clients are slow.
+        self._held_back: set[WatchSink] = set()
+        self._thinned: dict[WatchConnection, None] = {}  # crowded connections that may have few watchers now
+
+    def move(self, watcher: Watcher, cause: Cause, next_revision: int) -> None:
+        """Move a watcher to the state that `TRANSITIONS` specifies for `cause`, and set its next revision.
+
+        To make a watcher synced, call `Outbox.sync`, which keeps earlier events from it.
+        """
+        state = TRANSITIONS[watcher.state].get(cause)
+        assert state is not None, f"{watcher} has no transition for {cause.name}"
+        had_unsynced = bool(self.sets.arrivals)
+        self.sets.move(watcher, state, next_revision)
+        if state is WatcherState.UNSYNCED and not had_unsynced:
+            self.on_unsynced()
+        elif state is WatcherState.VICTIM and watcher.sink in self._held_back:
+            self._hold_history(watcher)
+        elif state is WatcherState.CLOSED:
+            self._forget(watcher)
+
+    def _forget(self, watcher: Watcher) -> None:
+        self.progress_timers.discard(watcher)
+        connection = watcher.connection
+        connection.watchers.pop(watcher, None)
+        # A connection with many watches is *crowded*, and its watchers have their own groups. Regrouping
+        # ends the pauses of other clients too, so a short watch at the threshold must not cause it each
+        # time. It is therefore left to the next tick.
+        if connection.is_crowded and len(connection.watchers) <= FEW_WATCHERS_MAX:
+            self._thinned[connection] = None
+
+    @property
+    def has_thinned(self) -> bool:
+        """Whether `take_thinned` has anything to return."""
+        return bool(self._thinned)
+
+    def take_thinned(self, connections_max: int) -> list[WatchConnection]:
+        """Remove and return crowded connections that had few watchers when one of those was closed."""
+        connections = list(islice(self._thinned, connections_max))
+        for connection in connections:
+            del self._thinned[connection]
+        return connections
+
+    # Holds.
+
+    def defer(self, watchers: list[Watcher], revision: int) -> None:
+        """Mark watchers as unsynced from `revision` on, and delay compactions until they catch up."""
+        if watchers:
+            hold = self._source.store.hold(revision - 1)
+            for watcher in watchers:
+                self.sets.share_hold(watcher, hold)
+                self.move(watcher, Cause.DEFERRED, revision)
+
+    def hold_back(self, sink: WatchSink) -> None:
+        """From now on, give a hold to each watcher whose response `sink` refuses."""
+        self._held_back.add(sink)
+
+    def end_hold_back(self, sink: WatchSink) -> None:
+        """Undo `hold_back`. Watchers keep the holds that they have."""
+        self._held_back.discard(sink)
+
+    def _hold_history(self, victim: Watcher) -> None:
+        """Make compactions wait for a blocked watcher, unless the history it needs is already compacted."""
+        revision = victim.next_revision - 1
+        if victim.hold is None and revision >= self._source.store.compact_revision:
+            hold = next(reversed(self.sets.holds), None)  # watchers blocked at one event share a hold
+            if hold is None or hold.is_broken or hold.revision != revision:
+                hold = self._source.store.hold(revision)
+            self.sets.share_hold(victim, hold)
+
+    def break_holds(self) -> None:
+        """Give up all holds, because a snapshot replaces the store that they belong to."""
+        for hold in self.sets.holds:
+            hold.is_broken = True
+            hold.release()
