@@ -6,6 +6,8 @@
     usage, overload      etcdpy's extensions: database usage and throttled clients
     base                 response headers, proposals and their results
     range_call           one Range RPC, with backpressure and the range cache
+    staged_reads         the waits before a RangeStream or a read-only Txn
+    checked_write        the waits before a write, if no peer could repair this member
     request_fetch        the wait for an RPC's pages, if the file is larger than memory
     long_range           a Range that needs several steps
     list_buffer          a large list between its read and its sending
