@@ -29,7 +29,7 @@ class WatchDelivery:
         self._times = times
         self._timer = timer
         self._ticked_at = -inf
-        # When the running timers fire, the earliest last. A new one is set only if it fires before them all.
+        # The deadlines of the running timers, the earliest last. A new timer must be due before them all.
         self._timers_at: list[float] = []
         self._measured_responses = 0
         self._measured_events = 0

@@ -90,7 +90,7 @@ class LostProposals:
                 if kind:  # etcd counts every request that Raft accepted as a success
                     member.metrics.requests.observe(kind, member.clock() - proposal.started_at)
                 proposal.done(Result(error=TimeoutDueToLeaderFail()))
-        member.wakeup.wake()  # responses are flushed at the end of a Raft loop turn
+        member.wakeup.wake()
         return bool(self._lost)
 
     def timeout_error(self, proposal: PendingProposal) -> Exception:

@@ -26,8 +26,9 @@ if TYPE_CHECKING:
     from etcdpy.state.mvcc.watcher_index import WatcherGroup
     from etcdpy.state.mvcc.watcher_states import WatcherStates
 
-# Writes can outrun the delivery, and unsent events take memory. Once the unsent (event, watcher group)
-# matches exceed this many steps of work, the watchers are deferred and read from the store later.
+# Writes can outrun the delivery, and unsent events take memory. So the outbox counts a *match* for each
+# watcher group of an event and for each KiB of it, until its queue is empty. Once the matches exceed this
+# many steps of work, the watchers are deferred and read from the store later.
 UNSENT_STEPS_MAX: Final = 32
 # Merge the events of several revisions into one response up to this size, since clients limit message sizes.
 PENDING_BYTES_MAX: Final = 64 * 1024

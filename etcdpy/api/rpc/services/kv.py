@@ -82,7 +82,9 @@ class KV(Service):
         if decoded is not None:
             if not self._member.has_space(decoded):  # `_check_space`, inlined for speed
                 raise NoSpace
-            if self._member.state.damage.is_healthy:  # such a put reads no value, so nothing needs a check
+            # The fast decoder accepts only a key, a value and a lease. Applying that reads no stored value,
+            # so a healthy member has nothing to check first.
+            if self._member.state.damage.is_healthy:
                 self.propose_canonical(call, "put", data)
             else:
                 self._propose_write(call, "put", decoded, data)
