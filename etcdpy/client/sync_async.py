@@ -14,8 +14,11 @@ from __future__ import annotations
 
 import functools
 import inspect
+import logging
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, cast, overload
+
+from etcdpy.client.errors import EtcdError
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Generator, Iterator
@@ -86,6 +89,20 @@ class _Resource:
         """End the block. `error` is the exception that the block raised, or None."""
         raise NotImplementedError
 
+    async def _leave(self, error: BaseException | None) -> None:
+        try:
+            await self._exit(error)
+        except EtcdError as failure:
+            if error is None:
+                raise
+            # A second exception would replace the block's own. A loop that retries after an EtcdError would
+            # then swallow a cancellation or an exit, and the program could not be stopped during an outage.
+            logging.getLogger("etcdpy.client").warning(
+                "the %s could not be released, and lasts at most as long as its lease: %s",
+                type(self).__name__,
+                failure,
+            )
+
 
 class SyncResource(_Resource, SyncMixin):
     """A `SyncMixin` that supports `with`."""
@@ -97,7 +114,7 @@ class SyncResource(_Resource, SyncMixin):
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
-        run_sync(self._exit(error))
+        run_sync(self._leave(error))
 
 
 class AsyncResource(_Resource, AsyncMixin):
@@ -110,7 +127,7 @@ class AsyncResource(_Resource, AsyncMixin):
         return self
 
     async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
-        await self._exit(error)
+        await self._leave(error)
 
 
 def run_sync(coroutine: Coroutine[Any, Any, T]) -> T:

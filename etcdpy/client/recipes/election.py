@@ -28,6 +28,10 @@ class BaseElection(QueueEntry):
 
         Args:
             value: published to other clients while this client is the leader, for example its address.
+
+        Raises:
+            LeaseNotFound, DeadlineExceeded: the lease was lost during the wait.
+            NotHeld: this object is already a candidate, or its key was deleted during the wait.
         """
         return await self._acquire(as_bytes(value), timeout)
 
@@ -44,7 +48,11 @@ class BaseElection(QueueEntry):
 
     @sync_or_async
     async def resign(self) -> None:
-        """Give up the leadership, if this client has it. A running `campaign` raises NotHeld."""
+        """Give up the leadership, if this client has it. A running `campaign` raises NotHeld.
+
+        Raises:
+            EtcdError: the cluster could not be reached. The leadership lasts at most as long as its lease.
+        """
         await self._release()
 
     @sync_or_async

@@ -246,7 +246,7 @@ class LineEntry(ABC):
         return self._condition_of(claim)
 
     def check(self) -> None:
-        """Raise an error unless this client is an owner."""
+        """Raise NotHeld unless this client is an owner, or the error with which it has lost its lease."""
         self._held_claim()
 
     @sync_or_async
