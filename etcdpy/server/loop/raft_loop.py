@@ -466,8 +466,8 @@ class _FlushMonitor:
         self._election_ticks = member.config.election_ticks
         self.state = _FlushState.NORMAL
         self._flushed_batches = 0  # the backend's count at the last check
-        # The queued entries are those that were added since `committed.added_bytes` had this value. Only this
-        # class moves the mark: when a new flush has taken the entries before it, or when no flush is running.
+        # The queued entries are those that were added since `committed.added_bytes` had this value. This mark
+        # moves to the end when a new flush has taken them, and when a check finds that they wait for nothing.
         self._queue_start = 0
         self._counted_flush = -1  # the backend's count of flushes when the mark last moved for a new one
         self._held_ticks = 0  # the ticks for which the running flush has held back writes
@@ -480,7 +480,7 @@ class _FlushMonitor:
 
     @property
     def needs_check(self) -> bool:
-        """Whether entries were added since the last `check`, or that check has found anything unusual."""
+        """Whether entries may be queued, or the last `check` has found anything unusual."""
         return self.state is not _FlushState.NORMAL or self._queued_bytes > 0
 
     @property

@@ -399,7 +399,7 @@ class WatchHub:
             The number of streams whose interval has ended.
         """
         for connection in self._states.take_thinned(1 + self._source.rows_max // FEW_WATCHERS_MAX):
-            if len(connection.watchers) <= FEW_WATCHERS_MAX:
+            if connection.is_crowded and len(connection.watchers) <= FEW_WATCHERS_MAX:
                 self._regroup(connection, is_crowded=False)
         self._watchers.synced.sweep(self._source.rows_max)
         for watcher in self._states.progress_timers.restart_expired(now, self._source.rows_max):

@@ -118,6 +118,7 @@ class CatchUp:
         """Return the watchers for a new pass, which starts at the revision `first`.
 
         Reading a large revision takes many steps, so its pass serves all who need it, whatever their number.
+        If too many such passes are running, it serves nobody, and they wait for a later one.
         """
         watchers: list[Watcher] = []
         if not history.is_large:

@@ -43,7 +43,8 @@ class WatcherStates:
     def move(self, watcher: Watcher, cause: Cause, next_revision: int) -> None:
         """Move a watcher to the state that `TRANSITIONS` specifies for `cause`, and set its next revision.
 
-        To make a watcher synced, call `Outbox.sync`, which keeps earlier events from it.
+        A watcher that becomes synced would also get the earlier events in its group's open batch. So call
+        `Outbox.sync` for that, which closes the batch first.
         """
         state = TRANSITIONS[watcher.state].get(cause)
         assert state is not None, f"{watcher} has no transition for {cause.name}"

@@ -56,7 +56,8 @@ class CheckedWrite:
 
     def start(self) -> None:
         """Begin the first stage."""
-        # A caller without permission must not keep the disk busy.
+        # A write without permission is refused only when it is applied. Until then, it must not keep the disk
+        # busy.
         if self._member.state.backend.is_cold and self._is_permitted() and self._starts_fetch():
             return
         self._check()

@@ -82,8 +82,8 @@ class KV(Service):
         if decoded is not None:
             if not self._member.has_space(decoded):  # `_check_space`, inlined for speed
                 raise NoSpace
-            # The fast decoder accepts only a key, a value and a lease. Applying that reads no stored value,
-            # so a healthy member has nothing to check first.
+            # A write that reads a stored value may meet damage, which `_propose_write` looks for first. The
+            # fast decoder accepts only a key, a value and a lease, and applying that reads no value.
             if self._member.state.damage.is_healthy:
                 self.propose_canonical(call, "put", data)
             else:
@@ -163,7 +163,10 @@ class KV(Service):
             self._propose_write(call, "txn", txn, encode_canonical(request), done)
 
     def _may_meet_damage(self, request: ShortTxn) -> bool:
-        """Return whether a Txn of the commonest shape has to go through `_propose_write`."""
+        """Return whether applying a Txn of the commonest shape could read a damaged record.
+
+        That would halt a member without peers, so such a Txn has to go through `_propose_write`.
+        """
         member = self._member
         # `_compares_bad_entry` reads the index, which could block on the disk if the database is cold.
         # `CheckedWrite` fetches the pages before it makes that check.

@@ -4,7 +4,7 @@
     confirmation     Raft to confirm that this member's store is current    the read is linearizable
     turn             the scheduler, which alternates between clients        (always)
     fetch            a thread to load its pages, and then another turn      the database is cold
-    admission        memory, in a queue for its estimated size              memory for responses is short
+    admission        its place in the queue for its estimated size          memory or CPU time is short
 
 A *cold* database is larger than memory, so reading a page could block the event loop on the disk.
 
@@ -137,7 +137,7 @@ class ReadOnlyTxn(StagedRead):
     def __init__(self, service: Service, member: MemberView, call: Call, txn: MessageTxn) -> None:
         super().__init__(service, member, call, txn)
         self._txn = txn
-        self._began = 0.0  # when the last check began; the recorded duration leaves out the waits
+        self._began = 0.0  # when the last check began; the recorded duration leaves out earlier waits
 
     def _check(self) -> None:
         member = self._member
@@ -161,7 +161,7 @@ class ReadOnlyTxn(StagedRead):
             self._wait_for_admission(estimate_txn(self._member.state.store, self._txn))
 
     def _read_branch(self) -> None:
-        """Run a Txn that compares only single keys.
+        """Run a Txn whose outermost compares have only single keys.
 
         Its size is unknown before it has run, and most are small. So it runs even without admission, and only
         a response that is too large is discarded.
