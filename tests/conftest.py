@@ -32,6 +32,27 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 # The same examples in each run, and no time limit for one, which a busy machine would exceed by chance.
 hypothesis.settings.load_profile("ci")
 
+# pytest shows the values of a failed assertion only in test files, in conftest files, and in these helpers.
+pytest.register_assert_rewrite(
+    "tests.api.peer.fake_peers",
+    "tests.api.peer.tls_port",
+    "tests.api.rpc.fakes",
+    "tests.api.rpc.large_lists",
+    "tests.attacks.kinds",
+    "tests.commands.cli.proposing",
+    "tests.commands.ctl.kube_scene",
+    "tests.commands.utl.in_place_checks",
+    "tests.commands.utl.stopped_source",
+    "tests.deploy.alert_rules",
+    "tests.deploy.manifests",
+    "tests.differential.compared_metrics",
+    "tests.differential.error_cases",
+    "tests.server.repair.damaged_cluster",
+    "tests.sim.quiet_cluster",
+    "tests.state.mvcc.damaging",
+    "tests.storage.wal.segments",
+)
+
 import etcdpy  # noqa: E402
 from etcdpy.foundation.compilation import PURE, prefer_sources  # noqa: E402
 

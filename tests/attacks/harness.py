@@ -19,6 +19,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.ports import free_ports
 from tests.api.rpc.listening import GrpcPeer, Peer
 from tests.support.client import Client
+from tests.support.programs import Kind
 from tests.support.scrape import scrape
 from tests.support.server import Server
 from tests.support.waiting import eventually
@@ -26,7 +27,6 @@ from tests.support.waiting import eventually
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 
-    from tests.support.programs import Kind
 
 # Processor time that the server's event loop may use during one call of another client. Unlike the duration
 # of the call, it does not grow when the machine is busy.
@@ -182,3 +182,14 @@ def run(attack: Callable[[], object]) -> None:
             Peer.open.clear()
 
     asyncio.run(run_with_timeout())
+
+
+def with_ulimit(kind: Kind, limits: str) -> Kind:
+    """Return a kind of server that is started with these options of `ulimit`."""
+    return Kind(kind.name, ("sh", "-c", f'ulimit {limits} && exec "$@"', "sh", *kind.command))
+
+
+async def wait_for_responses(peer: GrpcPeer, calls: int) -> None:
+    """Wait until this number of calls have received headers or an error."""
+    while sum(bool(response.headers or response.is_ended) for response in peer.responses.values()) < calls:
+        await peer.read_frame()

@@ -13,11 +13,10 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.ports import free_ports
-from tests.api.rpc.grpc_wire import MemoryClient, pack_message
-from tests.api.rpc.listening import WATCH
+from tests.api.rpc.grpc_wire import pack_message
 from tests.attacks.crowd import crowd
-from tests.attacks.harness import BackgroundClient, run_attacked_server
-from tests.attacks.test_memory import client_hello, with_ulimit
+from tests.attacks.first_bytes import HANDSHAKES, LOADS, POST, streams
+from tests.attacks.harness import BackgroundClient, run_attacked_server, with_ulimit
 from tests.net.http2 import wire
 from tests.support.client import Client
 from tests.support.scrape import scrape
@@ -35,31 +34,6 @@ LOG = logging.getLogger(__name__)
 MEMORY_MIB = 1024
 # The rest must remain for responses.
 PEAK_MIB_MAX = 768
-POST = b"POST /v3/watch HTTP/1.1\r\nHost: 127.0.0.1\r\n"
-UPGRADE = (
-    b"GET /v3/watch HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
-    b"Sec-WebSocket-Key: a\r\nSec-WebSocket-Version: 13\r\n\r\n"
-)
-
-
-def streams(count: int, extra: bytes = b"") -> bytes:
-    """Return a connection's first bytes, with watch streams whose header blocks end with `extra`."""
-    block = MemoryClient.headers_frame(1, [], WATCH)[9:] + extra
-    frames = (wire.frame(wire.HEADERS, wire.END_HEADERS, 2 * one + 1, block) for one in range(count))
-    return wire.PREFACE_AND_SETTINGS + b"".join(frames)
-
-
-LOADS = {
-    "idle_streams": streams(50),
-    "long_names": streams(6, b"\0\x7f\x81\x7c" + b"n" * 16_000 + b"\1v"),
-    "unfinished_block": streams(1)
-    + wire.frame(wire.HEADERS, 0, 3, bytes(16_000))
-    + (wire.frame(wire.CONTINUATION, 0, 3, bytes(16_000)) * 4)[:-1],
-    "unfinished_head": POST + b"".join(b"x%d: %b\r\n" % (one, b"v" * 200) for one in range(300)),
-    "unfinished_json": POST + b'Content-Length: 999999\r\n\r\n{"' + b"a" * 100_000,
-    "unfinished_websocket": UPGRADE + (b"\x02\xfe\xff\xff" + bytes(4 + 0xFFFF)),
-}
-HANDSHAKES = {"hello": client_hello(), "partial_hello": b"\x16\3\1\0\6\1\2\0\0\3\3"}
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import pytest
 
-from tests.attacks import test_floods, test_http1, test_memory, test_readers, test_transactions
+from tests.attacks.kinds import floods, http1, memory, readers, transactions
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from tests.attacks.harness import AttackedServer
 
-MODULES = (test_floods, test_http1, test_memory, test_readers, test_transactions)
+MODULES = (floods, http1, memory, readers, transactions)
 LOG = logging.getLogger(__name__)
 # The allocator keeps less than this.
 GROWTH_BYTES_MAX = 200_000_000
@@ -40,7 +40,7 @@ class Attack(NamedTuple):
 
 
 def attacks() -> Iterator[Attack]:
-    """Yield every test of the other files that uses the fixture `under_attack`."""
+    """Yield every test in `kinds/` that uses the fixture `under_attack`."""
     for module in MODULES:
         for name, test in vars(module).items():
             if name.startswith("test_") and "under_attack" in inspect.signature(test).parameters:

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.storage.backend.volume import Volume
 from tests.server.three_members import ThreeMembers
 
 if TYPE_CHECKING:
@@ -13,6 +14,8 @@ if TYPE_CHECKING:
     from etcdpy.server.space.actions import Action
     from etcdpy.server.space.own_alarm import Cause
     from etcdpy.testing.simulation.machine import Process
+
+MB = 1_000_000
 
 
 class SpaceCluster(ThreeMembers):
@@ -61,3 +64,9 @@ def count(process: Process, action: Action) -> int:
 
 def logged(cluster: SpaceCluster, message: str) -> list[dict[str, Any]]:
     return [line for line in cluster.lines if line["msg"] == message]
+
+
+def set_free(process, data: int, wal: int | None = None) -> None:
+    """Give a member a volume of 1 GB with so many free bytes, and maybe another one for its log."""
+    volume = Volume(1, 1000 * MB, data)
+    process.machine.volumes = {"snap": volume, "wal": volume if wal is None else Volume(2, 1000 * MB, wal)}

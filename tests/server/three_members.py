@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
@@ -132,3 +133,15 @@ class ThreeMembers:
 def disk(save_s: float) -> Any:
     """Return a disk on which each save takes this long."""
     return SimpleNamespace(delay=lambda _: save_s)
+
+
+@contextmanager
+def stalled_flush(cluster, process):
+    backend, jobs = process.member.state.backend, []
+    cluster.run_until(lambda: not backend.is_flushing)
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setattr(backend, "_submit", jobs.append)
+        backend.flush()
+        yield
+    for job in jobs:
+        job()

@@ -2,64 +2,24 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.agreement.disagreement import DISAGREEMENT_NAME
-from etcdpy.server.repair.obstacles import SOURCES_DIFFER, UNEXPLAINED, Obstacle
+from etcdpy.server.repair.obstacles import SOURCES_DIFFER, UNEXPLAINED
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.storage import wal
 from etcdpy.storage.backend import budget
-from etcdpy.testing.simulation.conditions import INSTANT_DISK
 from etcdpy.testing.simulation.divergence import KEYS, DivergenceOperator, skip_next_change
-from etcdpy.testing.simulation.simulator import Simulator
+from tests.sim.quiet_cluster import SNAPSHOT_COUNT, Scenario, obstacle
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
 
     from etcdpy.testing.simulation.machine import Machine
 
 pytestmark = pytest.mark.patches  # the simulator replaces the disk
-
-SNAPSHOT_COUNT = 5
-PATIENCE_S = 60.0
-
-
-class Scenario:
-    """Three members without clients or random faults."""
-
-    def __init__(self, seed: int) -> None:
-        self.simulator = simulator = Simulator(seed, 3, has_divergence=True)
-        simulator.network.make_reliable()
-        self.machines = list(simulator.machines.values())
-        for machine in self.machines:
-            machine.speed = INSTANT_DISK
-            machine.config = replace(machine.config, snapshot_count=SNAPSHOT_COUNT)
-            machine.boot()
-        self.run_until(lambda: all(one.process and one.process.member.leader_id for one in self.machines))
-
-    def run_until(self, condition: Callable[[], object]) -> None:
-        clock = self.simulator.clock
-        deadline = clock.now + PATIENCE_S
-        while not condition():
-            assert clock.now < deadline, [obstacle(machine) for machine in self.machines]
-            handler, argument = clock.next()
-            handler(argument)
-
-    def write(self, machine: Machine, key: bytes) -> None:
-        process, results = machine.process, []
-        put = pb.RequestOp(request_put=pb.PutRequest(key=key, value=b"value"))
-        process.propose("txn", pb.TxnRequest(success=[put]), results.append)
-        process.run_pending()
-        self.run_until(lambda: results)
-        assert results[0].error is None
-
-
-def obstacle(machine: Machine) -> Obstacle | None:
-    return machine.process and machine.process.runtime.background.repair.obstacle
 
 
 def is_sound(machine: Machine) -> bool:

@@ -8,7 +8,7 @@ from etcdpy.state.mvcc.key_index import BAD_ENTRY
 from etcdpy.storage.backend import BackendCorrupt
 from etcdpy.testing.simulation.operators import HistoryOperator
 from etcdpy.testing.simulation.reads import try_read
-from tests.sim.test_sim_divergence import Scenario
+from tests.sim.quiet_cluster import Scenario
 
 pytestmark = pytest.mark.patches  # the simulator replaces the disk
 

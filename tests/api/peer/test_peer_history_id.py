@@ -9,7 +9,7 @@ from etcdpy.api.peer.calls import try_urls
 from etcdpy.api.peer.headers import HISTORY_ID, HISTORY_ID_MISMATCH, request_headers
 from etcdpy.net.http1.client import HttpClient
 from etcdpy.raft.messages import Entry
-from tests.api.peer.test_peer_transport import CLUSTER, connect, heartbeat, pair, run
+from tests.api.peer.fake_peers import CLUSTER, connect, heartbeat, pair, run
 from tests.support.waiting import wait_until
 
 

@@ -7,28 +7,22 @@ import re
 import socket
 import ssl
 import sys
-from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any
 
-import aiohttp
 import pytest
 import uvloop
 
 from etcdpy.api.peer.tls import PeerTls, Resolver
 from etcdpy.config.settings import Config
 from etcdpy.net.http1.client import HttpClient
-from etcdpy.net.http1.listening import close_listeners
-from etcdpy.net.http1.messages import Response
-from etcdpy.net.http1.server import HttpServer
 from etcdpy.net.tls.settings import BadTls
 from etcdpy.server.process.exception_handler import ExceptionHandler
+from tests.api.peer.tls_port import FakeLog, can_connect, serving
 from tests.support.pki import Authority, Identity
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Coroutine
+    from collections.abc import Callable, Coroutine
     from pathlib import Path
-
-    from etcdpy.net.http1.messages import Request
 
 
 LOOPS = {"asyncio": asyncio.new_event_loop, "uvloop": uvloop.new_event_loop}
@@ -56,21 +50,6 @@ def identity(authority: Authority) -> Identity:
     return authority.member()
 
 
-class FakeLog:
-    """A logger that keeps its lines."""
-
-    def __init__(self) -> None:
-        self.lines: list[tuple[str, dict[str, object]]] = []
-
-    def info(self, message: str, /, **fields: object) -> None:
-        self.lines.append((message, fields))
-
-    debug = warn = error = info
-
-    def contains(self, text: str) -> bool:
-        return any(text in f"{message} {fields}" for message, fields in self.lines)
-
-
 class FakeResolver:
     """Resolves the given names. Underscores stand for dots."""
 
@@ -96,39 +75,6 @@ def create_tls(
     }
     logger: Any = log or FakeLog()
     return PeerTls(Config(**files | settings), logger, resolver)
-
-
-@asynccontextmanager
-async def serving(tls: PeerTls, timeout_s: float = 10) -> AsyncIterator[int]:
-    """Run a server that responds to allowed clients, and yield its port."""
-
-    async def handle(request: Request) -> Response | None:
-        assert request.transport is not None
-        return Response(200, "in") if await tls.is_address_allowed(request.transport) else None
-
-    server = HttpServer(handle, lambda error: None)
-    listener = await asyncio.get_running_loop().create_server(
-        tls.accepting(server, timeout_s), "127.0.0.1", 0
-    )
-    try:
-        yield listener.sockets[0].getsockname()[1]
-    finally:
-        await close_listeners([listener])
-        await tls.cancel_handshakes()
-        await server.close(0.1)
-        await listener.wait_closed()
-
-
-async def can_connect(port: int, tls: PeerTls | ssl.SSLContext, host: str = "127.0.0.1") -> bool:
-    """Return whether a request on a new connection gets a response."""
-    context = tls.client_context if isinstance(tls, PeerTls) else tls
-    connector = aiohttp.TCPConnector(ssl=context)
-    async with aiohttp.ClientSession(connector=connector) as session:
-        try:
-            async with session.get(f"https://{host}:{port}/") as response:
-                return await response.text() == "in"
-        except (aiohttp.ClientError, OSError):
-            return False
 
 
 def test_only_members_can_connect(

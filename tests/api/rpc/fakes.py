@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.api.rpc.grpc.call import Call
+from etcdpy.api.rpc.services.watch import Watch
 from etcdpy.config.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
@@ -47,6 +48,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from etcdpy.api.rpc.grpc.errors import RpcError
+
+WATCH = "/etcdserverpb.Watch/Watch"
 
 
 @dataclass
@@ -499,3 +502,25 @@ class RecordingCall(Call):
         self._closed = True
         if self.on_cancel is not None:
             self.on_cancel()
+
+
+class Stream:
+    """A Watch call, with methods for the client's side."""
+
+    def __init__(self, member: FakeMember, service: Watch | None = None, metadata: Any = None) -> None:
+        self.member = member
+        self.call = RecordingCall(WATCH, metadata)
+        (service or Watch(member)).watch(self.call, b"")
+
+    def send(self, **request: Any) -> None:
+        assert self.call.on_message is not None
+        self.call.on_message(pb.WatchRequest(**request).SerializeToString())
+
+    def create(self, key: bytes = b"a", **fields: Any) -> None:
+        self.send(create_request=pb.WatchCreateRequest(key=key, **fields))
+
+    def receive(self) -> list[pb.WatchResponse]:
+        """Return the responses since the last call."""
+        messages = [pb.WatchResponse.FromString(message) for message in self.call.sent]
+        self.call.sent.clear()
+        return messages

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 import ssl
 import sys
 from contextlib import asynccontextmanager
@@ -11,7 +12,9 @@ from functools import wraps
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, ClassVar, Self
 
+from etcdpy.api.rpc.port.connection import Connection
 from etcdpy.api.rpc.port.member_port import member_listeners
+from etcdpy.api.rpc.port.port import PortLimits
 from etcdpy.config.logs.logger import Level
 from etcdpy.config.settings import Config
 from etcdpy.net.http2 import PREFACE
@@ -27,7 +30,6 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from etcdpy.api.rpc.port.listeners import Listeners
-    from etcdpy.api.rpc.port.port import PortLimits
 
 # A test that runs longer hangs.
 TIMEOUT_S = 60.0
@@ -41,6 +43,7 @@ USUAL_LOOP = "uvloop" if "uvloop" in LOOPS else "asyncio"
 HASH = "/etcdserverpb.Maintenance/Hash"
 STATUS = "/etcdserverpb.Maintenance/Status"
 WATCH = "/etcdserverpb.Watch/Watch"
+MIB = 1024 * 1024
 
 
 def run_on(loop_name: str, main: Callable[[], Coroutine[Any, Any, None]]) -> None:
@@ -273,3 +276,28 @@ class GrpcPeer(Peer):
         self, path: str = STATUS, message: bytes = b"", *fields: tuple[str, str]
     ) -> StreamResponse:
         return await self.response(self.send_request(path, message, *fields))
+
+
+def limits(**values: Any) -> PortLimits:
+    return PortLimits(**({"connections_max": 50, "receive_bytes_max": 2 * MIB} | values))
+
+
+async def open_peer(url: str, window: int = 2**31 - 1) -> GrpcPeer:
+    peer = await GrpcPeer.connect(url)
+    peer.send_preface(window)
+    return peer
+
+
+def connections(listeners: Listeners) -> list[Connection]:
+    return [one for one in listeners.port.connections if isinstance(one, Connection)]
+
+
+async def connect_with_small_buffer(url: str) -> tuple[socket.socket, Any]:
+    """Return a connected socket with a tiny receive buffer, and the event loop."""
+    host, _, number = url.removeprefix("http://").rpartition(":")
+    loop = asyncio.get_running_loop()
+    raw = socket.socket()
+    raw.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+    raw.setblocking(False)
+    await loop.sock_connect(raw, (host, int(number)))
+    return raw, loop

@@ -5,8 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import json
-from contextlib import asynccontextmanager, suppress
-from types import SimpleNamespace
+from contextlib import suppress
 
 import grpc
 import pytest
@@ -30,50 +29,36 @@ from etcdpy.state.mvcc.values import Values
 from etcdpy.storage.backend import Backend
 from tests.api.rpc.grpc_wire import pack_message
 from tests.api.rpc.harness import run_async
-from tests.api.rpc.listening import WATCH, LogRecorder, client_port, port_member
-from tests.api.rpc.test_client_attacks import connect_with_small_buffer, connections, limits, open_peer
-from tests.api.rpc.test_gateway import HttpPeer, b64
+from tests.api.rpc.http_peer import HttpPeer, b64
+from tests.api.rpc.large_lists import (
+    GATEWAY_LIST,
+    KEYS,
+    KIB,
+    LIMIT,
+    LISTS,
+    MIB,
+    OK,
+    PUT,
+    RANGE,
+    RANGE_STREAM,
+    TXN,
+    VALUE,
+    gateway_list,
+    keys_of_range,
+    leave_gateway_list_unread,
+    list_request,
+    open_window,
+    pass_time,
+    send_lists,
+    small_port,
+)
+from tests.api.rpc.listening import (
+    WATCH,
+    connections,
+    open_peer,
+)
 from tests.net.http2 import wire
 from tests.support.waiting import wait_until
-
-KIB, MIB = 1 << 10, 1 << 20
-RANGE, RANGE_STREAM, PUT, TXN = (f"/etcdserverpb.KV/{one}" for one in ("Range", "RangeStream", "Put", "Txn"))
-LIMIT = 16 * MIB
-KEYS, VALUE = 100, bytes(4000)
-OK = (0, "")
-
-
-@asynccontextmanager
-async def small_port(tmp_path, **bounds):
-    """Run a port with little memory and a list of 400 kB. `peak` is the most that responses have taken."""
-    member, log = port_member(), LogRecorder()
-    for number in range(KEYS):
-        member.write(b"k%03d" % number, VALUE)
-    hub = member.state.hub
-    hub.on_unsynced = member.work.job("watches", hub.catch_up, int).wake
-    bounds = limits(**{"response_bytes_total_max": LIMIT, **bounds})
-    async with client_port(tmp_path, member=member, limits=bounds, log=log, has_timers=False) as listeners:
-        port = listeners.port
-        scene = SimpleNamespace(
-            member=member, listeners=listeners, port=port, shared=port.backpressure, log=log
-        )
-        scene.url, scene.peak, scene.request_peak = listeners.urls[0], 0, 0
-
-        async def sample():
-            while True:
-                scene.peak = max(scene.peak, port.response_bytes)
-                scene.request_peak = max(scene.request_peak, port.request_bytes)
-                await asyncio.sleep(0)
-
-        sampler = asyncio.create_task(sample())
-        try:
-            yield scene
-        finally:
-            sampler.cancel()
-    # The router's checks forget ended streams, which count until then.
-    await wait_until(lambda: port.router.run_checks() or not (port.response_bytes or port.request_bytes))
-    shared = port.backpressure
-    assert (shared.queues.size, shared.receiving_bytes, shared.socket_bytes) == (0, 0, 0)
 
 
 @pytest.fixture(params=["warm", "slow", pytest.param("cold", marks=pytest.mark.patches)])
@@ -91,38 +76,6 @@ def _disk(request, monkeypatch):
         monkeypatch.setattr(Backend, "is_cold", always, raising=False)
         monkeypatch.setattr(Backend, "fetch", fetch)
         monkeypatch.setattr(Values, "uncached_records", lambda _, entries: entries)
-
-
-def list_request(number):
-    """Each has another limit, so that no two share a response."""
-    return pb.RangeRequest(key=b"k", range_end=b"l", limit=KEYS + number)
-
-
-def keys_of_range(messages):
-    return len(pb.RangeResponse.FromString(messages[0]).kvs)
-
-
-LISTS = {
-    RANGE: (list_request, keys_of_range),
-    RANGE_STREAM: (
-        list_request,
-        lambda messages: sum(
-            len(pb.RangeStreamResponse.FromString(one).range_response.kvs) for one in messages
-        ),
-    ),
-    TXN: (
-        lambda number: pb.TxnRequest(success=[pb.RequestOp(request_range=list_request(number))]),
-        lambda messages: len(pb.TxnResponse.FromString(messages[0]).responses[0].response_range.kvs),
-    ),
-}
-
-
-def send_lists(peer, count, path=RANGE):
-    return [peer.send_request(path, LISTS[path][0](number).SerializeToString()) for number in range(count)]
-
-
-def open_window(peer, stream_id):
-    peer.write(wire.window_update(stream_id, 1 << 30))
 
 
 async def watch(peer, key):
@@ -264,12 +217,6 @@ async def test_overdue_large_event_is_not_starved_by_smaller_responses(tmp_path)
 
 
 # Streams that are not read.
-
-
-def pass_time(scene, *seconds):
-    now = scene.port.loop.time()
-    for later in seconds:
-        scene.port.tick(now + later)
 
 
 @run_async
@@ -532,13 +479,6 @@ async def test_request_larger_than_the_room_does_not_wait_for_a_small_stalled_on
 
 # The gateway.
 
-GATEWAY_LIST = json.dumps({"key": b64(b"k"), "range_end": b64(b"l")})
-
-
-def gateway_list(path, number=0):
-    fields = {**json.loads(GATEWAY_LIST), "limit": 10_000 + number}
-    return json.dumps(fields if path == "range" else {"success": [{"request_range": fields}]})
-
 
 @pytest.mark.parametrize("path", ["range", "txn"])
 @pytest.mark.usefixtures("_disk")
@@ -553,18 +493,6 @@ async def test_lists_of_the_gateway_use_the_same_memory(tmp_path, path):
         assert alone.body.count(b64(VALUE)) == KEYS
         assert [response.body for response in responses] == [alone.body] * 40
         assert LIMIT // 8 < scene.peak < LIMIT * 5 // 8
-
-
-async def leave_gateway_list_unread(scene, path):
-    """Return the socket of a client whose list is larger than the limit and than the socket's buffers."""
-    for number in range(20):
-        scene.member.write(b"k-large%d" % number, bytes(MIB))
-    raw, loop = await connect_with_small_buffer(scene.url)
-    body = gateway_list(path)
-    head = f"POST /v3/kv/{path} HTTP/1.1\r\nHost: x\r\nContent-Length: {len(body)}\r\n\r\n"
-    await loop.sock_sendall(raw, (head + body).encode())
-    await wait_until(lambda: any(one.unsent_bytes for one in scene.listeners.http.connections))
-    return raw
 
 
 @pytest.mark.parametrize("path", ["range", "txn"])

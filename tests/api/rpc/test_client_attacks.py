@@ -13,13 +13,24 @@ import pytest
 
 from etcdpy.api.rpc.grpc.backpressure import STALL_S
 from etcdpy.api.rpc.grpc.request_headers import CALL_BYTES
-from etcdpy.api.rpc.port.connection import WRITE_BUFFER_BYTES, Connection
-from etcdpy.api.rpc.port.port import PortLimits
+from etcdpy.api.rpc.port.connection import WRITE_BUFFER_BYTES
 from etcdpy.api.rpc.services.watch import PENDING_BYTES_MAX
 from etcdpy.net.http2 import PREFACE, ErrorCode
 from etcdpy.proto import rpc_pb2 as pb
 from tests.api.rpc.grpc_wire import MemoryClient, pack_message
-from tests.api.rpc.listening import STATUS, WATCH, GrpcPeer, Peer, client_port, on_both_loops, port_member
+from tests.api.rpc.listening import (
+    MIB,
+    STATUS,
+    WATCH,
+    Peer,
+    client_port,
+    connect_with_small_buffer,
+    connections,
+    limits,
+    on_both_loops,
+    open_peer,
+    port_member,
+)
 from tests.net.http2 import wire
 from tests.support.waiting import wait_until
 
@@ -31,12 +42,7 @@ if TYPE_CHECKING:
     from tests.api.rpc.fakes import FakeMember
 
 
-MIB = 1024 * 1024
 RANGE = "/etcdserverpb.KV/Range"
-
-
-def limits(**values: Any) -> PortLimits:
-    return PortLimits(**({"connections_max": 50, "receive_bytes_max": 2 * MIB} | values))
 
 
 def set_http2_limits(listeners: Listeners, **values: Any) -> None:
@@ -60,22 +66,12 @@ async def advance_until(condition: Callable[[], object], seconds: float, listene
     await wait_until(holds_after_a_tick)
 
 
-async def open_peer(url: str, window: int = 2**31 - 1) -> GrpcPeer:
-    peer = await GrpcPeer.connect(url)
-    peer.send_preface(window)
-    return peer
-
-
 async def is_serving(url: str) -> bool:
     """Return whether a new client gets a response."""
     peer = await open_peer(url)
     response = await peer.call()
     peer.abort()
     return response.status == (0, "")
-
-
-def connections(listeners: Listeners) -> list[Connection]:
-    return [one for one in listeners.port.connections if isinstance(one, Connection)]
 
 
 def queued(listeners: Listeners) -> int:
@@ -209,17 +205,6 @@ def member_with_blob(size: int) -> FakeMember:
     member = port_member()
     member.write(b"blob", bytes(size))
     return member
-
-
-async def connect_with_small_buffer(url: str) -> tuple[socket.socket, Any]:
-    """Return a connected socket with a tiny receive buffer, and the event loop."""
-    host, _, number = url.removeprefix("http://").rpartition(":")
-    loop = asyncio.get_running_loop()
-    raw = socket.socket()
-    raw.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
-    raw.setblocking(False)
-    await loop.sock_connect(raw, (host, int(number)))
-    return raw, loop
 
 
 def blob_request(stream_id: int) -> bytes:

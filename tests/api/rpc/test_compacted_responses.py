@@ -4,18 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import asynccontextmanager, suppress
-from types import SimpleNamespace
 
 import grpc
 import pytest
 
 from etcdpy.api.rpc.grpc.errors import Code
 from etcdpy.api.rpc.http import gateway
-from etcdpy.config.settings import Config
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.background.compaction_holds import HOLD_S_MAX, CompactionHolds
+from etcdpy.server.background.compaction_holds import HOLD_S_MAX
 from tests.api.rpc.harness import run_async
-from tests.api.rpc.test_backpressure import (
+from tests.api.rpc.large_lists import (
     KEYS,
     LISTS,
     MIB,
@@ -23,49 +21,23 @@ from tests.api.rpc.test_backpressure import (
     RANGE,
     RANGE_STREAM,
     TXN,
+    WINDOW,
+    Compacting,
     leave_gateway_list_unread,
-    open_window,
+    read_rest,
     small_port,
+    start_response,
 )
-from tests.api.rpc.test_client_attacks import open_peer
 from tests.net.http2 import wire
-from tests.support.waiting import wait_until
 
 LINE = "ended a response that delayed a compaction"
 LARGE_KEYS = 20
-WINDOW = 100
 ALL = pb.RangeRequest(key=b"k", range_end=b"l")
 WRITING_TXN = pb.TxnRequest(
     success=[{"request_put": {"key": b"put"}}, {"request_range": ALL}, {"request_range": ALL}]
 )
 REASON = "the response is incomplete: its revision has been compacted before the client had read it"
 ETCD_TEXT = "etcdserver: mvcc: required revision has been compacted"
-
-
-class Compacting:
-    """The compactions of a port's member, on a clock that the test advances."""
-
-    def __init__(self, scene, quota_share):
-        self._member, self._now = scene.member, 0.0
-        self.store = scene.member.state.store
-        quota, backend = SimpleNamespace(limit_bytes=100), SimpleNamespace(live_bytes=100 * quota_share)
-        state = SimpleNamespace(store=self.store, quota=quota, backend=backend)
-        self.backend = backend
-        self.holds = CompactionHolds(
-            SimpleNamespace(state=state, config=Config(), log=scene.log, clock=float)
-        )
-
-    def compact(self):
-        self._member.write(b"later")
-        self.store.compact(self.store.revision)
-        self.holds.note_scheduled()
-
-    def waits_after(self, ticks, tick_s=1):
-        """Let time pass, and return whether the compaction still waits."""
-        for _ in range(int(ticks)):
-            self._now += tick_s
-            self.holds.tick(self._now)
-        return self.holds.must_wait()
 
 
 @asynccontextmanager
@@ -78,26 +50,11 @@ async def large_store(tmp_path, quota_share=0.1):
         del compacting.holds  # it would keep the calls until its next tick
 
 
-async def start_response(scene, path, request, *fields):
-    """Return a client and its stream once the response has begun. It stalls until its window is opened."""
-    peer = await open_peer(scene.url, window=WINDOW)
-    stream_id = peer.send_request(path, request.SerializeToString(), *fields)
-    while stream_id not in peer.responses or len(peer.responses[stream_id].data) < WINDOW:
-        await peer.read_frame()
-    await wait_until(lambda: not any(work.size for work in scene.member.work.kinds))
-    return peer, stream_id
-
-
 async def read_some(peer, stream_id):
     size = len(peer.responses[stream_id].data)
     peer.write(wire.window_update(stream_id, WINDOW))
     while len(peer.responses[stream_id].data) < size + WINDOW:
         await peer.read_frame()
-
-
-async def read_rest(peer, stream_id):
-    open_window(peer, stream_id)
-    return await peer.response(stream_id)
 
 
 @pytest.mark.parametrize("path", LISTS)

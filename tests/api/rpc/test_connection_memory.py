@@ -17,8 +17,8 @@ from etcdpy.api.rpc.port.connection import CONNECTION_BYTES
 from etcdpy.api.rpc.port.port import PortLimits
 from tests.api.rpc.grpc_wire import MemoryClient
 from tests.api.rpc.listening import Peer, client_port, on_both_loops
-from tests.api.rpc.test_slowed_reading import ECHO, HOLD, MIB, STREAM, Server, Socket
-from tests.attacks.test_crowds import HANDSHAKES, LOADS, POST, UPGRADE
+from tests.api.rpc.ticking_port import ECHO, HOLD, MIB, STREAM, Server, Socket
+from tests.attacks.first_bytes import HANDSHAKES, LOADS, POST, UPGRADE
 from tests.net.http2 import wire
 from tests.support.waiting import wait_until
 

@@ -21,7 +21,7 @@ from etcdpy.state.mvcc import Compacted, FutureRevision, Store
 from etcdpy.storage.backend import Backend
 from tests.api.rpc.fakes import FakeMember, ModelStore, read_range
 from tests.api.rpc.harness import run_async, serving_member
-from tests.api.rpc.test_txn import NullBackend, delete, get, nested, put
+from tests.api.rpc.txn_operations import NullBackend, delete, get, nested, put
 from tests.support.applying import apply_txn
 from tests.support.groups import examples
 

@@ -12,11 +12,22 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.wire.responses import kv_fields
 from etcdpy.storage.backend import Bucket
 from tests.api.rpc.harness import run_async
-from tests.api.rpc.test_backpressure import KEYS, LISTS, MIB, OK, RANGE, TXN, send_lists, small_port
-from tests.api.rpc.test_client_attacks import connections, open_peer
-from tests.api.rpc.test_compacted_responses import Compacting, read_rest, start_response
-from tests.api.rpc.test_gateway import HttpPeer, b64
-from tests.api.rpc.test_read_sizes import Queues
+from tests.api.rpc.http_peer import HttpPeer, b64
+from tests.api.rpc.large_lists import (
+    KEYS,
+    LISTS,
+    MIB,
+    OK,
+    RANGE,
+    TXN,
+    Compacting,
+    Queues,
+    read_rest,
+    send_lists,
+    small_port,
+    start_response,
+)
+from tests.api.rpc.listening import connections, open_peer
 from tests.net.http2 import wire
 from tests.support.waiting import wait_until
 

@@ -7,18 +7,18 @@ import json
 
 import pytest
 
-from etcdpy.api.rpc.grpc.backpressure import CROWDED_STEPS, READ_BYTES, Backpressure, Client, Need
+from etcdpy.api.rpc.grpc.backpressure import CROWDED_STEPS, READ_BYTES, Client, Need
 from etcdpy.api.rpc.grpc.size_classes import class_of
 from etcdpy.api.rpc.services.kv import KV
 from etcdpy.api.rpc.services.read_sizes import estimate_range
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.state.auth import AuthInfo
 from etcdpy.state.mvcc import RangeReader
 from etcdpy.storage.backend import BackendCorrupt
 from tests.api.rpc.fakes import FakeMember, RecordingCall
 from tests.api.rpc.harness import run_async
-from tests.api.rpc.test_backpressure import (
+from tests.api.rpc.http_peer import HttpPeer, b64
+from tests.api.rpc.large_lists import (
     KIB,
     LIMIT,
     LISTS,
@@ -27,14 +27,14 @@ from tests.api.rpc.test_backpressure import (
     RANGE,
     RANGE_STREAM,
     TXN,
+    Queues,
     list_request,
     open_window,
     pass_time,
     send_lists,
     small_port,
 )
-from tests.api.rpc.test_client_attacks import open_peer
-from tests.api.rpc.test_gateway import HttpPeer, b64
+from tests.api.rpc.listening import open_peer
 from tests.support.waiting import wait_until
 
 SMALL = {"key": b"s", "range_end": b"t"}
@@ -94,26 +94,6 @@ async def test_modest_reads_pass_while_lists_of_other_connections_fill_the_memor
         assert (await asyncio.wait_for(gateway.request("/v3/kv/txn", json.dumps(txn)), 10)).status == 200
         assert scene.shared.waiting_calls(Need.READ) == 19
         others.reserve(-others.reserved_bytes)
-
-
-class Queues:
-    """Backpressure on a scheduler that the test runs. `started` has the names of the resumed reads."""
-
-    def __init__(self):
-        self.scheduled, self.started = [], []
-        self.scheduler = Scheduler(self.scheduled.append, lambda: 0.0)
-        self.shared = Backpressure(self.scheduler, lambda: True)
-        self.shared.set_limits(LIMIT, LIMIT)
-
-    def wait(self, client, name, size):
-        call = RecordingCall()
-        client.wait_to_read(call, size, min(size, READ_BYTES), lambda: self.started.append(name))
-        return call
-
-    def run(self):
-        self.shared.wake()
-        while self.scheduled:
-            self.scheduled.pop()()
 
 
 def test_large_read_starts_although_smaller_ones_keep_the_memory_full():

@@ -11,8 +11,7 @@ from etcdpy.proto import election_pb2, lock_pb2, overload_pb2, usage_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.space import volumes
 from tests.api.rpc.fakes import RecordingCall
-from tests.server.space.test_volumes import MB, set_free
-from tests.server.space_cluster import SpaceCluster
+from tests.server.space_cluster import MB, SpaceCluster, set_free
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
 

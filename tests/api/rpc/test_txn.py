@@ -13,7 +13,6 @@ from etcdpy.proto.rpc_pb2 import (
     DeleteRangeResponse,
     PutRequest,
     PutResponse,
-    RangeRequest,
     RequestOp,
     TxnRequest,
     TxnResponse,
@@ -25,19 +24,12 @@ from etcdpy.state.lease import LeaseNotFound, Lessor
 from etcdpy.state.mvcc import Compacted, FutureRevision, Store
 from etcdpy.storage.backend import Backend
 from tests.api.rpc.fakes import ModelStore
+from tests.api.rpc.txn_operations import NullBackend, delete, get, nested, put
 from tests.support.applying import apply_delete_range, apply_txn, execute_put
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
-
-
-class NullBackend:
-    """A backend that stores nothing."""
-
-    def put(self, bucket: int, key: bytes, value: bytes) -> None: ...
-
-    def delete(self, bucket: int, key: bytes) -> None: ...
 
 
 class Executor:
@@ -86,22 +78,6 @@ def executor(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Executo
     backend = Backend.open(tmp_path / "db")
     yield Executor(Store(backend))
     backend.close()
-
-
-def put(key: bytes, value: bytes = b"", **fields: Any) -> RequestOp:
-    return RequestOp(request_put=PutRequest(key=key, value=value, **fields))
-
-
-def get(key: bytes, **fields: Any) -> RequestOp:
-    return RequestOp(request_range=RangeRequest(key=key, **fields))
-
-
-def delete(key: bytes, range_end: bytes = b"", **fields: Any) -> RequestOp:
-    return RequestOp(request_delete_range=DeleteRangeRequest(key=key, range_end=range_end, **fields))
-
-
-def nested(*success: RequestOp, compare: Any = (), failure: Any = ()) -> RequestOp:
-    return RequestOp(request_txn=TxnRequest(compare=compare, success=success, failure=failure))
 
 
 class TestPut:

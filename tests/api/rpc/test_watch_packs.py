@@ -7,9 +7,8 @@ from etcdpy.api.rpc.port.http2_call import BATCH_BYTES
 from etcdpy.api.rpc.services.watch import COPIED_BYTES_MAX, PROXY_PENDING_BYTES_MAX
 from etcdpy.api.rpc.services.watch_packs import PACKS_METADATA, unpack
 from etcdpy.proto import rpc_pb2 as pb
-from tests.api.rpc.fakes import FakeMember
+from tests.api.rpc.fakes import WATCH, FakeMember, Stream
 from tests.api.rpc.harness import run_async, serving, serving_member
-from tests.api.rpc.test_watch_service import WATCH, Stream
 
 KEYS = [b"%03d" % number for number in range(100)]
 LAST_VALUE = b"last"

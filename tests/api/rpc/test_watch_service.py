@@ -2,43 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
-from etcdpy.api.rpc.services.watch import GRPC_OVERHEAD_BYTES, PENDING_BYTES_MAX, Watch, fragments
+from etcdpy.api.rpc.services.watch import GRPC_OVERHEAD_BYTES, PENDING_BYTES_MAX, fragments
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import Event, KeyValue
 from etcdpy.state.mvcc import records
 from etcdpy.state.mvcc.watch_events import encode_event, join_fields
-from tests.api.rpc.fakes import FakeConfig, FakeMember, RecordingCall
+from tests.api.rpc.fakes import WATCH, FakeConfig, FakeMember, Stream
 from tests.api.rpc.harness import run_async, serving_member
 
 pytestmark = pytest.mark.usefixtures("transport")
-
-WATCH = "/etcdserverpb.Watch/Watch"
-
-
-class Stream:
-    """A Watch call, with methods for the client's side."""
-
-    def __init__(self, member: FakeMember, service: Watch | None = None, metadata: Any = None) -> None:
-        self.member = member
-        self.call = RecordingCall(WATCH, metadata)
-        (service or Watch(member)).watch(self.call, b"")
-
-    def send(self, **request: Any) -> None:
-        assert self.call.on_message is not None
-        self.call.on_message(pb.WatchRequest(**request).SerializeToString())
-
-    def create(self, key: bytes = b"a", **fields: Any) -> None:
-        self.send(create_request=pb.WatchCreateRequest(key=key, **fields))
-
-    def receive(self) -> list[pb.WatchResponse]:
-        """Return the responses since the last call."""
-        messages = [pb.WatchResponse.FromString(message) for message in self.call.sent]
-        self.call.sent.clear()
-        return messages
 
 
 @pytest.fixture

@@ -6,8 +6,7 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.auth import InvalidAuthToken, SimpleTokens
-from tests.api.rpc.fakes import FakeMember
-from tests.api.rpc.test_watch_service import Stream
+from tests.api.rpc.fakes import FakeMember, Stream
 
 pytestmark = pytest.mark.usefixtures("transport")
 

@@ -7,7 +7,6 @@ import io
 import random
 from typing import TYPE_CHECKING
 
-import aiohttp
 import pytest
 
 from etcdpy import embed
@@ -20,29 +19,16 @@ from etcdpy.server.base.errors import NotSupported
 from etcdpy.server.base.extension import Extension
 from etcdpy.server.core import member
 from etcdpy.state.cluster.v2_format import load_store
+from tests.api.v2.running_member import with_member
 from tests.support.inprocess import configurations, run
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
     from pathlib import Path
 
+    import aiohttp
+
     from etcdpy.server.base.proposals import Result
-
-    Test = Callable[[embed.Server, aiohttp.ClientSession], Awaitable[None]]
-
-
-def with_member(directory: Path, test: Test) -> None:
-    async def scenario() -> None:
-        (config,) = configurations(directory, 1, enable_v2=True)
-        server = await embed.start(config, Logger.silent())
-        try:
-            async with aiohttp.ClientSession(server.client_urls[0]) as session:
-                await test(server, session)
-        finally:
-            await server.stop()
-
-    run(scenario())
 
 
 @pytest.mark.patches

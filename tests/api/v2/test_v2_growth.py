@@ -6,7 +6,7 @@ from etcdpy.api.v2.extension import store_of
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.space.allowance import ALLOWED_BYTES
-from tests.api.v2.test_v2_api import with_member
+from tests.api.v2.running_member import with_member
 from tests.support.waiting import wait_until
 
 NO_SPACE = "etcdserver: mvcc: database space exceeded"

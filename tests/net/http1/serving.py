@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from etcdpy.net.http1.limits import HttpLimits
 from etcdpy.net.http1.listening import close_listeners
+from etcdpy.net.http1.messages import Response
 from etcdpy.net.http1.server import HttpServer
 from tests.api.rpc.listening import Peer
 from tests.support.waiting import wait_until
@@ -15,7 +16,10 @@ from tests.support.waiting import wait_until
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
 
-    from etcdpy.net.http1.messages import Handler
+    from etcdpy.net.http1.messages import Handler, Request
+
+CLOSE = "Connection: close"
+MIB = 1024 * 1024
 
 
 class RunningServer:
@@ -87,3 +91,9 @@ def get(path: str = "/", *fields: str, method: str = "GET", version: str = "1.1"
 
 def post(body: bytes, *fields: str, path: str = "/") -> bytes:
     return get(path, f"Content-Length: {len(body)}", *fields, method="POST") + body
+
+
+async def echo(request: Request) -> Response:
+    """Respond with the method, the target and the body of the request."""
+    body = await request.body.read(MIB)
+    return Response(200, f"{request.method} {request.target} ".encode() + body)

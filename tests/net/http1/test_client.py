@@ -11,6 +11,7 @@ import pytest
 from etcdpy.net.http1.client import RESPONSE_BYTES_MAX, ClientResponse, HttpClient, HttpError
 from etcdpy.net.http1.messages import Response
 from tests.api.rpc.listening import on_both_loops
+from tests.net.http1.echoing import SECONDS, echo
 from tests.net.http1.serving import serving
 from tests.support.streams import StreamServer
 from tests.support.waiting import wait_until
@@ -20,12 +21,6 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from etcdpy.net.http1.messages import Request
-
-SECONDS = 60.0
-
-
-async def echo(request: Request) -> Response:
-    return Response(200, await request.body.read(1 << 20), headers={"X-Path": request.path})
 
 
 class FixedResponseServer(StreamServer):

@@ -11,8 +11,8 @@ import pytest
 from etcdpy.net.http1.client import HttpClient
 from etcdpy.net.http1.name_lookups import find_addresses
 from tests.api.rpc.listening import on_both_loops
+from tests.net.http1.echoing import SECONDS, echo
 from tests.net.http1.serving import serving
-from tests.net.http1.test_client import SECONDS, echo
 from tests.support.loopback import needs_more_addresses
 
 

@@ -6,8 +6,7 @@ import re
 import pytest
 
 from tests.api.rpc.listening import on_both_loops, run_with_timeout
-from tests.net.http1.serving import get, post, serving
-from tests.net.http1.test_server import CLOSE, echo
+from tests.net.http1.serving import CLOSE, echo, get, post, serving
 
 CHUNKED = get("/c", "Transfer-Encoding: chunked", method="POST")
 # It looks like a head, and must arrive unchanged.

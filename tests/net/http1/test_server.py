@@ -12,7 +12,7 @@ import pytest
 from etcdpy.net.http1.limits import BODY_STEP_BYTES
 from etcdpy.net.http1.messages import Body, BodyError, BodyTooLarge, Response
 from tests.api.rpc.listening import USUAL_LOOP, on_both_loops, run_with_timeout
-from tests.net.http1.serving import body_of, get, post, serving
+from tests.net.http1.serving import CLOSE, MIB, body_of, echo, get, post, serving
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -20,15 +20,7 @@ if TYPE_CHECKING:
 
     from etcdpy.net.http1.messages import Request
 
-CLOSE = "Connection: close"
 DAY_S = 86_400
-MIB = 1024 * 1024
-
-
-async def echo(request: Request) -> Response:
-    """Respond with the method, the target and the body of the request."""
-    body = await request.body.read(MIB)
-    return Response(200, f"{request.method} {request.target} ".encode() + body)
 
 
 # Requests and responses.

@@ -16,7 +16,7 @@ from etcdpy.net.tls.setups import client_port_setup, peer_setups
 from tests.net.tls import table, variants
 from tests.net.tls.handshakes import presenting
 from tests.net.tls.table import ACCEPTED, CERT_SIGN, CRL_SIGN, REFUSED, SIGN, TOLERATED, name
-from tests.net.tls.test_verification import Recorder, outcome, verifying
+from tests.net.tls.verdicts import Recorder, outcome, verifying
 
 KELVIN = "\u212a"
 TEAM = [x509.DNSName("team.test")]

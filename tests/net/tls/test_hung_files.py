@@ -13,7 +13,7 @@ from etcdpy.net.tls import watched_files
 from etcdpy.net.tls.contexts import ReloadingContext
 from etcdpy.net.tls.settings import BadTls, Setup
 from tests.net.tls.handshakes import handshake
-from tests.net.tls.test_revocation import Chain, Port
+from tests.net.tls.revoking import Chain, Port
 from tests.support.waiting import eventually
 
 

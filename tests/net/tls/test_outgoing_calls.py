@@ -19,7 +19,7 @@ from etcdpy.net.http1.client import HttpClient
 from etcdpy.operations.console.member_calls import MemberCalls
 from etcdpy.operations.join.cluster_api import ClusterApi
 from etcdpy.state.cluster.urls import Url
-from tests.api.peer.test_peer_tls import FakeLog
+from tests.api.peer.tls_port import FakeLog
 from tests.net.tls import table
 from tests.net.tls.handshakes import presenting
 

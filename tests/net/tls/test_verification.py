@@ -9,42 +9,17 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from etcdpy.net.tls.certificates import BadCertificate
-from etcdpy.net.tls.contexts import Observer, ReloadingContext
+from etcdpy.net.tls.contexts import ReloadingContext
 from etcdpy.net.tls.files import read_authorities, read_certificates
 from etcdpy.net.tls.settings import Setup
 from etcdpy.net.tls.verifier import Verifier
 from tests.net.tls import table
 from tests.net.tls.handshakes import handshake, presenting
 from tests.net.tls.table import ACCEPTED, REFUSED, TOLERATED
+from tests.net.tls.verdicts import PLAIN, outcome, verifying
 from tests.support.groups import examples, sized
 
-PLAIN = "cfssl: ECDSA"
 VERSIONS = [ssl.TLSVersion.TLSv1_3, ssl.TLSVersion.TLSv1_2]
-
-
-class Recorder(Observer):
-    def __init__(self):
-        self.flaws, self.failures = [], []
-
-    def tolerated(self, flaw):
-        self.flaws.append(flaw)
-
-    def failed(self, remote, error):
-        self.failures.append(error)
-
-
-def verifying(ca, *, is_server, **more):
-    own = table.cases()[PLAIN]
-    return ReloadingContext(Setup(is_server=is_server, cert=own.cert, key=own.key, ca=ca, **more), Recorder())
-
-
-def outcome(ours, other, host="127.0.0.1"):
-    """Return the verdict of our side, and its refusal or warning."""
-    try:
-        handshake(*((other, ours) if ours.setup.is_server else (ours, other)), host=host)
-    except ssl.SSLError:
-        return REFUSED, ours.observer.failures[-1]
-    return (TOLERATED, ours.observer.flaws[-1]) if ours.observer.flaws else (ACCEPTED, "")
 
 
 @pytest.mark.sized

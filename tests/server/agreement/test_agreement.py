@@ -21,7 +21,7 @@ from etcdpy.storage import wal
 from etcdpy.storage.backend import Bucket
 from etcdpy.testing.simulation import divergence
 from etcdpy.testing.simulation.database import Database
-from tests.server.repair.test_repair_cluster import (
+from tests.server.repair.damaged_cluster import (
     Cluster,
     damage_record,
     halt,

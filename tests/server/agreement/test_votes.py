@@ -1,34 +1,25 @@
 """Whose data counts as right, on made-up reports. This member is 1, and differences begin at index 10."""
 
-import pytest
-
 from etcdpy.server.agreement import votes
 from etcdpy.server.agreement.disagreement import Difference
-from etcdpy.server.base.comparison_messages import Found, Report
+from etcdpy.server.base.comparison_messages import Found
 from etcdpy.state.mvcc.errors import Finding
+from tests.server.agreement.evidence import (
+    CONFIRMED,
+    LATER,
+    OPEN,
+    PEERS_AGREE,
+    THIRD_AGREES,
+    known,
+    says,
+    table,
+)
 
-OPEN, LATER = Difference(10, 5), Difference(15, 7)
-CONFIRMED = Difference(10, 5, is_confirmed=True)
 SCRUBBED = Difference(10, 5, is_unexplained=True)
 IN_CHECKSUMS = Difference(10, 5, is_in_checksums=True)
 BOTH = {2: OPEN, 3: OPEN}
 
 
-def says(member_id, found=Found.NOTHING, **fields):
-    return Report(member_id, 20, found, **fields)
-
-
-def known(differences, *reports, majority=(), voters=(1, 2, 3)):
-    by_id = {report.member_id: report for report in reports}
-    return votes.Evidence(by_id.pop(1, says(1)), by_id, differences, majority, voters)
-
-
-def table(names, rows):
-    """Parametrize a test with rows whose keys are their ids."""
-    return pytest.mark.parametrize(names, list(rows.values()), ids=list(rows))
-
-
-PEERS_AGREE, THIRD_AGREES = says(2, agreed={3: 10}), says(1, agreed={3: 10})
 COUNTS = {
     "one against one": (known({2: OPEN}), [], set()),
     "a voter without a comparison never counts": (known({2: Difference(0, 0)}), [], set()),

@@ -20,7 +20,7 @@ from etcdpy.server.repair.scrubber import Scrubber
 from etcdpy.server.startup import databases
 from etcdpy.storage.backend import Bucket
 from etcdpy.storage.backend.fetching import THREADS_MAX, Fetcher, Queue
-from tests.server.space.test_waiting_flush import running
+from tests.server.running_member import running
 from tests.state.mvcc_watch.conftest import RecordingSink
 from tests.support.client import Client
 from tests.support.waiting import wait_until

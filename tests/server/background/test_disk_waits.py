@@ -19,7 +19,7 @@ from etcdpy.state.mvcc.usage_scan import UsageScan
 from etcdpy.state.usage.sums import UsageSums
 from etcdpy.storage.backend import BackendCorrupt, Bucket, budget
 from etcdpy.storage.backend.mapping import Mapping
-from tests.server.apply.test_stepped_write import State
+from tests.server.apply.stepped_state import State
 from tests.server.three_members import ThreeMembers
 from tests.state.mvcc_watch.conftest import RecordingSink
 

@@ -4,44 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import gc
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy import embed
-from etcdpy.client import AsyncClient
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.background.compaction_holds import HOLD_S_MAX
 from etcdpy.state.mvcc import Compacted, Store
+from tests.server.running_member import result_of, with_member
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
-
+    from etcdpy.client import AsyncClient
     from etcdpy.embed import Server
-
-    Test = Callable[[Server, AsyncClient], Coroutine[Any, Any, None]]
-
-
-def with_member(test: Test) -> Callable[[], None]:
-    """Run the test with a member in this process and a client."""
-
-    async def scenario() -> None:
-        async with (
-            asyncio.timeout(60),
-            embed.member() as server,
-            AsyncClient(server.client_urls[0].removeprefix("http://")) as client,
-        ):
-            await test(server, client)
-
-    return lambda: asyncio.run(scenario())
-
-
-def result_of(call: Callable[[Callable[[Any, Exception | None], None]], None]) -> asyncio.Future[Any]:
-    """Return a future with the result of a function that calls `done(result, error)`."""
-    future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
-    call(lambda result, error: future.set_result(result) if error is None else future.set_exception(error))
-    return future
 
 
 @with_member

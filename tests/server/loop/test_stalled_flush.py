@@ -1,6 +1,5 @@
 """A member whose flush stalls limits the bytes that it accepts, says so, and hands over the leadership."""
 
-from contextlib import contextmanager
 from itertools import cycle
 from unittest.mock import patch
 
@@ -15,7 +14,7 @@ from etcdpy.server.loop import raft_loop
 from etcdpy.server.report.status import STALLED
 from etcdpy.state.mvcc.errors import Finding
 from etcdpy.storage.backend.errors import VolumeFull
-from tests.server.three_members import TICK_S, ThreeMembers, disk
+from tests.server.three_members import TICK_S, ThreeMembers, disk, stalled_flush
 
 pytestmark = pytest.mark.patches  # the simulator replaces the disk
 
@@ -27,18 +26,6 @@ def cluster(monkeypatch):
     monkeypatch.setattr(raft_loop, "OVERLOAD_BYTES", 5 * VALUE_BYTES)
     monkeypatch.setattr(raft_loop, "OVERLOAD_BYTES_OF_FOLLOWER", 10 * VALUE_BYTES)
     return ThreeMembers(rows_max=ROWS_MAX, election_timeout_ms=1000)
-
-
-@contextmanager
-def stalled_flush(cluster, process):
-    backend, jobs = process.member.state.backend, []
-    cluster.run_until(lambda: not backend.is_flushing)
-    with pytest.MonkeyPatch.context() as patched:
-        patched.setattr(backend, "_submit", jobs.append)
-        backend.flush()
-        yield
-    for job in jobs:
-        job()
 
 
 def put_slowly(cluster, process):

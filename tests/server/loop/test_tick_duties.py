@@ -9,8 +9,7 @@ from etcdpy.server.base.errors import Timeout, TimeoutDueToLeaderFail
 from etcdpy.server.core import member_log
 from etcdpy.server.loop.lost_proposals import LostProposals
 from etcdpy.server.loop.raft_loop import BLOCKED_S
-from tests.server.loop.test_stalled_flush import stalled_flush
-from tests.server.three_members import TICK_S, ThreeMembers, disk
+from tests.server.three_members import TICK_S, ThreeMembers, disk, stalled_flush
 
 pytestmark = pytest.mark.patches
 

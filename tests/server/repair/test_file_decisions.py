@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from etcdpy.server.repair import file_decisions as files
 from etcdpy.server.repair.file_decisions import FREE_BYTES_MIN, LOG_WAIT_S, Delete, Keep, Use
-from tests.server.agreement.test_votes import PEERS_AGREE, known, table
+from tests.server.agreement.evidence import PEERS_AGREE, known, table
 
 ARRIVALS = {
     "requested": ({}, False, Use, ""),

@@ -9,7 +9,6 @@ from unittest.mock import patch
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.raft.messages import ConfChange, ConfChangeType, MessageType
 from etcdpy.server.background.cluster_version import VersionMonitor
 from etcdpy.server.base.errors import Damaged
@@ -17,76 +16,16 @@ from etcdpy.server.repair.file_decisions import FREE_BYTES_MIN
 from etcdpy.server.repair.repair_log import REPAIRS_MAX
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.auth import InvalidAuthToken
-from etcdpy.state.mvcc.errors import Finding
-from etcdpy.state.mvcc.records import REVISION_BYTES
-from etcdpy.storage.backend import Bucket
 from etcdpy.testing.simulation.machine import SimDatabases
 from etcdpy.testing.simulation.operators import HASHED_PASSWORD, PASSWORD
-from etcdpy.testing.simulation.reads import try_read
-from tests.server.space.test_volumes import MB, set_free
-from tests.server.three_members import ThreeMembers
+from tests.server.repair.damaged_cluster import KEYS, Cluster, damage_record, halt, lag, obstacle, value
+from tests.server.space_cluster import MB, set_free
 
 if TYPE_CHECKING:
     from etcdpy.server.base.proposals import Result
-    from etcdpy.server.repair.obstacles import Obstacle
     from etcdpy.testing.simulation.machine import Process
 
 pytestmark = pytest.mark.patches  # the simulator replaces the disk
-
-KEYS = (b"a", b"b", b"c")
-
-
-class Cluster(ThreeMembers):
-    """Three members that have flushed `KEYS`, each with the value 1."""
-
-    def __init__(self, **settings: Any) -> None:
-        settings = {"snapshot_count": 100_000, "auto_compaction_retention": "0", "pre_vote": True} | settings
-        super().__init__(strict_reconfig_check=False, **settings)
-        leader = self.elect()
-        for key in KEYS:
-            self.put(leader, key, b"1")
-        self.run_for(0.5)
-        self.roles = [leader, *self.others(leader)]
-
-    def put(self, process: Process, key: bytes, value: bytes) -> None:
-        self.propose(process, "put", pb.PutRequest(key=key, value=value))
-
-    def restart(self, process: Process, *, is_unreadable: bool = False) -> Process:
-        process.machine.crash()
-        process.machine.database.is_unreadable = is_unreadable
-        started = self.processes[self.processes.index(process)] = process.machine.start()
-        return started
-
-    def await_repair(self) -> None:
-        """Wait until all members are healthy and have the same records."""
-        self.run_until(lambda: not any(one.member.state.damage.is_found for one in self.processes))
-        self.run_until(lambda: all(records(one) == records(self.processes[0]) for one in self.processes))
-
-
-def damage_record(process: Process, key: bytes) -> None:
-    """Change the value of a key on disk, and let a client read it."""
-    buckets = process.machine.database.buckets
-    record = buckets[Bucket.INDEX][key][:REVISION_BYTES]
-    process.backend.damage(Bucket.KEY, record, buckets[Bucket.KEY][record][:-1] + b"9")
-    assert not try_read(process, lambda: value(process, key))
-    assert process.member.state.damage.is_found
-
-
-def halt(process: Process) -> None:
-    process.member.note_damage(Finding("an index entry is damaged"))
-    assert process.member.state.damage.is_halted
-
-
-def value(process: Process, key: bytes) -> bytes:
-    return KeyValue.FromString(process.member.state.store.get(key) or b"").value
-
-
-def records(process: Process) -> list[tuple[bytes, bytes]]:
-    return list(process.backend.items(Bucket.KEY))
-
-
-def obstacle(process: Process) -> Obstacle | None:
-    return process.runtime.background.repair.obstacle
 
 
 def raft_state(process: Process) -> tuple[object, ...]:
@@ -448,13 +387,6 @@ def test_a_halted_member_asks_for_a_check_at_its_next_start() -> None:
         halt(cluster.roles[1])
         cluster.run_for(0.3)
     check.assert_called_with("an index entry is damaged")
-
-
-def lag(cluster: Cluster, process: Process, puts: int = 30) -> None:
-    """Let a member miss some writes. It stays disconnected."""
-    cluster.disconnect(process, *cluster.others(process))
-    for number in range(puts):
-        cluster.put(cluster.roles[0], b"%d" % number, bytes(200))
 
 
 def test_damaged_members_that_have_restarted_send_their_log_to_the_healthy_one() -> None:

@@ -5,7 +5,7 @@ from dataclasses import replace
 from etcdpy.server.base.damage import Health
 from etcdpy.server.repair import obstacles, source_decisions
 from etcdpy.server.repair.source_decisions import CATCH_UP_S, DamagedMember, Fallback, Pull
-from tests.server.agreement.test_votes import OPEN, known, table
+from tests.server.agreement.evidence import OPEN, known, table
 
 FALLBACKS = {
     "a healthy peer": ([Health.HEALTHY, Health.BEHIND], 0, False, Fallback.PEER),

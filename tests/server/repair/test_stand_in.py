@@ -5,7 +5,7 @@ import pytest
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.storage import wal
 from etcdpy.storage.backend import BackendCorrupt
-from tests.server.repair.test_repair_cluster import Cluster, value
+from tests.server.repair.damaged_cluster import Cluster, value
 
 pytestmark = pytest.mark.patches  # the simulator replaces the disk
 

@@ -17,7 +17,7 @@ from etcdpy.server.snapshots import SnapshotAborted, paused_compaction, sending,
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Bucket
 from tests.api.rpc.fakes import RecordingCall
-from tests.server.background.test_long_work import result_of, with_member
+from tests.server.running_member import result_of, with_member
 from tests.support.waiting import wait_until
 
 ROWS_MAX = 8

@@ -15,20 +15,13 @@ from etcdpy.server.space.own_alarm import Cause
 from etcdpy.server.space.thresholds import PEER_BYTES_MIN
 from etcdpy.storage.backend.errors import VolumeFull
 from etcdpy.storage.backend.volume import Volume
-from tests.server.space_cluster import SpaceCluster, count, logged
+from tests.server.space_cluster import MB, SpaceCluster, count, logged, set_free
 from tests.server.three_members import TICK_S, disk
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
 
-MB = 1_000_000
 PUT = pb.PutRequest(key=b"key")
 WARNING = "volume is running out of disk space"
-
-
-def set_free(process, data: int, wal: int | None = None) -> None:
-    """Give a member a volume of 1 GB with so many free bytes, and maybe another one for its log."""
-    volume = Volume(1, 1000 * MB, data)
-    process.machine.volumes = {"snap": volume, "wal": volume if wal is None else Volume(2, 1000 * MB, wal)}
 
 
 def is_admitted(process, request: pb.PutRequest | pb.TxnRequest) -> bool:

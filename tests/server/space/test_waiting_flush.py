@@ -2,21 +2,16 @@
 
 import asyncio
 import errno
-from contextlib import asynccontextmanager
-from dataclasses import replace
 
 import pytest
 
-from etcdpy import embed
-from etcdpy.client import AsyncClient, NoSpace, prefix
-from etcdpy.config.logs.logger import Logger
-from etcdpy.config.settings import Config
+from etcdpy.client import NoSpace, prefix
 from etcdpy.server.space import waiting_flush
 from etcdpy.storage.backend import backend as backend_module
 from etcdpy.storage.backend.committer import write_batch
 from etcdpy.storage.backend.errors import VolumeFull
 from etcdpy.storage.wal import snapshot_files
-from tests.server.background.test_long_work import result_of
+from tests.server.running_member import result_of, running
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.patches
@@ -24,17 +19,6 @@ pytestmark = pytest.mark.patches
 
 def fail_to_write(*_):
     raise VolumeFull("no space for the database")
-
-
-@asynccontextmanager
-async def running(directory, **settings):
-    server = await embed.start(replace(Config.for_test(directory), **settings), Logger.silent())
-    server.member.state.store.rows_max = 4  # so that every delete is a large entry
-    try:
-        async with asyncio.timeout(60), AsyncClient(server.client_urls[0].removeprefix("http://")) as client:
-            yield server, client
-    finally:
-        await server.stop()
 
 
 async def keys_of(client):
