@@ -15,7 +15,7 @@ from etcdpy.client import Client, Closed, DeadLetter, EtcdError, ResourceExhaust
 from etcdpy.client.recipes import queue_item, waiting_line, work_queue
 from etcdpy.client.recipes.queue_keys import QueueKeys
 from etcdpy.client.recipes.queue_retries import RetryPolicy
-from tests.client.test_work_queue import (
+from tests.client.queue_faults import (
     TIMEOUT_S,
     TTL_S,
     both_leases,

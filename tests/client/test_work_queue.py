@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import itertools
 from concurrent.futures import ThreadPoolExecutor
 
-import grpc
 import pytest
 
 from etcdpy.client import (
@@ -16,70 +14,32 @@ from etcdpy.client import (
     EtcdError,
     InvalidArgument,
     NotHeld,
-    Unavailable,
     compare,
     op,
     prefix,
     rpcs,
 )
-from etcdpy.client.recipes import waiting_line
 from etcdpy.client.transport import async_transport
+from tests.client import queue_faults
+from tests.client.queue_faults import (
+    TIMEOUT_S,
+    TTL_S,
+    both_leases,
+    drain,
+    intercept,
+    lose_response,
+    no_response,
+    revoke_unnoticed,
+)
 from tests.support.groups import sized
 from tests.support.waiting import eventually
 
-TTL_S = 600
-TIMEOUT_S = 30.0
-
-both_leases = pytest.mark.parametrize("is_lease_given", [False, True], ids=["own leases", "one lease"])
-
-
-@pytest.fixture
-def client(either_server, monkeypatch):
-    monkeypatch.setattr(waiting_line, "RETRY_PAUSE_S", 0)
-    with either_server.client() as client:
-        client.delete(prefix(""))
-        yield client
+client = queue_faults.client
 
 
 @pytest.fixture
 def queue(client):
     return client.queue("q", ttl=TTL_S)
-
-
-def drain(queue):
-    values = []
-    with contextlib.suppress(TimeoutError):
-        while True:
-            with queue.get(0) as item:
-                values.append(item.value)
-    return values
-
-
-def revoke_unnoticed(client, lease_id):
-    client.call(rpcs.LEASE_REVOKE, rpcs.LEASE_REVOKE.request(ID=lease_id))
-
-
-def no_response():
-    return Unavailable("no response", grpc.StatusCode.DEADLINE_EXCEEDED)
-
-
-def intercept(client, text, handle):
-    """Pass the next transaction that writes a key with this text to `handle`, as a function that sends it."""
-    transport = client._transport
-    send = transport.send
-
-    async def intercepting_send(endpoint, rpc, request, *arguments):
-        if rpc is not rpcs.TXN or not any(text in one.request_put.key for one in request.success):
-            return await send(endpoint, rpc, request, *arguments)
-        transport.send = send
-        return handle(lambda: client.call(rpc, request))
-
-    transport.send = intercepting_send
-
-
-def lose_response(send):
-    send()
-    raise no_response()
 
 
 # Delivery.

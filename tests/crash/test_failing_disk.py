@@ -20,32 +20,15 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.storage.backend import Backend
 from etcdpy.testing.cluster import Cluster, MemberFailed
 from tests.support.client import Client, Refusal
-from tests.support.programs import Kind, candidate_kind
+from tests.support.programs import candidate_kind
 from tests.support.server import Server
+from tests.support.small_disk import on_small_disk, with_small_disk
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.cluster
 
 PAGE_BYTES = 4096
 ENDING = ["server error", "closing etcd server", "closed etcd server"]
-
-
-# Runs a member on a small file system in its own mount namespace, which ends with it.
-MOUNT = 'mount -t tmpfs -o size="$0",mode=700 tmpfs "$1" && shift && exec "$@"'
-NAMESPACE = ("unshare", "--user", "--map-root-user", "--mount")
-
-
-def with_small_disk(directory: Path, size: str) -> tuple[str, ...]:
-    """Return the beginning of a command for which `directory / "data"` is a volume of this size."""
-    if subprocess.run([*NAMESPACE, "true"], check=False, capture_output=True).returncode:
-        pytest.skip("needs a mount namespace")
-    (directory / "data").mkdir()
-    return (*NAMESPACE, "sh", "-c", MOUNT, size, str(directory / "data"))
-
-
-def on_small_disk(directory: Path, size: str, *flags: str) -> Server:
-    command = with_small_disk(directory, size)
-    return Server(Kind("etcdpy", (*command, *candidate_kind("etcdpy").command)), directory, flags)
 
 
 def log_from_first_error(server: Server) -> list[dict[str, str]]:

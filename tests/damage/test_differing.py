@@ -12,10 +12,10 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.storage.backend.checksums import record_sum
 from tests.damage.faults import overwrite
 from tests.damage.supervised import OURS, SupervisedCluster
-from tests.damage.test_earlier_releases import extracted
 from tests.support.client import Client
 from tests.support.false_alarms import false_alarms
 from tests.support.quorum import MixedCluster
+from tests.support.releases import extracted
 from tests.support.scrape import fetch
 from tests.support.waiting import eventually
 from tests.support.writers import Writers

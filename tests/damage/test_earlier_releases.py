@@ -2,11 +2,6 @@
 
 from __future__ import annotations
 
-import io
-import subprocess
-import sys
-import tarfile
-from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING
 
@@ -18,15 +13,16 @@ from tests.damage.supervised import DAMAGED, OURS, SupervisedCluster
 from tests.operations.backup.drill import run_utl
 from tests.releases import stored_data
 from tests.releases.surface import RELEASES
-from tests.support.groups import installed_program
-from tests.support.programs import Kind
+from tests.support.releases import extracted
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from pathlib import Path
+
+    from tests.support.programs import Kind
 
 pytestmark = pytest.mark.cluster
 
-ROOT = Path(__file__).parents[2]
 # This release does not open the data of a cluster of version 3.7.
 OF_ETCD_3_6 = "71f7abd"
 OFTEN = "--scrub-period=300ms"
@@ -97,21 +93,6 @@ def test_release_changes_the_directory_in_between(release: Path, tmp_path: Path)
         run(OURS, lambda: cluster.wait(lambda: cluster.metric(member, DAMAGED)))
     finally:
         cluster.stop()
-
-
-def extracted(release: str, directory: Path) -> Kind:
-    """Return the server of a release, from the sources in the history of the repository."""
-    archive = subprocess.run(
-        [installed_program("git"), "archive", release, "etcdpy"], cwd=ROOT, capture_output=True, check=False
-    )
-    if archive.returncode:
-        pytest.skip(f"the repository has no commit {release}")
-    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as tar:
-        for entry in filter(tarfile.TarInfo.isfile, tar):
-            (directory / entry.name).parent.mkdir(parents=True, exist_ok=True)
-            (directory / entry.name).write_bytes(tar.extractfile(entry).read())
-    variables = (f"PYTHONPATH={directory}", "PYTHONDONTWRITEBYTECODE=")  # it is started several times
-    return Kind(release, ("env", *variables, sys.executable, "-P", "-m", "etcdpy"))
 
 
 def check_no_alarm(cluster: SupervisedCluster) -> None:

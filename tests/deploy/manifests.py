@@ -4,9 +4,19 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import yaml
+
+from etcdpy.config.ineffective import find_ineffective
+from etcdpy.config.sources import load
+from etcdpy.config.validation import check
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from etcdpy.config.settings import Config
+    from etcdpy.config.sources import DeferredLog
 
 DEPLOY = Path(__file__).parent.parent.parent / "deploy"
 MANIFESTS = sorted(DEPLOY.glob("*/*.yaml"))
@@ -56,3 +66,12 @@ def probe_port(container: Any, probe: str) -> int:
     """Return the port of a container's HTTP probe."""
     name = container[probe]["httpGet"]["port"]
     return next(int(port["containerPort"]) for port in container["ports"] if port["name"] == name)
+
+
+def valid_config(arguments: Sequence[str], variables: Mapping[str, str]) -> Config:
+    messages: list[DeferredLog] = []
+    config = load(arguments, variables, messages)
+    check(config)
+    assert [one.fields for one in messages if "unrecognized" in one.message] == []
+    assert find_ineffective(config) == []
+    return config

@@ -14,6 +14,7 @@ from cryptography import x509
 
 import etcdpy
 from deploy.restore.recover import make_job
+from tests.deploy.alert_rules import METRIC, alerts, promtool
 from tests.deploy.chart import (
     ALL_VALUES,
     CHART,
@@ -28,9 +29,7 @@ from tests.deploy.chart import (
     render,
 )
 from tests.deploy.generate import chart_files, plain_manifests
-from tests.deploy.manifests import DEPLOY, environment, objects, parse_objects
-from tests.deploy.test_monitoring import METRIC, alerts, promtool
-from tests.deploy.test_settings import valid_config
+from tests.deploy.manifests import DEPLOY, environment, objects, parse_objects, valid_config
 
 pytestmark = pytest.mark.external
 

@@ -20,6 +20,7 @@ from etcdpy.storage.backend import Bucket
 from tests.commands.utl.lost_cluster import assert_one_cluster_at_most, cluster_of, lost  # noqa: F401 - a fixture
 from tests.commands.utl.outages import stored_keys
 from tests.commands.utl.salvaging import DATABASE, append, copy, put
+from tests.deploy.interrupting import INTERRUPTER
 from tests.deploy.manifests import DEPLOY
 from tests.operations.doctor.conftest import ctl, own_stage  # noqa: F401 - fixtures
 from tests.operations.doctor.stage import PATIENT
@@ -42,16 +43,6 @@ case $2 in
         cd "$1" && shift && exec "$@"
         ;;
 esac
-"""
-# Sends a signal to the whole script before the rename with the number $AT, outside the staging directory.
-INTERRUPTER = """
-import itertools, os, sys
-steps = itertools.count(1)
-def interrupt(event, paths):
-    target = os.path.abspath(paths[1]) if event == "os.rename" else ""
-    if "/project/" in target and "etcdpyutl.tmp" not in target and next(steps) == int(os.environ["AT"]):
-        os.killpg(0, int(os.environ["SIGNAL"]))
-sys.addaudithook(interrupt)
 """
 
 

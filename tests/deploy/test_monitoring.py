@@ -4,31 +4,22 @@ from __future__ import annotations
 
 import json
 import re
-import subprocess
 from typing import TYPE_CHECKING
 
 import pytest
 import yaml
 
 from etcdpy.proto import rpc_pb2 as pb
+from tests.deploy.alert_rules import METRIC, alerts, promtool
 from tests.deploy.manifests import DEPLOY
 from tests.support.client import Client
 from tests.support.forking import ForkingCluster
-from tests.support.groups import installed_program
 from tests.support.programs import etcdpy_command
 from tests.support.scrape import scrape
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path
-
-PROMETHEUS = DEPLOY / "prometheus"
-METRIC = re.compile(r"\b(?:etcd|etcdpy|grpc_server|process)_\w+")
-
-
-def alerts() -> list[dict]:
-    groups = yaml.safe_load((PROMETHEUS / "alerts.yml").read_text())["groups"]
-    return [rule for group in groups for rule in group["rules"]]
 
 
 def alert_queries() -> list[str]:
@@ -41,17 +32,6 @@ def panels() -> list[dict]:
 
 def dashboard_queries() -> list[str]:
     return [target["expr"] for panel in panels() for target in panel.get("targets", [])]
-
-
-def promtool(*arguments: str | Path) -> None:
-    done = subprocess.run(
-        [installed_program("promtool"), *arguments],
-        cwd=PROMETHEUS,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
 
 
 def test_each_alert_links_to_its_remedy() -> None:

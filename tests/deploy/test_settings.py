@@ -4,33 +4,14 @@ from __future__ import annotations
 
 import re
 import subprocess
-from typing import TYPE_CHECKING
 
 import pytest
 
 from etcdpy.config.flags import FLAGS
-from etcdpy.config.ineffective import find_ineffective
-from etcdpy.config.sources import load
-from etcdpy.config.validation import check
-from tests.deploy.manifests import DEPLOY, environment, stateful_set, static_pod
+from tests.deploy.manifests import DEPLOY, environment, stateful_set, static_pod, valid_config
 from tests.support.groups import installed_program
 
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from etcdpy.config.settings import Config
-    from etcdpy.config.sources import DeferredLog
-
 UNIT = DEPLOY / "systemd/etcdpy.service"
-
-
-def valid_config(arguments: Sequence[str], variables: Mapping[str, str]) -> Config:
-    messages: list[DeferredLog] = []
-    config = load(arguments, variables, messages)
-    check(config)
-    assert [one.fields for one in messages if "unrecognized" in one.message] == []
-    assert find_ineffective(config) == []
-    return config
 
 
 def test_static_pod_has_valid_flags() -> None:

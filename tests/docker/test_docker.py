@@ -14,7 +14,7 @@ from packaging.utils import canonicalize_name
 
 from etcdpy import __version__
 from etcdpy.operations.backup.encryption import generate_identity
-from tests.deploy.test_compose_restore import INTERRUPTER
+from tests.deploy.interrupting import INTERRUPTER
 from tests.docker.clone import ETCDPYCTL, PORTS, Clone, blocks
 from tests.docker.engine import ROOT, SLIM, docker, is_pure, missing_requirement, running_engine
 from tests.operations.backup import drill

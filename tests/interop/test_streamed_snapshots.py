@@ -13,10 +13,10 @@ import pytest
 from etcdpy import embed
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.storage.bolt import BoltFile
-from tests.crash.test_failing_disk import on_small_disk
 from tests.support.client import Client
 from tests.support.programs import built_kind, built_programs
 from tests.support.server import Server
+from tests.support.small_disk import on_small_disk
 from tests.support.waiting import eventually
 from tests.support.writers import Writers
 

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 ARCHIVES = Path(__file__).parent / "archives"
 KEY = "key.txt"
 KEY_NOTICE = "# TEST KEY. It is published with the tests, and must not be used for real backups."
+OF_RELEASES = sorted(Path(__file__).parent.glob("*/*-backup"))
 
 
 def record(target: Path, encrypted_runs: Sequence[bool]) -> None:
@@ -99,6 +100,10 @@ def read_state(etcd: Server) -> dict[str, Any]:
             "roles": {role: stored_data.permissions(client, role) for role in client.role_list()},
             "v2": stored_data.read_member(etcd)["v2"],
         }
+
+
+def name_of(recorded):
+    return f"{recorded.parent.name}/{recorded.name}"
 
 
 if __name__ == "__main__":

@@ -1,7 +1,6 @@
 """Backup archives stay restorable: those of each format and release give the states that their member had."""
 
 import json
-from pathlib import Path
 
 import pytest
 
@@ -14,7 +13,9 @@ from tests.releases.stored_archive import (
     ARCHIVES,
     KEY,
     KEY_NOTICE,
+    OF_RELEASES,
     archiving_server,
+    name_of,
     read_bases,
     read_state,
     write_changes,
@@ -22,11 +23,6 @@ from tests.releases.stored_archive import (
 from tests.support.waiting import eventually
 
 OF_FORMATS = [ARCHIVES / f"format-{number}" for number in range(1, FORMAT + 1)]
-OF_RELEASES = sorted(Path(__file__).parent.glob("*/*-backup"))
-
-
-def name_of(recorded):
-    return f"{recorded.parent.name}/{recorded.name}"
 
 
 def check_restores(directory, states):

@@ -6,12 +6,18 @@ old one, and `ours` is etcdpy.
 
 from __future__ import annotations
 
+import io
+import subprocess
+import sys
+import tarfile
 from dataclasses import replace
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from .programs import built_kind, candidate_kind
+from .groups import installed_program
+from .programs import Kind, built_kind, candidate_kind
 from .waiting import eventually
 
 if TYPE_CHECKING:
@@ -19,12 +25,12 @@ if TYPE_CHECKING:
 
     from _pytest.mark.structures import ParameterSet
 
-    from .programs import Kind
     from .quorum import MixedCluster
 
 OURS = "ours"
 OLD = "3.5.1"
 OUR_RELEASE = "3.7"
+ROOT = Path(__file__).parents[2]
 
 
 def mix(text: str, *values: Any, slow: bool = False) -> ParameterSet:
@@ -67,3 +73,18 @@ def _kind(release: str) -> Kind:
     if release == OURS:
         return candidate_kind("etcdpy")
     return built_kind(release)
+
+
+def extracted(release: str, directory: Path) -> Kind:
+    """Return the server of a release, from the sources in the history of the repository."""
+    archive = subprocess.run(
+        [installed_program("git"), "archive", release, "etcdpy"], cwd=ROOT, capture_output=True, check=False
+    )
+    if archive.returncode:
+        pytest.skip(f"the repository has no commit {release}")
+    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as tar:
+        for entry in filter(tarfile.TarInfo.isfile, tar):
+            (directory / entry.name).parent.mkdir(parents=True, exist_ok=True)
+            (directory / entry.name).write_bytes(tar.extractfile(entry).read())
+    variables = (f"PYTHONPATH={directory}", "PYTHONDONTWRITEBYTECODE=")  # it is started several times
+    return Kind(release, ("env", *variables, sys.executable, "-P", "-m", "etcdpy"))

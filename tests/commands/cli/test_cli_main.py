@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import subprocess
@@ -13,7 +12,8 @@ import pytest
 from etcdpy.commands import cli
 from etcdpy.config.flags import FLAGS
 from etcdpy.proto.version import ETCD_VERSION
-from tests.support.programs import clean_environment, reference_program
+from tests.commands.cli.running import error_in, log_lines, run_etcd
+from tests.support.programs import reference_program
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -24,10 +24,6 @@ def clean_settings(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     for name in [name for name in os.environ if name.startswith("ETCD_")]:
         monkeypatch.delenv(name)
     monkeypatch.chdir(tmp_path)
-
-
-def log_lines(text: str) -> list[dict[str, object]]:
-    return [json.loads(line) for line in text.splitlines() if line.startswith("{")]
 
 
 def test_version_has_the_form_of_etcd(capfd: pytest.CaptureFixture[str]) -> None:
@@ -170,26 +166,6 @@ REFUSED_FILES = [
     "socket-options: 5",
     "feature-gates: 5",
 ]
-
-
-def run_etcd(arguments: list[str], directory: Path, variables: dict[str, str]) -> tuple[int, str]:
-    done = subprocess.run(
-        [reference_program("etcd"), *arguments],
-        capture_output=True,
-        text=True,
-        cwd=directory,
-        env=clean_environment(**variables),
-        timeout=30,
-        check=False,
-    )
-    return done.returncode, done.stdout + done.stderr
-
-
-def error_in(output: str) -> object:
-    """Return the first error in the log, or the first line if there is none."""
-    lines = log_lines(output)
-    errors = [line["error"] for line in lines if "error" in line]
-    return errors[0] if errors else output.splitlines()[0]
 
 
 def variables_in(output: str) -> set[object]:

@@ -12,7 +12,7 @@ from etcdpy.config.settings import Config
 from etcdpy.config.sources import UsageError, load
 from etcdpy.config.validation import check
 from etcdpy.config.value_types import ConfigError
-from tests.commands.cli.test_cli_main import error_in, run_etcd
+from tests.commands.cli.running import error_in, run_etcd
 from tests.support.alias_bombs import BOMBS
 from tests.support.groups import examples
 

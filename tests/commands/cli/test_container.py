@@ -14,7 +14,7 @@ from etcdpy import embed
 from etcdpy.commands import container, container_volume
 from etcdpy.config.logs.logger import Logger, open_logger
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.state.auth import AuthInfo
+from tests.commands.cli.proposing import propose
 from tests.support.client import Client, Refusal
 from tests.support.inprocess import configurations, run
 from tests.support.programs import Kind
@@ -23,8 +23,6 @@ from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path
-
-    from google.protobuf.message import Message
 
     from etcdpy.server.base.proposals import Result
 
@@ -282,10 +280,3 @@ def test_interrupted_setup_is_completed_but_disabled_auth_stays_disabled(tmp_pat
         assert "a root password is set, but the existing cluster has no authentication" in path.read_text()
 
     run(scenario())
-
-
-async def propose(server: embed.Server, kind: str, request: Message) -> None:
-    completed: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-    info = AuthInfo("root", server.member.state.auth.revision)
-    server.member.propose(kind, request.SerializeToString(), completed.set_result, info)
-    assert (await completed).error is None

@@ -18,7 +18,7 @@ from etcdpy.config.logs.logger import Level, Logger
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.etcdserver_pb2 import Request
 from etcdpy.state.cluster import Url
-from tests.commands.cli.test_container import propose
+from tests.commands.cli.proposing import propose
 from tests.support.inprocess import configurations, run
 from tests.support.pki import Authority
 

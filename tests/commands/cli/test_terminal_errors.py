@@ -17,9 +17,9 @@ from etcdpy.commands.commandline.programs import ETCD_COMMANDS, OWN_COMMANDS
 from etcdpy.commands.ctl.commands import ROOT
 from etcdpy.config.logs.line_queue import flush_all
 from etcdpy.testing.ports import free_ports
-from tests.commands.cli import test_unknown_commands
+from tests.commands.cli import running
 
-run = test_unknown_commands.run
+run = running.run
 
 MODULES = {"etcdpy": "etcdpy", "etcdpyctl": "etcdpy.commands.ctl.main"}
 

@@ -1,29 +1,19 @@
 """A wrong subcommand of one of etcdpy's own groups fails, so that a scheduled job cannot pass for ever."""
 
-import signal
 import sys
 
 import pytest
 
 from etcdpy.commands.commandline.programs import OWN_COMMANDS, SYNONYMS
 from etcdpy.commands.ctl import commands as ctl_commands
-from etcdpy.commands.ctl import main as ctl
 from etcdpy.commands.utl import commands as utl_commands
-from etcdpy.commands.utl import main as utl
+from tests.commands.cli import running
+from tests.commands.cli.running import MAINS
 
-MAINS = {"etcdpyctl": ctl.main, "etcdpyutl": utl.main}
+run = running.run
+
+
 OF_ETCDUTL = {"completion", "defrag", "hashkv", "migrate", "snapshot", "version"}
-
-
-@pytest.fixture
-def run(capsys, monkeypatch):
-    monkeypatch.setattr(signal, "signal", lambda *_: None)
-
-    def run(line):
-        program, *arguments = line.split()
-        return MAINS[program](arguments), *capsys.readouterr()
-
-    return run
 
 
 @pytest.mark.parametrize(

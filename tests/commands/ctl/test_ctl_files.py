@@ -1,19 +1,17 @@
 """`etcdpyctl dump`, `apply` and `ls`, on etcdpy and on etcd with low limits."""
 
 import base64
-import itertools
 import json
 import os
 import pty
 import shlex
 import signal
 import subprocess
-import sys
 from contextlib import ExitStack, suppress
 
 import pytest
 
-from etcdpy.client import Client, rpcs
+from etcdpy.client import Client
 from etcdpy.client.errors import Code, DeadlineExceeded
 from etcdpy.client.keys import prefix
 from etcdpy.commands.ctl import listing, scan
@@ -23,66 +21,15 @@ from etcdpy.commands.ctl.changes.limits import Limits
 from etcdpy.commands.ctl.client import CommandClient
 from etcdpy.commands.ctl.files import apply, key_file
 from etcdpy.commands.ctl.streams import RETRY_SECONDS
-from etcdpy.proto import rpc_pb2 as pb
+from tests.commands.ctl import file_scene
+from tests.commands.ctl.file_scene import OPERATIONS, REQUEST_BYTES, TWENTY, FileScene
 from tests.commands.ctl.odd_keys import odd_pairs
-from tests.operations.backup.rolling_back import LISTS, PATIENT, QUICK, Scene
 from tests.support.console import PASSWORD, enable_auth
 from tests.support.programs import clean_environment, with_limit
 from tests.support.quorum import MixedCluster
-from tests.support.server import Server
 
 pytestmark = pytest.mark.cluster
-
-OPERATIONS, REQUEST_BYTES = 8, 20_000
-LOW = (*QUICK, f"--max-txn-ops={OPERATIONS}", f"--max-request-bytes={REQUEST_BYTES}")
-PROGRAM = (sys.executable, "-m", "etcdpy.commands.ctl.main")
-TWENTY = {f"k{number:02}": "new" for number in range(20)}
-PREFIXES = (f"/files{number}/" for number in itertools.count())
-
-
-class FileScene(Scene):
-    """A scene with a file for its prefix."""
-
-    def __init__(self, endpoint, client, directory, capfd, monkeypatch):
-        super().__init__(endpoint, client, next(PREFIXES), capfd, monkeypatch)
-        self.file, self.prefix = directory / "keys", self.root.decode()
-
-    def ctl(self, *arguments, code=0):
-        return self.run(f"--endpoints={self.endpoint}", *PATIENT, *arguments, code=code)
-
-    def save(self, pairs=(), **more):
-        self.file.write_text(json.dumps({"prefix": self.prefix, "keys": {**dict(pairs), **more}}))
-
-    def apply(self, *flags, code=0):
-        return self.ctl("apply", str(self.file), *flags, code=code)
-
-    def report(self, *flags, code=0):
-        """Apply the file. The report's `keys` has the lists that are not empty."""
-        report = json.loads(self.apply("-wjson", *flags, code=code))
-        names = {
-            name: [self._name(base64.b64decode(key)) for key in report[name]] for name in (*LISTS, "kept")
-        }
-        return report | {"keys": {name: keys for name, keys in names.items() if keys}}
-
-    def put_leased(self, *names):
-        lease = self.client.call(rpcs.LEASE_GRANT, pb.LeaseGrantRequest(TTL=600)).ID
-        for name in names:
-            self.client.call(
-                rpcs.PUT, pb.PutRequest(key=self.root + name.encode(), value=b"leased", lease=lease)
-            )
-
-    def before_write(self, act):
-        self.on_write.append(lambda send: (act(), send())[1])
-
-    def process(self, *arguments):
-        return (*PROGRAM, f"--endpoints={self.endpoint}", *PATIENT, *arguments)
-
-
-@pytest.fixture(scope="module", params=["candidate", "reference"])
-def served(request, tmp_path_factory):
-    kind, directory = request.getfixturevalue(request.param), tmp_path_factory.mktemp("files")
-    with Server(kind, directory, LOW) as server, Client(server.endpoint, timeout=30) as client:
-        yield server.endpoint, client
+served = file_scene.served
 
 
 @pytest.fixture

@@ -15,8 +15,8 @@ from etcdpy.commands.ctl import scan
 from etcdpy.commands.ctl.changes import history
 from etcdpy.commands.ctl.client import CommandClient
 from etcdpy.proto import rpc_pb2 as pb
+from tests.commands.ctl.file_scene import REQUEST_BYTES, TWENTY, FileScene, served  # noqa: F401
 from tests.commands.ctl.odd_keys import odd_pairs
-from tests.commands.ctl.test_ctl_files import REQUEST_BYTES, TWENTY, FileScene, served  # noqa: F401
 from tests.support.programs import clean_environment
 
 pytestmark = pytest.mark.cluster

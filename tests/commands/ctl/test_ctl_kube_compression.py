@@ -7,7 +7,7 @@ import pytest
 from etcdpy.commands.ctl.kube.compression import EXPANDED_BYTES_MAX, expand
 from etcdpy.commands.ctl.kube.documents import Malformed
 from etcdpy.commands.ctl.kube.objects import read_generation, read_managers
-from tests.commands.ctl import test_ctl_kube
+from tests.commands.ctl import kube_scene
 from tests.commands.ctl.kube_objects import (
     CLAIM,
     CRD,
@@ -24,12 +24,11 @@ from tests.commands.ctl.kube_objects import (
     deflate,
     frame,
 )
-from tests.commands.ctl.test_ctl_kube import ETCDPY
-from tests.commands.ctl.test_ctl_kube_mistakes import ERASABLE, RETAIN, ROLE
+from tests.commands.ctl.kube_scene import ERASABLE, ETCDPY, RETAIN, ROLE
 
 pytestmark = pytest.mark.cluster
-scene = test_ctl_kube.scene
-served = test_ctl_kube.served
+scene = kube_scene.scene
+served = kube_scene.served
 
 MAY_ERASE = "cannot be read, so a deletion may be about to erase a disk"
 

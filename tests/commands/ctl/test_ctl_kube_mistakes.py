@@ -5,7 +5,7 @@ import shlex
 
 import pytest
 
-from tests.commands.ctl import test_ctl_kube
+from tests.commands.ctl import kube_scene
 from tests.commands.ctl.kube_objects import (
     CLAIM,
     CRD,
@@ -21,20 +21,16 @@ from tests.commands.ctl.kube_objects import (
     STATEFUL_SET,
     SYSTEM,
     VOLUME,
-    Stored,
     compressed,
     damaged,
     volume,
 )
-from tests.commands.ctl.test_ctl_kube import BOTH_SERVERS, ETCDPY, RESTORED
+from tests.commands.ctl.kube_scene import BOTH_SERVERS, ERASABLE, ETCDPY, RESTORED, RETAIN, ROLE
 
 pytestmark = pytest.mark.cluster
-scene = test_ctl_kube.scene
-served = test_ctl_kube.served
+scene = kube_scene.scene
+served = kube_scene.served
 
-ROLE = Stored("ClusterRole", "web")
-ERASABLE = volume(CLAIM, "Delete", "Bound")
-RETAIN = """  kubectl patch pv/disk -p '{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}'"""
 RELEASE = {"meta.helm.sh/release-name": "web", "meta.helm.sh/release-namespace": "shop"}
 INSTALLED = ROLE.but(metadata={12: [{1: name, 2: text} for name, text in RELEASE.items()]})
 

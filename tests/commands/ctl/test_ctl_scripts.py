@@ -13,7 +13,7 @@ from etcdpy.client import Client, rpcs
 from etcdpy.client.keys import prefix
 from etcdpy.commands.ctl.main import main
 from etcdpy.proto import rpc_pb2 as pb
-from tests.commands.ctl.test_ctl_files import LOW, OPERATIONS, TWENTY
+from tests.commands.ctl.file_scene import LOW, OPERATIONS, TWENTY
 from tests.commands.ctl.undoing import UndoScene
 from tests.operations.backup.rolling_back import PATIENT
 from tests.support.console import PASSWORD, enable_auth

@@ -23,8 +23,8 @@ from etcdpy.commands.ctl.transfer.locks import is_lock
 from etcdpy.commands.ctl.transfer.revisions import revisions_text
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
+from tests.commands.ctl.file_scene import OPERATIONS, REQUEST_BYTES, FileScene, served  # noqa: F401
 from tests.commands.ctl.odd_keys import odd_pairs
-from tests.commands.ctl.test_ctl_files import OPERATIONS, REQUEST_BYTES, FileScene, served  # noqa: F401
 from tests.operations.backup.rolling_back import PATIENT
 from tests.support.console import PASSWORD, enable_auth
 from tests.support.groups import sized

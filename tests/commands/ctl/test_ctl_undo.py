@@ -19,7 +19,7 @@ from etcdpy.commands.ctl.main import ROOT
 from etcdpy.commands.ctl.rollback.merge import merge
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
-from tests.commands.ctl.test_ctl_files import LOW, TWENTY
+from tests.commands.ctl.file_scene import LOW, TWENTY
 from tests.commands.ctl.undoing import UndoScene
 from tests.operations.backup.histories import history, history_text
 from tests.operations.backup.rolling_back import PATIENT

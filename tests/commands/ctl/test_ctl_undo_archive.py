@@ -8,10 +8,10 @@ import pytest
 from etcdpy.client import Client
 from etcdpy.commands.ctl.rollback import archive
 from etcdpy.operations.backup.directory_store import TEMPORARY_MARK
-from tests.commands.ctl.test_ctl_files import LOW
+from tests.commands.ctl.file_scene import LOW
 from tests.commands.ctl.undoing import UndoScene
 from tests.operations.backup.histories import history
-from tests.operations.backup.test_rollback_archive import OFTEN, wait_until_archived
+from tests.operations.backup.rolling_back import OFTEN, wait_until_archived
 from tests.support.groups import sized
 from tests.support.server import Server
 

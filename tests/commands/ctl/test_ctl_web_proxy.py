@@ -22,7 +22,7 @@ from etcdpy.net.web_proxy import has_proxy
 from etcdpy.operations.doctor.connection import diagnose
 from etcdpy.operations.doctor.sockets import Dialer
 from etcdpy.testing.ports import free_ports
-from tests.client.test_client_tls import make_tls_server
+from tests.client.tls_server import make_tls_server
 from tests.support.programs import ctl_command
 
 LOGIN = base64.b64encode(b"ann:a/b")

@@ -4,7 +4,7 @@ import shlex
 
 import pytest
 
-from tests.commands.ctl.test_ctl_files import FileScene
+from tests.commands.ctl.file_scene import FileScene
 
 
 class UndoScene(FileScene):

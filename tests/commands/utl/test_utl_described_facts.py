@@ -9,7 +9,7 @@ from etcdpy.commands.utl.data_directory import resolve_layout
 from etcdpy.commands.utl.recover.facts import Facts, Fingerprint, Kind
 from etcdpy.operations.backup.archiver.notes import Place
 from tests.commands.utl.outages import describe
-from tests.commands.utl.test_utl_recover_sources import (  # noqa: F401 - two are fixtures
+from tests.commands.utl.stopped_source import (  # noqa: F401 - two are fixtures
     add_raft_snapshot,
     data,
     facts_of,

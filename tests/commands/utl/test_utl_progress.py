@@ -1,13 +1,9 @@
 """Long commands show progress on a terminal, and leave the same text there as in a file."""
 
 import contextlib
-import os
-import pty
 import re
 import shutil
 import subprocess
-import termios
-import threading
 
 import pytest
 
@@ -16,30 +12,9 @@ from etcdpy.commands.utl.main import main
 from tests.support.backups import sample_snapshot
 from tests.support.programs import clean_environment, ctl_command
 from tests.support.server import Server
+from tests.support.terminal import terminal
 
 from .conftest import Result
-
-
-@contextlib.contextmanager
-def terminal(columns=0):
-    """Make standard error a terminal. Yield it, and a buffer that is complete after the block."""
-    reading, writing = pty.openpty()
-    termios.tcsetwinsize(writing, (24, columns))
-    received = bytearray()
-
-    def read():
-        with contextlib.suppress(OSError):  # Linux reports the end as an error
-            while data := os.read(reading, 4096):
-                received.extend(data)
-
-    reader = threading.Thread(target=read)
-    reader.start()
-    try:
-        with open(writing, "w") as file, contextlib.redirect_stderr(file):
-            yield file, received
-    finally:
-        reader.join()
-        os.close(reading)
 
 
 def visible(received):

@@ -19,9 +19,9 @@ from etcdpy.server.core.stored_id import encode_id
 from etcdpy.server.startup.bootstrap import DataDirectoryError, lock_data_directory
 from tests.commands.utl import salvaging
 from tests.commands.utl.conftest import Utl
+from tests.commands.utl.interrupting import SCRIPT
 from tests.commands.utl.outages import Outage, digest_of_files, recover, stored_keys
 from tests.commands.utl.salvaging import DATABASE, append, copy, put, replace_in, request, segment
-from tests.commands.utl.test_utl_interruption import SCRIPT
 from tests.support.application import Application
 from tests.support.backups import sample_snapshot
 from tests.support.groups import sized

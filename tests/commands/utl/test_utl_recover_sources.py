@@ -23,48 +23,33 @@ from etcdpy.raft import codec
 from etcdpy.raft.messages import Entry, EntryType, HardState
 from etcdpy.server.apply.requests import encode_request
 from etcdpy.server.core.stored_id import encode_id
-from etcdpy.server.disk.log_writer import snapshot_record
 from etcdpy.server.report.backup_settings import ORIGIN_KEY, Origin
 from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.storage import wal
 from etcdpy.testing.ports import free_ports
-from tests.commands.utl import salvaging
+from tests.commands.utl import salvaging, stopped_source
 from tests.commands.utl.outages import recover
 from tests.commands.utl.salvaging import DATABASE, append, copy, delete, put, replace_in, segment
+from tests.commands.utl.stopped_source import (
+    HISTORY_ID,
+    add_raft_snapshot,
+    decided_facts,
+    facts_of,
+    shrink_log,
+)
 from tests.operations.backup.archives import SECOND, TIMELINE_ID, History, base_state
 from tests.support.backups import sample_snapshot
 
-HISTORY_ID = 0x77
+stopped = stopped_source.stopped
+data = stopped_source.data
+
+
 CHILD_ID = "00000000000000bb"
-
-
-def shrink_log(data):
-    os.truncate(segment(data), 1 << 16)  # reading the preallocated end takes most of a test's time
 
 
 def extend_log(data, entries):
     append(data, entries)
     shrink_log(data)
-
-
-@pytest.fixture(scope="module")
-def stopped(tmp_path_factory):
-    """A member at revision 3, and a copy from before its first write."""
-    directory = tmp_path_factory.mktemp("stopped")
-    data = directory / "data"
-    salvaging.serve(data)
-    shrink_log(data)
-    unused = copy(data, directory / "unused")
-    salvaging.apply(data, [put(b"a", b"first value"), put(b"b", b"second value")])
-    shrink_log(data)
-    (data / "member/wal/history").write_bytes(encode_id(HISTORY_ID))
-    member = read_member(resolve_layout(str(data), ""))
-    return SimpleNamespace(data=data, unused=unused, identity=member.identity, last=member.entries[-1])
-
-
-@pytest.fixture
-def data(stopped, utl):
-    return copy(stopped.data, utl.directory / "data")
 
 
 @pytest.fixture
@@ -121,34 +106,10 @@ def add_base(history, entry):
     history.archive.write_base(history.timeline, state, [b"made up"], b"")
 
 
-def add_raft_snapshot(layout, last):
-    stored = raft_pb2.Snapshot(
-        metadata={"index": last.Index, "term": last.Term, "conf_state": {"voters": [1]}}
-    )
-    wal.SnapshotFiles(layout.snap_dir).save(stored)
-    log, _ = wal.Log.open(layout.wal_dir, wal.SnapshotRecord())
-    log.append_snapshot_record(snapshot_record(stored))
-    log.append([], codec.encode_hard_state(HardState(last.Term, 0, last.Index)), sync=True)
-    log.close()
-    shrink_log(layout.data_dir)
-
-
 def preview(utl, *words):
     done = utl.run("recover", *words, "--dry-run", "-w", "json")
     assert done.output, done.errors
     return json.loads(done.output)
-
-
-def decided_facts(utl, *words):
-    """Return the first source's facts in the last decision of a run."""
-    with patch.object(recovery, "decide", wraps=recovery.decide) as decide:
-        done = utl.run("recover", *words)
-    assert decide.called, done.errors
-    return decide.call_args.args[0][0]
-
-
-def facts_of(utl, *words):
-    return decided_facts(utl, *words, "--dry-run")
 
 
 def test_facts_of_an_intact_directory(stopped, utl, data):

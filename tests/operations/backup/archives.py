@@ -3,6 +3,9 @@
 Entry N gives revision N and is applied at second N.
 """
 
+import hashlib
+import json
+
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import TimelineCatalog
 from etcdpy.operations.backup.format import BaseState, Mark, Timeline
@@ -82,3 +85,9 @@ def newest(history):
 
 def ranges(catalog):
     return [(span.first.revision, span.last.revision) for span in catalog.spans()]
+
+
+def with_checksum(fields):
+    fields = {name: value for name, value in fields.items() if name != "checksum"}
+    canonical = json.dumps(fields, sort_keys=True, separators=(",", ":"))
+    return fields | {"checksum": hashlib.sha256(canonical.encode()).hexdigest()}

@@ -12,12 +12,17 @@ from etcdpy.commands.ctl.changes import writer
 from etcdpy.commands.ctl.client import CommandClient
 from etcdpy.commands.ctl.connection_log import write_causes
 from etcdpy.commands.ctl.main import main
+from etcdpy.operations.backup.archive import Archive
+from etcdpy.operations.backup.catalog import Catalog
+from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import rpc_pb2 as pb
+from tests.support.waiting import eventually
 
 # A single etcd waits for an election timeout before it serves.
 QUICK = ("--unsafe-no-fsync", "--bcrypt-cost=4", "--election-timeout=100", "--heartbeat-interval=10")
 PATIENT = ("--dial-timeout=30s", "--command-timeout=30s")
 LISTS = ("create", "change", "delete", "created", "changed", "deleted", "leased", "modified", "too_large")
+OFTEN = "--backup-interval=100ms"
 
 
 class Scene:
@@ -104,3 +109,11 @@ class Scene:
 
     def _name(self, key):
         return key.removeprefix(self.root).decode("latin-1")
+
+
+def wait_until_archived(url, revision):
+    def is_archived():
+        timelines = Catalog(Archive(open_store(url))).timelines
+        return timelines and timelines[-1].bases and timelines[-1].newest().revision >= revision
+
+    eventually(is_archived)

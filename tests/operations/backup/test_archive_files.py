@@ -28,7 +28,7 @@ from etcdpy.operations.backup.retention import prune
 from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import raft_internal_pb2, rpc_pb2
 from etcdpy.raft.messages import Entry, EntryType
-from tests.operations.backup.archives import History, back_to
+from tests.operations.backup.archives import History, back_to, with_checksum
 from tests.support.groups import sized
 
 PRIVATE, PUBLIC = generate_identity()
@@ -146,12 +146,6 @@ def test_a_newer_format_is_refused_by_name_and_not_pruned(monkeypatch):
     with pytest.raises(NewerFormatError):
         prune(history.archive, history.id, back_to(100))
     assert history.store.counts["delete"] == 0
-
-
-def with_checksum(fields):
-    fields = {name: value for name, value in fields.items() if name != "checksum"}
-    canonical = json.dumps(fields, sort_keys=True, separators=(",", ":"))
-    return fields | {"checksum": hashlib.sha256(canonical.encode()).hexdigest()}
 
 
 def test_a_manifest_needs_each_of_its_fields():

@@ -19,14 +19,12 @@ from etcdpy.operations.backup.encryption import generate_identity
 from etcdpy.operations.backup.format import Gap
 from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import rpc_pb2 as pb
-from tests.commands.utl.test_utl_progress import terminal
 from tests.operations.backup.histories import history, history_text
-from tests.operations.backup.rolling_back import PATIENT, QUICK, Scene
-from tests.operations.backup.test_rollback_archive import OFTEN, wait_until_archived
+from tests.operations.backup.rolling_back import OFTEN, PATIENT, QUICK, Scene, wait_until_archived
 from tests.releases import stored_data
-from tests.releases.stored_archive import KEY
-from tests.releases.test_stored_archive import OF_RELEASES, name_of
+from tests.releases.stored_archive import KEY, OF_RELEASES, name_of
 from tests.support.server import Server
+from tests.support.terminal import terminal
 
 pytestmark = pytest.mark.cluster
 

@@ -10,8 +10,7 @@ from pathlib import Path
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from tests.operations.backup.rolling_back import QUICK
-from tests.operations.backup.test_rollback_archive import wait_until_archived
+from tests.operations.backup.rolling_back import QUICK, wait_until_archived
 from tests.support.client import Client
 from tests.support.programs import clean_environment
 from tests.support.server import Server

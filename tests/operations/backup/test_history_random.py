@@ -10,8 +10,7 @@ import pytest
 from etcdpy.commands.ctl.history.changes import LISTED_DELETIONS_MAX
 from etcdpy.proto import rpc_pb2 as pb
 from tests.operations.backup.histories import history
-from tests.operations.backup.rolling_back import PATIENT, Scene
-from tests.operations.backup.test_rollback_archive import OFTEN, wait_until_archived
+from tests.operations.backup.rolling_back import OFTEN, PATIENT, Scene, wait_until_archived
 from tests.support.client import Client
 from tests.support.groups import sized
 from tests.support.programs import Kind

@@ -16,11 +16,10 @@ from etcdpy.operations.backup.catalog import Catalog
 from etcdpy.operations.backup.documents import encode_document
 from etcdpy.operations.backup.store import open_store
 from tests.commands.ctl.kube_objects import CRD, SYSTEM, VOLUME
-from tests.commands.ctl.test_ctl_kube import RESTORED, KubeScene
+from tests.commands.ctl.kube_scene import RESTORED, KubeScene
 from tests.commands.utl.conftest import Utl
 from tests.operations.backup.histories import history, history_text
-from tests.operations.backup.rolling_back import QUICK
-from tests.operations.backup.test_rollback_archive import OFTEN, wait_until_archived
+from tests.operations.backup.rolling_back import OFTEN, QUICK, wait_until_archived
 from tests.support.server import Server
 from tests.support.waiting import eventually
 

@@ -22,13 +22,13 @@ from etcdpy.operations.backup.format import Gap, Timeline
 from etcdpy.operations.backup.store import open_store
 from etcdpy.raft.messages import Entry, EntryType
 from etcdpy.storage.backend import Bucket
-from tests.commands.utl.test_utl_progress import terminal
+from tests.operations.backup.archives import with_checksum
 from tests.operations.backup.drill import backup_json, run_utl
 from tests.operations.backup.recording import TIMELINE, Content
-from tests.operations.backup.test_archive_files import with_checksum
 from tests.support.client import Client
 from tests.support.programs import clean_environment, reference_program
 from tests.support.server import Server
+from tests.support.terminal import terminal
 
 OTHER = "00000000000000bb"
 THREE = "--initial-cluster=" + ",".join(f"m{n}=http://127.0.0.{n}:2380" for n in (1, 2, 3))

@@ -11,7 +11,7 @@ from etcdpy.commands.utl.data_directory import resolve_layout
 from etcdpy.operations.backup.workspace import PREFIX
 from etcdpy.server.startup.bootstrap import STAGING_NAME, DataDirectoryError, lock_data_directory
 from tests.commands.utl.conftest import Utl
-from tests.commands.utl.test_utl_interruption import SCRIPT
+from tests.commands.utl.interrupting import SCRIPT
 from tests.support.groups import sized
 
 SIGNALS = (signal.SIGKILL, signal.SIGINT, signal.SIGTERM, signal.SIGKILL, signal.SIGHUP)

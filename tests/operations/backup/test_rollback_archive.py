@@ -15,22 +15,12 @@ from etcdpy.operations.backup.directory_store import TEMPORARY_MARK
 from etcdpy.operations.backup.encryption import generate_identity
 from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import rpc_pb2 as pb
-from tests.operations.backup.rolling_back import PATIENT, QUICK, Scene
+from tests.operations.backup.rolling_back import OFTEN, PATIENT, QUICK, Scene, wait_until_archived
 from tests.support.programs import reference_program
 from tests.support.server import Server
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.cluster
-
-OFTEN = "--backup-interval=100ms"
-
-
-def wait_until_archived(url, revision):
-    def is_archived():
-        timelines = Catalog(Archive(open_store(url))).timelines
-        return timelines and timelines[-1].bases and timelines[-1].newest().revision >= revision
-
-    eventually(is_archived)
 
 
 @pytest.fixture

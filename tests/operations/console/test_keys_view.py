@@ -10,32 +10,17 @@ import pytest
 
 from etcdpy.client import prefix
 from tests.commands.ctl.kube_objects import compressed, frame
+from tests.operations.console.keys_view import open_key, row, start_editing, value
 from tests.support.console import expect
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from playwright.sync_api import Locator, Page
+    from playwright.sync_api import Page
 
     from etcdpy.client import Client
     from etcdpy.testing.servers import Etcd
-
-
-def row(page: Page, name: str) -> Locator:
-    return page.get_by_role("treeitem", name=name)
-
-
-def value(page: Page) -> Locator:
-    return page.get_by_label("Value", exact=True)
-
-
-def open_key(page: Page, key: str) -> None:
-    page.goto(f"{page.url.partition('#')[0]}#/keys?key={key}")
-
-
-def start_editing(page: Page) -> None:
-    page.get_by_role("switch", name="Edit").check()
 
 
 def fill_tree(client: Client, directories: int, keys: int) -> None:

@@ -18,7 +18,7 @@ from etcdpy.operations.console.member_calls import MemberCalls
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.cluster.urls import Url
 from etcdpy.testing.ports import free_ports
-from tests.client.test_client_retries import ScriptedServer, stop_during_call
+from tests.client.scripted_server import ScriptedServer, stop_during_call
 from tests.support.inprocess import run
 from tests.support.pki import Authority
 

@@ -6,7 +6,7 @@ import json
 
 from etcdpy.client import Client
 from tests.commands.ctl.kube_objects import bomb, compressed, damaged, frame
-from tests.operations.console.test_keys_view import open_key, row, start_editing, value
+from tests.operations.console.keys_view import open_key, row, start_editing, value
 from tests.support.console import expect
 
 

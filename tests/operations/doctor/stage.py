@@ -10,6 +10,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 
 from etcdpy.client import Client
+from etcdpy.proto.auth_pb2 import User
 from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.testing.ports import free_ports
 from tests.support.console import enable_auth
@@ -30,6 +31,8 @@ PATIENT = ("--dial-timeout=30s", "--command-timeout=30s")
 IMPATIENT = ("--dial-timeout=1s", "--command-timeout=1s")
 # A busy machine can cause these in any cluster. `test_rules.py` has their limits.
 BY_LOAD = {"slow-network", "frequent-elections", "slow-disk", "volume-low"}
+QUOTA_BYTES = 10_000_000
+QUOTA = f"--quota-backend-bytes={QUOTA_BYTES}"
 
 
 class StagedCluster(MixedCluster):
@@ -199,3 +202,12 @@ def codes(report):
 def identity_flags(identity):
     """Return the flags with which a client shows a certificate."""
     return f"--cert={identity.cert}", f"--key={identity.key}"
+
+
+def plant_user(cluster, wrong):
+    """Give one member a user, as if it had missed a `user delete`."""
+    cluster.stop_member(wrong)
+    backend = Backend.open(cluster.directory / wrong.name / "member/snap/db")
+    backend.put(Bucket.AUTH_USERS, b"deleted", User(name=b"deleted").SerializeToString())
+    backend.close()
+    cluster.start_member(wrong)

@@ -19,6 +19,8 @@ from tests.operations.doctor.stage import (
     BY_LOAD,
     CLUSTER,
     IMPATIENT,
+    QUOTA,
+    QUOTA_BYTES,
     RelayedCluster,
     Shared,
     Stage,
@@ -35,9 +37,6 @@ from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.cluster
 slow, external = pytest.mark.slow, pytest.mark.external
-
-QUOTA_BYTES = 10_000_000
-QUOTA = f"--quota-backend-bytes={QUOTA_BYTES}"
 
 
 def dead_member(stage):

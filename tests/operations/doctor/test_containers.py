@@ -8,7 +8,7 @@ from etcdpy.operations.doctor.causes import Cause
 from etcdpy.operations.doctor.metrics import parse_metrics
 from etcdpy.operations.doctor.report import Severity
 from etcdpy.server.report.container import has_container_network
-from tests.operations.doctor.test_rules import codes, member, report, silent
+from tests.operations.doctor.reports import codes, member, report, silent
 
 FLAGS = {"listen-client-urls": "http://0.0.0.0:2379", "listen-peer-urls": "http://0.0.0.0:2380"}
 

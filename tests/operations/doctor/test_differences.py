@@ -17,10 +17,8 @@ from etcdpy.operations.doctor.observations import Contact, Write
 from etcdpy.operations.doctor.report import report_json
 from etcdpy.operations.doctor.visits import NO_RESPONSE, Visit
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.proto.auth_pb2 import User
-from etcdpy.storage.backend import Backend, Bucket
-from tests.operations.doctor.stage import finding, wait_for
-from tests.operations.doctor.test_rules import checked, codes, member, report, silent
+from tests.operations.doctor.reports import checked, codes, member, report, silent
+from tests.operations.doctor.stage import finding, plant_user, wait_for
 from tests.support.console import PASSWORD, enable_auth
 
 
@@ -105,15 +103,6 @@ def test_accounts_are_compared_at_one_moment(changes, expected):
 
 def test_reading_accounts_has_a_deadline():
     assert set(read_accounts([visit(), visit()], -1).values()) == {NO_RESPONSE}
-
-
-def plant_user(cluster, wrong):
-    """Give one member a user, as if it had missed a `user delete`."""
-    cluster.stop_member(wrong)
-    backend = Backend.open(cluster.directory / wrong.name / "member/snap/db")
-    backend.put(Bucket.AUTH_USERS, b"deleted", User(name=b"deleted").SerializeToString())
-    backend.close()
-    cluster.start_member(wrong)
 
 
 @pytest.mark.cluster

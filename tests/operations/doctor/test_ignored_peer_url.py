@@ -10,8 +10,8 @@ import pytest
 
 from etcdpy.server.startup.peer_url import IGNORED
 from etcdpy.testing.ports import free_ports
+from tests.operations.doctor.reports import member, report
 from tests.operations.doctor.stage import PATIENT, finding, wait_for
-from tests.operations.doctor.test_rules import member, report
 from tests.support.programs import clean_environment
 from tests.support.waiting import eventually
 

@@ -10,8 +10,8 @@ from etcdpy.foundation.metrics import exposition
 from etcdpy.operations.doctor.member_certificates import MemberCertificates
 from etcdpy.operations.doctor.metrics import parse_metrics
 from etcdpy.operations.doctor.observations import Certificate
+from tests.operations.doctor.reports import DAY, NOW, member, port, report
 from tests.operations.doctor.stage import DAY as ONE_DAY
-from tests.operations.doctor.test_rules import DAY, NOW, member, port, report
 from tests.support.pki import Authority
 from tests.support.waiting import eventually
 

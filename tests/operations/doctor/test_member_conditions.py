@@ -9,7 +9,7 @@ from etcdpy.operations.doctor.observations import Hash, Integrity
 from etcdpy.operations.doctor.report import Severity
 from etcdpy.server.repair.obstacles import NO_MAJORITY, NOT_COMPARED
 from etcdpy.server.report import status
-from tests.operations.doctor.test_rules import checked, codes, member, report
+from tests.operations.doctor.reports import checked, codes, member, report
 
 # As 0.5.0 sends them, without codes.
 DIFFERS = {"errors": ["etcdserver: data differs from member 3"]}

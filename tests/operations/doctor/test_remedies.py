@@ -13,9 +13,7 @@ from etcdpy.client import Client, rpcs
 from etcdpy.operations.doctor.rules.remedies import RECOVER
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.ports import free_ports
-from tests.operations.doctor.stage import IMPATIENT, finding, wait_for
-from tests.operations.doctor.test_cluster_troubles import QUOTA
-from tests.operations.doctor.test_differences import plant_user
+from tests.operations.doctor.stage import IMPATIENT, QUOTA, finding, plant_user, wait_for
 from tests.support.application import Application
 from tests.support.console import PASSWORD, enable_auth
 from tests.support.waiting import eventually

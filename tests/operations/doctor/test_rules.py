@@ -15,100 +15,31 @@ from etcdpy.operations.doctor.gathering import may_receive_token
 from etcdpy.operations.doctor.metrics import SHARED_FLAGS, parse_command_line, parse_metrics
 from etcdpy.operations.doctor.observations import (
     Backup,
-    Certificate,
     ClockOffset,
     Contact,
-    Durations,
     Hash,
-    Integrity,
-    Metrics,
     Observations,
     PeerAnswer,
-    SeenMember,
-    TlsPort,
     Volume,
 )
 from etcdpy.operations.doctor.pages import PAGES, page_of
 from etcdpy.operations.doctor.report import Program, Severity, report_json
 from etcdpy.operations.doctor.rules import judge
-from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.repair.obstacles import SOURCES_DIFFER
-
-DAY = 86_400
-NOW = 1000 * DAY
-MB = 1 << 20
-BOUNDS = (*(0.001 * 2**power for power in range(14)), math.inf)
-
-
-def durations(*seconds):
-    return Durations(tuple((bound, sum(one <= bound for one in seconds)) for bound in BOUNDS), sum(seconds))
-
-
-def port(days=365, needs_certificate=True):
-    return TlsPort(
-        certificates=(Certificate("CN=etcd", NOW + days * DAY),), needs_certificate=needs_certificate
-    )
-
-
-def listing(*numbers):
-    return tuple(pb.Member(ID=number) for number in numbers)
-
-
-def member(number, status=None, metrics=None, contact=None, **fields):
-    """Return a healthy member of a cluster of three with mutual TLS, changed by the arguments."""
-    url, peer_url, peers = (
-        f"https://10.0.0.{number}:2379",
-        f"https://10.0.0.{number}:2380",
-        {1, 2, 3} - {number},
-    )
-    usual_status = {
-        "header": {"cluster_id": 7, "member_id": number, "revision": 5000},
-        "version": "3.7.5",
-        "leader": 1,
-        "raftIndex": 9000,
-        "raftAppliedIndex": 9000,
-        "dbSize": 20 * MB,
-        "dbSizeInUse": 8 * MB,
-        "dbSizeQuota": 2048 * MB,
-    }
-    usual_metrics = Metrics(
-        member_id=number,
-        started_at=NOW - 3600,
-        leader_changes=1,
-        keys=100,
-        history_id=1,
-        log_syncs=durations(*[0.003] * 100),
-        round_trips=dict.fromkeys(peers, durations(0.001, 0.001)),
-        connected_peers=frozenset(peers),
-        volumes=(Volume("data", 1000 * MB, 900 * MB),),
-    )
-    usual_contact = Contact(
-        url=url,
-        status=pb.StatusResponse(**usual_status | (status or {})),
-        listed=listing(1, 2, 3),
-        applied_before=9000,
-        read_s=0.01,
-        metrics=replace(usual_metrics, **metrics or {}),
-        clock=ClockOffset(-0.5, 0.5),
-        port=port(),
-    )
-    usual = SeenMember(
-        id=number, name=f"m{number}", client_urls=(url,), peer_urls=(peer_url,), peer_ports={peer_url: port()}
-    )
-    return replace(usual, contact=replace(usual_contact, **contact or {}), **fields)
-
-
-def report(*members, **fields):
-    usual = Observations(now=NOW, cluster_id=7, committed_before=9000, is_auth_enabled=False)
-    return judge(replace(usual, members=members, **{"endpoints": (members[0].contact,)} | fields))
-
-
-def codes(*members, **fields):
-    return " ".join(dict.fromkeys(finding.code for finding in report(*members, **fields).findings))
-
-
-def silent(number, cause):
-    return replace(member(number), contact=Contact(url="https://far:2379", failure=Failure(cause)))
+from tests.operations.doctor.reports import (
+    DAY,
+    MB,
+    NOW,
+    archiving,
+    checked,
+    codes,
+    durations,
+    listing,
+    member,
+    port,
+    report,
+    silent,
+)
 
 
 def revision(number):
@@ -122,10 +53,6 @@ def volume(available, size=1000 * MB):
 
 def trips(*seconds, **flags):
     return {"metrics": {"round_trips": {1: durations(*seconds), 2: durations(0.001, 0.001)}, "flags": flags}}
-
-
-def checked(**fields):
-    return {"metrics": {"integrity": Integrity(**{"scrub_period_s": DAY, "scrubbed_at": NOW - 60} | fields)}}
 
 
 def test_damage_is_reported_with_its_remedy_instead_of_its_symptoms():
@@ -522,11 +449,6 @@ def test_the_remedy_for_an_unstarted_learner_has_a_command_that_can_be_copied(mo
     assert shown["command"] == (
         "ETCDCTL_ENDPOINTS=https://10.0.0.1:2379 etcdpyctl '--cacert=my ca' member remove 3"
     )
-
-
-def archiving(number, age_s=0.0, changes=None, **backup):
-    backup = Backup(unarchived_age_s=age_s, archived_revision=4990, **backup)
-    return member(number, metrics={"backup": backup}, **changes or {})
 
 
 def test_the_best_informed_member_tells_the_age_of_the_backup():

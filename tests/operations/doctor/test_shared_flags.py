@@ -8,8 +8,8 @@ from etcdpy.config.flags import FLAGS
 from etcdpy.config.shared_flags import SHARED_FLAGS, reported_values
 from etcdpy.config.sources import load
 from etcdpy.operations.doctor.observations import Backup
+from tests.operations.doctor.reports import member, report
 from tests.operations.doctor.stage import finding
-from tests.operations.doctor.test_rules import member, report
 from tests.support.scrape import scrape
 from tests.support.waiting import eventually
 

@@ -8,7 +8,7 @@ import pytest
 from etcdpy.operations.doctor.causes import Cause, Failure
 from etcdpy.operations.doctor.observations import Contact
 from etcdpy.operations.doctor.report import Severity
-from tests.operations.doctor.test_rules import member, report
+from tests.operations.doctor.reports import member, report
 
 URL = "https://m3:2379"
 WORKING = replace(member(3).contact, url=URL)

@@ -1,6 +1,6 @@
 """Doctor says that uploads come from a member only if that member can write the archive."""
 
-from tests.operations.doctor.test_rules import archiving, report
+from tests.operations.doctor.reports import archiving, report
 
 
 def test_a_member_whose_uploads_fail_is_not_named_as_their_source():

@@ -11,7 +11,7 @@ from etcdpy.operations.doctor.report import Severity
 from etcdpy.operations.doctor.visits import Visit
 from etcdpy.proto import rpc_pb2 as pb
 from tests.operations.doctor import stage as staging
-from tests.operations.doctor.test_rules import checked, codes, member, report
+from tests.operations.doctor.reports import checked, codes, member, report
 from tests.support.console import PASSWORD, enable_auth
 
 COMMITTED, STUCK = {"write": Write()}, {"write": Write("no response in time", is_stuck=True)}

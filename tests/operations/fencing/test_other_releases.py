@@ -4,9 +4,9 @@ import subprocess
 
 import pytest
 
-from tests.damage.test_earlier_releases import extracted
 from tests.operations.fencing.hosts import GAVE_WAY, REPORTED, SPLIT_BRAIN, Site
 from tests.support.programs import built_kind
+from tests.support.releases import extracted
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.cluster, pytest.mark.external]
