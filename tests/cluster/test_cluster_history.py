@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import re
 import shutil
-import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 
 from etcdpy.operations.doctor.metrics import parse_metrics
 from etcdpy.testing.ports import free_ports
+from tests.cluster.replaced_data import move_data, restore
 from tests.support.client import Client
 from tests.support.quorum import MixedCluster
 from tests.support.scrape import fetch
@@ -35,11 +33,6 @@ def write(member, prefix, count):
     with Client(member.endpoint) as client:
         for number in range(count):
             client.put(b"%b%d" % (prefix, number), b"v")
-
-
-def move_data(members, source, target):
-    for member in members:
-        (member.directory / (member.name + source)).rename(member.directory / (member.name + target))
 
 
 def check_refused(cluster, member, reason="HISTORY MISMATCH"):
@@ -90,13 +83,6 @@ def test_an_old_volume_is_refused_after_the_cluster_was_bootstrapped_again(candi
                 b"old1",
                 b"old2",
             ]
-
-
-def restore(cluster, member, file, *more):
-    names = ("--name=", "--data-dir=", "--initial-cluster=", "--initial-advertise-peer-urls=")
-    flags = [flag for flag in cluster._arguments(member) if flag.startswith(names)]
-    command = [Path(sys.executable).with_name("etcdpyutl"), "snapshot", "restore", str(file), *flags, *more]
-    subprocess.run(command, check=True, capture_output=True, timeout=60)
 
 
 def save_and_diverge(cluster, file):

@@ -12,7 +12,7 @@ import pytest
 
 from etcdpy.client import Client
 from etcdpy.testing.ports import free_ports
-from tests.cluster.test_cluster_history import move_data, restore
+from tests.cluster.replaced_data import move_data, restore
 from tests.support.application import Application
 from tests.support.quorum import MixedCluster
 from tests.support.waiting import eventually

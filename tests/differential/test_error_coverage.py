@@ -15,8 +15,8 @@ import pytest
 from etcdpy.api.rpc.grpc.errors import TABLE
 from etcdpy.server.base.errors import Damaged, FlushStalled
 from tests.conftest import ROOT
-from tests.differential.test_error_cases import CASES_WITH_AUTH, CASES_WITHOUT_AUTH
-from tests.differential.test_errors import REFUSED
+from tests.differential.error_cases import CASES_WITH_AUTH, CASES_WITHOUT_AUTH
+from tests.differential.refused_requests import REFUSED
 
 ERRORS: dict[str, str] = {
     # Requests and MVCC.
@@ -212,6 +212,12 @@ NEVER_SENT: dict[str, str] = {
 }
 
 TESTS = Path(ROOT) / "tests"
+# The texts of these test files may be in the module that has their cases.
+CASES_OF = {"differential/test_errors.py": "differential/refused_requests.py"}
+
+
+def source_of(path: str) -> str:
+    return "".join((TESTS / file).read_text() for file in (path, CASES_OF.get(path)) if file)
 
 
 def texts_elsewhere() -> list[str]:
@@ -253,7 +259,7 @@ def test_no_error_has_both_a_test_and_a_reason() -> None:
 @pytest.mark.parametrize("place", ELSEWHERE, ids="::".join)
 def test_listed_tests_exist_and_contain_the_texts(place: tuple[str, str]) -> None:
     path, name = place
-    source = (TESTS / path).read_text()
+    source = source_of(path)
     functions = (ast.FunctionDef, ast.AsyncFunctionDef)
     assert name in {node.name for node in ast.walk(ast.parse(source)) if isinstance(node, functions)}
     assert [text for text in ELSEWHERE[place] if text not in source] == []

@@ -13,14 +13,13 @@ from etcdpy.api.rpc.grpc.errors import Code as GrpcCode
 from etcdpy.api.rpc.http.gateway import HTTP_STATUS
 from etcdpy.api.v2.store.errors import MESSAGES, V2Code
 from etcdpy.proto import rpc_pb2 as pb
+from tests.differential.gateway_requests import send_request
 from tests.state.auth.conftest import QUICK_PASSWORDS, make_root
 from tests.support.client import Client
 from tests.support.programs import old_kind
 from tests.support.scrape import fetch
 from tests.support.server import Server, pair
 from tests.support.v2_client import V2Client
-
-from .test_gateway import send_request
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -5,15 +5,15 @@ The tests compare the text of the bodies, and with it the order of fields, quoti
 
 from __future__ import annotations
 
-import http.client
 import json
 import re
 from base64 import b64encode
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import pytest
 
+from tests.differential.gateway_requests import GatewayResponse, send_request
 from tests.support.server import Server, pair
 
 if TYPE_CHECKING:
@@ -23,43 +23,9 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.cluster
 
-SECONDS_MAX = 60.0
-_IDENTITY = re.compile(r'"(cluster_id|member_id|raft_term|ID|leader)":"\d{15,}"|"raft_term":"\d+"')
-_STRING_OR_SPACE = re.compile(r'("(?:[^"\\]|\\.)*")|(?<=,) ')
-
-
-@dataclass(frozen=True)
-class GatewayResponse:
-    status: int
-    content_type: str
-    from_grpc: str
-    body: str
-
 
 def base64_text(data: bytes) -> str:
     return b64encode(data).decode()
-
-
-def send_request(
-    server: Server, path: str, body: str = "{}", method: str = "POST", **headers: str
-) -> GatewayResponse:
-    connection = http.client.HTTPConnection(server.endpoint, timeout=SECONDS_MAX)
-    try:
-        named = {name.replace("_", "-"): value for name, value in headers.items()}
-        connection.request(method, path, body.encode(), named)
-        response = connection.getresponse()
-        text = response.read().decode()
-        if server.kind.name != "etcdpy" and text.startswith("{"):
-            # Go's protobuf puts a space after each comma or not, depending on a hash of the program's file.
-            text = _STRING_OR_SPACE.sub(r"\1", text)
-        return GatewayResponse(
-            response.status,
-            response.getheader("Content-Type", ""),
-            response.getheader("Grpc-Metadata-Content-Type", ""),
-            _IDENTITY.sub("identity", text),
-        )
-    finally:
-        connection.close()
 
 
 def check_same(

@@ -12,12 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from tests.support.client import Client, Refusal
-from tests.support.quorum import MixedCluster
-from tests.support.scrape import Labels, Scrape, scrape
-from tests.support.waiting import eventually
-
-from .test_metrics import (
+from tests.differential.compared_metrics import (
     CLUSTER_DASHBOARDS,
     DASHBOARDS,
     ETCD_ONLY,
@@ -28,6 +23,10 @@ from .test_metrics import (
     series_labels,
     watch_events,
 )
+from tests.support.client import Client, Refusal
+from tests.support.quorum import MixedCluster
+from tests.support.scrape import Labels, Scrape, scrape
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path

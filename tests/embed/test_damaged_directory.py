@@ -16,7 +16,6 @@ from etcdpy.commands.utl.data_directory import create_log, finish_log
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
 from etcdpy.proto import raft_pb2
-from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.codec import encode_entry, encode_hard_state
 from etcdpy.raft.errors import MalformedMessage
 from etcdpy.raft.messages import ConfState, Entry, EntryType, HardState, Snapshot
@@ -27,9 +26,10 @@ from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
 from etcdpy.storage.bolt import write_file
 from etcdpy.testing.cluster import MemberFailed
 from tests.commands.utl.salvaging import serve
+from tests.embed.used_directory import run_member
 from tests.support.client import Client
 from tests.support.server import Server
-from tests.support.waiting import eventually, wait_until
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -37,28 +37,6 @@ if TYPE_CHECKING:
     from tests.support.programs import Kind
 
 PAGE_BYTES = 4096
-
-
-def run_member(directory: Path, puts: int, token: str = "etcd-cluster", snapshot_count: int = 10_000) -> None:
-    """Start a member, write `puts` keys, wait for a Raft snapshot if one is due, and stop it."""
-
-    async def run() -> None:
-        config = Config.for_test(directory)
-        config.initial_cluster_token = token
-        config.snapshot_count = snapshot_count
-        server = await embed.start(config, Logger.silent())
-        try:
-            for number in range(puts):
-                request = pb.PutRequest(key=b"%d" % number)
-                done: asyncio.Future[object] = asyncio.get_running_loop().create_future()
-                server.member.propose("put", request.SerializeToString(), done.set_result)
-                await asyncio.wait_for(done, 60)
-            if puts > snapshot_count:
-                await wait_until(lambda: list(layout(config).snap_dir.glob("*.snap")))
-        finally:
-            await server.stop()
-
-    asyncio.run(run())
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from etcdpy.config.logs.logger import Logger
 from etcdpy.config.sources import load
 from etcdpy.storage.wal import WalError
 from etcdpy.testing.ports import free_ports
-from tests.embed.test_damaged_directory import run_member
+from tests.embed.used_directory import run_member
 
 
 def test_leftover_that_cannot_be_removed(tmp_path):

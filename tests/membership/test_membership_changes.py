@@ -34,26 +34,12 @@ from etcdpy.state.cluster.urls import BadUrl
 from etcdpy.state.cluster.v2_format import ClusterState, dump_store, load_store
 from etcdpy.state.cluster.version import BadVersion, Version
 from etcdpy.storage.backend import Backend, Bucket
+from tests.membership.changes import add, membership_of, promote, url_of
 from tests.support.groups import examples
 from tests.support.memory_buckets import MemoryBuckets
 
 if TYPE_CHECKING:
     from pathlib import Path
-
-
-def url_of(id_: int) -> str:
-    return f"http://127.0.0.1:{2380 + id_}"
-
-
-def add(id_: int, *, learner: bool = False, url: str = "", name: str = "") -> ConfChange:
-    member = MemberRecord(id_, (url or url_of(id_),), name, is_learner=learner)
-    kind = ConfChangeType.ADD_LEARNER_NODE if learner else ConfChangeType.ADD_NODE
-    return ConfChange(kind, id_, encode_context(ChangeContext(member)))
-
-
-def promote(id_: int) -> ConfChange:
-    context = encode_context(ChangeContext(MemberRecord(id_), is_promote=True))
-    return ConfChange(ConfChangeType.ADD_NODE, id_, context)
 
 
 def update(id_: int, url: str) -> ConfChange:
@@ -216,14 +202,6 @@ def test_snapshot_replaces_the_membership(membership: Membership, buckets: Memor
     assert membership.state() == state
     assert Membership(buckets).state() == state
     assert load_store(dump_store(membership.state())) == state
-
-
-def membership_of(buckets: MemoryBuckets, names: str) -> Membership:
-    """Create a membership with one voter for each letter; `-` is a voter that has not started."""
-    membership = Membership(buckets)
-    for id_, name in enumerate(names, start=1):
-        membership.apply(add(id_, name=name.strip("-")))
-    return membership
 
 
 @pytest.mark.parametrize(

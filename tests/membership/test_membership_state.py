@@ -24,7 +24,7 @@ from etcdpy.state.cluster.v2_format import (
     store_json,
 )
 from etcdpy.state.cluster.version import Version, decide_cluster_version
-from tests.membership.test_membership_changes import add, membership_of, promote
+from tests.membership.changes import add, membership_of, promote
 from tests.support.memory_buckets import MemoryBuckets
 
 

@@ -15,8 +15,8 @@ from etcdpy.raft.messages import (
     Role,
     Snapshot,
 )
+from tests.raft.lone_follower import ELECTION_TICKS, follower, polling_ticks, responds
 from tests.raft.network import Member, answers, log_of, member_with
-from tests.raft.test_raft_early_election import ELECTION_TICKS, follower, polling_ticks, responds
 
 VOTERS = (1, 2, 3)
 

@@ -13,7 +13,7 @@ from etcdpy.state.auth.tokens import EXPIRED_TOKENS_MAX
 from etcdpy.state.lease import Lessor
 from etcdpy.state.mvcc import Store
 from etcdpy.storage.backend import Backend
-from tests.state.auth.test_auth_store import add_user, enable, grant, open_store
+from tests.state.auth.stores import add_user, enable, grant, open_store
 
 LEASE = 7
 

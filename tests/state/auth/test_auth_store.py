@@ -15,9 +15,9 @@ from etcdpy.state.auth import (
     AuthStore,
     CorruptAuth,
     PermissionDenied,
-    SimpleTokens,
 )
 from etcdpy.storage.backend import Backend, Bucket
+from tests.state.auth.stores import add_user, enable, grant, open_store
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -36,27 +36,6 @@ def backend(tmp_path: Path) -> Iterator[Backend]:
 @pytest.fixture
 def store(backend: Backend) -> AuthStore:
     return open_store(backend)
-
-
-def open_store(backend: Backend) -> AuthStore:
-    return AuthStore(backend, SimpleTokens(300, lambda: 0.0), bcrypt_cost=4)
-
-
-def add_user(store: AuthStore, name: str, *roles: str) -> None:
-    store.user_add(pb.AuthUserAddRequest(name=name, hashedPassword="aGFzaA=="))
-    for role in roles:
-        store.user_grant_role(pb.AuthUserGrantRoleRequest(user=name, role=role))
-
-
-def grant(store: AuthStore, role: str, key: bytes, range_end: bytes = b"", kind: int = 2) -> None:
-    permission = Permission(permType=Permission.Type.Name(kind), key=key, range_end=range_end)
-    store.role_grant_permission(pb.AuthRoleGrantPermissionRequest(name=role, perm=permission))
-
-
-def enable(store: AuthStore) -> None:
-    add_user(store, "root", "root")
-    store.role_add(pb.AuthRoleAddRequest(name="root"))
-    store.enable(pb.AuthEnableRequest())
 
 
 def test_new_store_has_revision_one(backend: Backend, store: AuthStore) -> None:

@@ -9,7 +9,7 @@ from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.state.mvcc import Store
 from etcdpy.state.mvcc.counted_spans import SPAN_KEY_BYTES_MAX, SPAN_ROWS, SPANS_MAX, CountedSpans
 from etcdpy.storage.backend import BackendCorrupt, Bucket
-from tests.state.mvcc.test_scrub import change_file
+from tests.state.mvcc.damaging import change_file
 
 
 def test_pages_take_one_short_step_although_their_keys_are_updated(disk):

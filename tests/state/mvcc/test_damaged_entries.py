@@ -10,18 +10,10 @@ from etcdpy.state.mvcc import CorruptStore
 from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.state.mvcc.values import check_ascending
 from etcdpy.storage.backend import BackendCorrupt, Bucket
-from tests.state.mvcc.test_scrub import change_file, flip
+from tests.state.mvcc.damaging import change_file, flip, misdirect
 
 if TYPE_CHECKING:
     from tests.state.mvcc.conftest import Disk
-
-
-def misdirect(disk: "Disk", key: bytes, other: bytes) -> None:
-    """Give one of the keys b1 to b3 the entry of `other`, whose value is cached."""
-    for one in (b"b1", b"b2", b"b3", other):
-        disk.put(one)
-    disk.store.get(other)
-    disk.backend.put(Bucket.INDEX, key, disk.backend.get(Bucket.INDEX, other) or b"")
 
 
 @pytest.mark.parametrize("other", [b"a1", b"a", b"c1", b"c" * 200])

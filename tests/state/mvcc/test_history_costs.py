@@ -11,7 +11,7 @@ from etcdpy.state.mvcc import Store
 from etcdpy.state.mvcc.range_count import RECORDS_MAX
 from etcdpy.storage.backend import Bucket
 from tests.state.mvcc.conftest import Disk
-from tests.state.mvcc.test_fetches import Spy
+from tests.state.mvcc.spying import Spy
 
 pytestmark = pytest.mark.patches
 

@@ -18,6 +18,7 @@ from etcdpy.storage.backend import NAMES, Backend, BackendCorrupt, Bucket, Reade
 from etcdpy.storage.backend.environment import ENGINE
 from etcdpy.storage.backend.structure import check_structure
 from tests.state.mvcc.conftest import Disk
+from tests.state.mvcc.damaging import change_file, flip
 from tests.support.groups import sized
 
 KEYS = [b"a", b"b", b"c", b"d", b"e", b"l" * 500, b"l" * 1000]
@@ -31,21 +32,8 @@ def scrub(disk: Disk) -> set[Finding]:
     return {finding for findings in steps for finding in findings}
 
 
-def change_file(disk: Disk, old: bytes, new: bytes) -> None:
-    """Replace bytes in the file, without a transaction."""
-    disk.backend.close()
-    data = disk.path.read_bytes()
-    assert old in data
-    disk.path.write_bytes(data.replace(old, new))
-    disk.open()
-
-
 def change_row(disk: Disk, bucket: Bucket, key: bytes, change: Callable[[bytes], bytes]) -> None:
     disk.backend.put(bucket, key, change(disk.backend.get(bucket, key) or b""))
-
-
-def flip(place: int, mask: int = 1) -> Callable[[bytes], bytes]:
-    return lambda row: row[:place] + bytes([row[place] ^ mask]) + row[place + 1 :]
 
 
 def act(disk: Disk, chance: random.Random) -> None:

@@ -14,7 +14,7 @@ from etcdpy.state.mvcc.record_pages import record_pages
 from etcdpy.state.mvcc.records import encode_main, encode_revision
 from etcdpy.storage.backend import Bucket, checksums
 from tests.state.mvcc.conftest import Disk
-from tests.state.mvcc.test_fetches import Spy
+from tests.state.mvcc.spying import Spy
 
 pytestmark = pytest.mark.patches
 

@@ -8,8 +8,7 @@ from etcdpy.server.apply.txn import RESPONSE_BYTES_MAX, read_txn
 from etcdpy.state.lease import Lessor
 from etcdpy.state.mvcc import Store
 from etcdpy.storage.backend import READ_ERRORS
-from tests.state.mvcc.test_damaged_entries import misdirect
-from tests.state.mvcc.test_scrub import change_file
+from tests.state.mvcc.damaging import change_file, misdirect
 from tests.support.applying import apply_txn
 
 

@@ -161,3 +161,18 @@ def store_type() -> type[FakeStore]:
 @pytest.fixture(scope="session")
 def sink_type() -> type[RecordingSink]:
     return RecordingSink
+
+
+def put(store, hub, *keys, value=b"v"):
+    events = store.write(*((key, value) for key in keys))
+    hub.publish(store.revision, events)
+    return events
+
+
+def finish(hub):
+    while hub.catch_up():
+        pass
+
+
+def held_revisions(store):
+    return sorted(hold.revision for hold in store.holds)

@@ -4,6 +4,7 @@ import pytest
 
 from etcdpy.state.mvcc import WatchHub
 from etcdpy.state.mvcc.watcher import WatcherState
+from tests.state.mvcc_watch.conftest import finish, held_revisions, put
 
 
 @pytest.fixture
@@ -12,21 +13,6 @@ def hub(store):
     hub = WatchHub(store)
     hub.explain = lambda error: RuntimeError(f"explained: {error}")
     return hub
-
-
-def put(store, hub, *keys, value=b"v"):
-    events = store.write(*((key, value) for key in keys))
-    hub.publish(store.revision, events)
-    return events
-
-
-def finish(hub):
-    while hub.catch_up():
-        pass
-
-
-def held_revisions(store):
-    return sorted(hold.revision for hold in store.holds)
 
 
 def test_compactions_wait_for_watchers_that_the_server_holds_back(store, hub, sink):

@@ -8,7 +8,7 @@ from etcdpy.state.mvcc import WatchHub
 from etcdpy.state.mvcc.watch import LARGE_PASSES_MAX, STEP_ROWS_MAX, UNSENT_STEPS_MAX
 from etcdpy.state.mvcc.watcher import WatchConnection, WatcherState
 from etcdpy.state.mvcc.watcher_index import WatcherIndex
-from tests.state.mvcc_watch.test_watch_endings import finish, held_revisions, put
+from tests.state.mvcc_watch.conftest import finish, held_revisions, put
 
 ROWS = 8
 KEYS = [b"k%02d" % number for number in range(99)]

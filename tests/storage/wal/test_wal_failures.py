@@ -20,7 +20,7 @@ from etcdpy.storage.wal.errors import (
 from etcdpy.storage.wal.snapshot_files import SnapshotFiles, decode_snapshot
 from etcdpy.testing.simulation.disk import SimDisk
 from tests.storage.wal.conftest import Writer
-from tests.storage.wal.test_wal_holes import DIRECTORY, PATH
+from tests.storage.wal.segments import DIRECTORY, PATH
 
 SNAPSHOT = raft_pb2.Snapshot(metadata={"index": 20, "term": 20})
 

@@ -7,30 +7,9 @@
 
 import pytest
 
-from etcdpy.storage.wal import SnapshotRecord
 from etcdpy.storage.wal.later_append import has_later_append
 from etcdpy.storage.wal.record import RecordKind, encode_record
-from tests.storage.wal.conftest import Writer
-
-
-def encode(words: str) -> bytes:
-    data, crc = b"", 0
-    for word in words.split():
-        match word[0], [int(number) for number in word[1:].split(".") if number]:
-            case "e", [index, term]:
-                frame, crc = encode_record(RecordKind.ENTRY, Writer.entry(index, term)[1], crc)
-            case "h", [term, vote, commit]:
-                frame, crc = encode_record(RecordKind.STATE, Writer.state(term, commit, vote), crc)
-            case "s", [index, *term]:
-                frame, crc = encode_record(RecordKind.SNAPSHOT, SnapshotRecord(index, *term).encode(), crc)
-            case "m", _:
-                frame, crc = encode_record(RecordKind.METADATA, b"who", crc)
-            case "c", _:
-                frame, crc = encode_record(RecordKind.CRC, b"", crc)
-            case _, size:
-                frame, crc = bytes(*size) or b"?" * 8, crc ^ 1
-        data += frame
-    return data
+from tests.storage.wal.segments import encode
 
 
 def proves_fsync(after: str, before: str = "e10.2 h2.7.8", size: int = 0, first_index: int = 0) -> bool:

@@ -13,7 +13,7 @@ from etcdpy.storage.wal.record import RecordReader
 from etcdpy.storage.wal.segment import list_segments
 from etcdpy.testing.simulation.disk import SimDisk
 from tests.storage.wal.conftest import Writer
-from tests.storage.wal.test_wal_holes import CONF_STATE, DIRECTORY
+from tests.storage.wal.segments import CONF_STATE, DIRECTORY
 from tests.support.groups import sized
 
 SEGMENT_BYTES, SEGMENTS_MAX = 512, 3

@@ -16,8 +16,7 @@ from etcdpy.storage.wal.record import RecordKind
 from etcdpy.storage.wal.segment import SegmentName, contiguous_end
 from etcdpy.testing.simulation.disk import SimDisk
 from tests.storage.wal.conftest import Writer
-from tests.storage.wal.test_wal_holes import DIRECTORY, PATH, Segment, recover
-from tests.storage.wal.test_wal_later_append import encode
+from tests.storage.wal.segments import DIRECTORY, PATH, Segment, encode, recover
 
 TERM_MAX = 1 << 48
 
