@@ -5,10 +5,13 @@ from __future__ import annotations
 import ast
 import re
 from functools import cache
-from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-ROOT = Path(__file__).resolve().parent.parent
+from tests.repository import ROOT, anchors
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
 FOLDERS = ("", "docs/", "docs/*/", "deploy/", "deploy/*/", "benchmarks/", "tests/", "etcdpy/")
 PAGES = sorted(path.relative_to(ROOT) for folder in FOLDERS for path in ROOT.glob(f"{folder}*.md"))
 PATH = re.compile(r"`((?:tests|benchmarks|examples|etcdpy|docs|protos)/[\w./*-]+)")
@@ -60,9 +63,3 @@ def definitions(path: Path) -> frozenset[str]:
 
     visit(ast.parse(path.read_text()), "")
     return frozenset(found)
-
-
-def anchors(text: str) -> set[str]:
-    """Return the anchors that a repository page makes of the headings."""
-    headings = re.findall(r"(?m)^#+ (.+)$", text)
-    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}

@@ -8,7 +8,7 @@ import re
 
 import pytest
 
-from tests.test_tidy import PRODUCT_FOLDERS, ROOT, python_files
+from tests.repository import PRODUCT_FOLDERS, ROOT, python_files
 
 # `()*+` is no group, but a list of characters in the order of ASCII.
 POSSESSIVE_END = re.compile(r"(?<!\()\)(?:[*+?]|\{\S*\})\+")

@@ -13,14 +13,15 @@ import tomllib
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeGuard
 
+from tests.repository import PRODUCT_FOLDERS, ROOT, python_files
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-ROOT = Path(__file__).resolve().parent.parent
 FUNCTION_LINES_MAX, FILE_LINES_MAX = 70, 800
 FOLDERS = ("etcdpy", "protos", "tests", "benchmarks", "examples")
-GENERATED = re.compile(r"_pb2\.pyi?$")
 UNNUMBERED = re.compile(r"\b(TODO|FIXME|XXX)\b(?!\(\d+\))")
+TEST_MODULE = re.compile(r"\btests(\.\w+)*\.test_\w+")
 SYNC_MODULE, SYNCS = Path("etcdpy/foundation/fsync.py"), ("fsync", "fdatasync", "F_FULLFSYNC")
 SYSTEMS = Path("etcdpy/foundation/systems")
 SYSTEM_MODULES = ("fcntl", "resource", "msvcrt", "_winapi", "winreg")
@@ -29,8 +30,6 @@ BROAD = {"Exception", "BaseException"}
 # `sleep(0)` is no polling: it steps through the iterations of the event loop.
 SLEEP = re.compile(r"(time|await asyncio)\.sleep\((?!0\)).*\)")
 WAITING = Path("tests/support/waiting.py")
-# Tests and benchmarks may pack assignments, and name a variable `one`.
-PRODUCT_FOLDERS = ("etcdpy", "deploy", "examples")
 # Callers may pass `one=` to these released functions, so the parameter keeps its name.
 RELEASED_WITH_ONE = {
     Path("etcdpy/testing/firewall/partition.py"): ("cut", "delay", "heal"),
@@ -39,15 +38,6 @@ RELEASED_WITH_ONE = {
 
 # "path: complaint", as the test prints it.
 EXCEPTIONS: frozenset[str] = frozenset()
-
-
-def python_files(folders: tuple[str, ...]) -> list[Path]:
-    return sorted(
-        path.relative_to(ROOT)
-        for folder in folders
-        for path in (ROOT / folder).rglob("*.py")
-        if not GENERATED.search(path.name) and "__pycache__" not in path.parts
-    )
 
 
 SOURCES = python_files(FOLDERS)
@@ -181,6 +171,34 @@ def system_differences(text: str) -> Iterator[str]:
         for name in names:
             if name in SYSTEM_MODULES or name in SYSTEM_CHECKS:
                 yield f"line {node.lineno} uses {name}: move that to {SYSTEMS}"
+
+
+def imported_test_files(text: str) -> Iterator[str]:
+    """Imports of test files, also by their dotted name in a string, as in the program of a subprocess."""
+    for node in ast.walk(ast.parse(text)):
+        names = []
+        if isinstance(node, ast.Import):
+            names = [alias.name for alias in node.names]
+        elif isinstance(node, ast.ImportFrom):
+            package = f"tests.{node.module or ''}".rstrip(".") if node.level else node.module
+            names = [f"{package}.{alias.name}" for alias in node.names]
+        elif isinstance(node, ast.Constant) and isinstance(node.value, str):
+            names = [node.value]
+        for name in names:
+            if found := TEST_MODULE.search(name):
+                yield f"line {node.lineno} imports {found[0]}: move what is shared to a helper module"
+
+
+def test_nothing_imports_a_test_file() -> None:
+    paths = [*python_files((*FOLDERS, "deploy", ".ci")), *(Path(path.name) for path in ROOT.glob("*.py"))]
+    found = [
+        f"{path}: {use}" for path in paths for use in imported_test_files((ROOT / path).read_text("utf-8"))
+    ]
+    assert not found, "\n".join(found)
+    absolute = ("import tests.a.{}", "from tests.{} import b", "from tests.a import b, {}")
+    for line in (*absolute, "from .{} import b", "from . import {}", "run('import tests.a.{}')"):
+        assert len(list(imported_test_files(line.format("test_a")))) == 1, line
+    assert not list(imported_test_files("from aiohttp.test_utils import a; run('tests/test_a.py')"))
 
 
 def test_only_one_package_knows_the_operating_system() -> None:

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from etcdpy.operations.doctor.pages import PAGES, page_of
-from tests.test_docs import ROOT, anchors
+from tests.repository import ROOT, anchors
 
 LINK = re.compile(r"docs/[\w/-]+\.md(?:#[\w-]+)?")
 
