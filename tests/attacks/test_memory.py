@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import socket
-import ssl
 from contextlib import AsyncExitStack, ExitStack, suppress
 from typing import TYPE_CHECKING
 
@@ -13,10 +12,10 @@ import pytest
 from etcdpy.proto import rpc_pb2 as pb
 from tests.api.rpc.grpc_wire import MemoryClient, pack_message
 from tests.api.rpc.listening import WATCH
-from tests.attacks.harness import run, run_attacked_server
+from tests.attacks.first_bytes import client_hello
+from tests.attacks.harness import run, run_attacked_server, with_ulimit
 from tests.net.http2 import wire
 from tests.support.client import Client
-from tests.support.programs import Kind
 from tests.support.scrape import fetch, scrape
 from tests.support.waiting import eventually
 
@@ -25,6 +24,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from tests.attacks.harness import AttackedServer
+    from tests.support.programs import Kind
 
 pytestmark = pytest.mark.cluster
 
@@ -35,11 +35,6 @@ CONNECTIONS = 10
 # Limit of the server's memory in MB. A server that needs more crashes.
 MEMORY_MB = 500
 DESCRIPTORS = 400
-
-
-def with_ulimit(kind: Kind, limits: str) -> Kind:
-    """Return a kind of server that is started with these options of `ulimit`."""
-    return Kind(kind.name, ("sh", "-c", f'ulimit {limits} && exec "$@"', "sh", *kind.command))
 
 
 @pytest.fixture(scope="module")
@@ -146,15 +141,6 @@ def test_new_connections_replace_idle_ones(candidate: Kind, tmp_path: Path) -> N
         eventually(lambda: is_healthy(under_attack))
         with Client(under_attack.server.endpoint) as client:
             client.put(b"a", b"b")
-
-
-def client_hello() -> bytes:
-    """Return the first message of a TLS handshake."""
-    outgoing = ssl.MemoryBIO()
-    handshake = ssl.create_default_context().wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname="localhost")
-    with pytest.raises(ssl.SSLWantReadError):
-        handshake.do_handshake()
-    return outgoing.read()
 
 
 def is_healthy(under_attack: AttackedServer) -> bool:

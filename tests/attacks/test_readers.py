@@ -9,12 +9,11 @@ import pytest
 
 from etcdpy.api.rpc.services.paged_reads import RESPONSE_BYTES_MAX
 from etcdpy.proto import rpc_pb2 as pb
-from tests.attacks.harness import run
+from tests.attacks.harness import run, wait_for_responses
 from tests.support.client import Client
 from tests.support.groups import sized
 
 if TYPE_CHECKING:
-    from tests.api.rpc.listening import GrpcPeer
     from tests.attacks.harness import AttackedServer
 
 pytestmark = pytest.mark.cluster
@@ -28,12 +27,6 @@ CALLS = 130
 # Number of keys and size of each value. Together they exceed what the server buffers for a response.
 LARGE_LIST = (10_000, 1_700)
 assert LARGE_LIST[0] * LARGE_LIST[1] > RESPONSE_BYTES_MAX
-
-
-async def wait_for_responses(peer: GrpcPeer, calls: int) -> None:
-    """Wait until this number of calls have received headers or an error."""
-    while sum(bool(response.headers or response.is_ended) for response in peer.responses.values()) < calls:
-        await peer.read_frame()
 
 
 @pytest.mark.sized

@@ -7,8 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from tests.attacks.harness import run
-from tests.attacks.test_readers import wait_for_responses
+from tests.attacks.harness import run, wait_for_responses
 from tests.support.client import Client
 from tests.support.groups import sized
 
