@@ -27,6 +27,15 @@ ETCDCTL = (
 )
 
 
+def delete_pods(pods: str) -> str:
+    """Return commands that delete pods, and wait until they are gone.
+
+    kubectl 1.34 can take a pod's successor for the pod itself, and wait for ever (Kubernetes issue 135562).
+    """
+    is_terminating = f"{KUBECTL} get pods -o jsonpath='{{..deletionTimestamp}}' | grep -q ."
+    return f"{KUBECTL} delete pods --wait=false {pods} && while {is_terminating}; do sleep 0.5; done"
+
+
 def blocks(page: str, heading: str) -> list[str]:
     """Return the shell blocks of a section."""
     section = (ROOT / page).read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
@@ -88,7 +97,7 @@ class Node:
     def lose_volumes(self, *numbers: int) -> None:
         claims = " ".join(f"data-etcd-{number}" for number in numbers)
         pods = claims.replace("data-", "")
-        self.paste(f"{KUBECTL} delete pvc --wait=false {claims} && {KUBECTL} delete pod {pods}")
+        self.paste(f"{KUBECTL} delete pvc --wait=false {claims} && {delete_pods(pods)}")
 
     def writing(self) -> Writer:
         self.fetch_root_certificate()

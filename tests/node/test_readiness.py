@@ -5,7 +5,7 @@ from datetime import datetime
 
 import pytest
 
-from tests.node.rig import ETCDCTL, KUBECTL, STATUS, blocks
+from tests.node.rig import ETCDCTL, KUBECTL, STATUS, blocks, delete_pods
 
 pytestmark = [
     pytest.mark.slow,
@@ -23,7 +23,7 @@ KILL_ALL = (
     "do ctr -n k8s.io tasks kill --signal=KILL ${id#*//}; done && "
     f"{KUBECTL} wait --for=jsonpath='{{.status.containerStatuses[0].restartCount}}'=1 pods --all --timeout=5m"
 )
-DELETE_ALL = f"{KUBECTL} delete pods --all"
+DELETE_ALL = delete_pods("--all")
 QUORUM_IS_READY = f"until [ $({KUBECTL} get pods | grep -c 1/1) -ge 2 ]; do sleep 0.5; done"
 WATCH = f"{KUBECTL} get --watch --no-headers -o custom-columns="
 WATCH_ENDPOINTS = (
