@@ -187,7 +187,7 @@ class CommittedEntries:
                 # During the replay after a restart, the backend is ahead of the applied index. The backend's
                 # consistent index must not move back, or entries would be applied twice after the next crash.
                 member.state.backend.set_consistent(member.applied_index, member.applied_term)
-        if member.state.hub.pending_revisions:
+        if member.state.hub.outbox.pending_revisions:
             self._background.watch_delivery.deliver()
         self._record(started_at, member.applied_index - first_index)
         return bool(waiting) and not self.awaits_flush

@@ -59,14 +59,18 @@ NO_DELETE: Final = 1
 
 
 class WatchHub:
-    """All watchers of one member."""
+    """All watchers of one member.
+
+    Attributes:
+        outbox: read-only outside the hub. Each batch of entries reads a field of it, which saves a call.
+    """
 
     def __init__(self, store: WatchableStore, *, progress_interval_s: float = PROGRESS_INTERVAL_S) -> None:
         self._source = WatchSource(store)
         self._states = WatcherStates(self._source, progress_interval_s, _do_nothing)
         self._watchers = self._states.sets
-        self._outbox = Outbox(self._source, self._states, _do_nothing)
-        self._catch_up = CatchUp(self._source, self._states, self._outbox)
+        self.outbox = Outbox(self._source, self._states, _do_nothing)
+        self._catch_up = CatchUp(self._source, self._states, self.outbox)
         # One timer for each open stream, whether or not the stream has watchers.
         self._stream_timers: ProgressTimers[WatchSink] = ProgressTimers(progress_interval_s)
 
@@ -80,7 +84,7 @@ class WatchHub:
     @on_unsynced.setter
     def on_unsynced(self, callback: Callable[[], None]) -> None:
         self._states.on_unsynced = callback
-        self._outbox.on_backlog = callback
+        self.outbox.on_backlog = callback
 
     @property
     def explain(self) -> Callable[[Exception], Exception]:
@@ -101,12 +105,12 @@ class WatchHub:
     @property
     def pending_revisions(self) -> int:
         """The number of revisions with events for `flush` to deliver."""
-        return self._outbox.pending_revisions
+        return self.outbox.pending_revisions
 
     @property
     def has_unsynced(self) -> bool:
         """Whether `catch_up` has work."""
-        return self._catch_up.has_work or self._outbox.is_sending
+        return self._catch_up.has_work or self.outbox.is_sending
 
     @property
     def synced_watchers(self) -> int:
@@ -136,12 +140,12 @@ class WatchHub:
     @property
     def delivered_events(self) -> int:
         """The number of events that sinks have accepted."""
-        return self._outbox.delivered_events + self._catch_up.delivered_events
+        return self.outbox.delivered_events + self._catch_up.delivered_events
 
     @property
     def delivered_responses(self) -> int:
         """The number of responses with events that sinks have accepted."""
-        return self._outbox.delivered_responses + self._catch_up.delivered_responses
+        return self.outbox.delivered_responses + self._catch_up.delivered_responses
 
     # Streams and watchers.
 
@@ -197,8 +201,8 @@ class WatchHub:
         if len(watcher.connection.watchers) > FEW_WATCHERS_MAX and not watcher.connection.is_crowded:
             self._regroup(watcher.connection, is_crowded=True)
         if start_revision in (0, self._source.revision + 1):
-            self._outbox.flush_batch_of(watcher)
-            self._outbox.sync(watcher, Cause.START_NOW, self._source.revision + 1)
+            self.outbox.flush_batch_of(watcher)
+            self.outbox.sync(watcher, Cause.START_NOW, self._source.revision + 1)
         elif start_revision <= self._source.revision:
             self._states.move(watcher, Cause.START_IN_PAST, start_revision)
         else:
@@ -209,7 +213,7 @@ class WatchHub:
 
     def cancel(self, watcher: Watcher) -> None:
         """Remove a watcher. Cancelling a closed watcher is harmless."""
-        self._outbox.flush_batch_of(watcher)
+        self.outbox.flush_batch_of(watcher)
         self._states.move(watcher, Cause.CANCELLED, watcher.next_revision)
 
     def _regroup(self, connection: WatchConnection, *, is_crowded: bool) -> None:
@@ -222,12 +226,12 @@ class WatchHub:
                 continue
             # The old and the new group have collected different revisions. Close both batches, or the watcher
             # would miss some events or get them twice.
-            self._outbox.close_batch_of(watcher)
+            self.outbox.close_batch_of(watcher)
             synced.remove(watcher)
             watcher.update_group_key()
-            self._outbox.close_batch_of(watcher)
+            self.outbox.close_batch_of(watcher)
             synced.add(watcher)
-        self._outbox.start_sending()
+        self.outbox.start_sending()
 
     # New events.
 
@@ -239,8 +243,8 @@ class WatchHub:
     def drain(self) -> None:
         """Deliver all collected events, however many steps that takes."""
         self.flush()
-        while self._outbox.is_sending:
-            self._outbox.send_step()
+        while self.outbox.is_sending:
+            self.outbox.send_step()
 
     def collect(self, revision: int, events: Sequence[Event]) -> None:
         """Encode the events of one revision for the next `flush`.
@@ -248,7 +252,8 @@ class WatchHub:
         Revisions are delivered in batches, because one response with five events costs the client half as
         much as five responses. The caller must pass every revision of the store, in order.
         """
-        self._source.advance_to(revision)
+        assert revision == self._source.revision + 1, f"revision {revision} published after {self.revision}"
+        self._source.revision = revision
         watchers = self._watchers
         if watchers.waiting and revision in watchers.waiting:
             self._start_waiting(revision)
@@ -256,26 +261,26 @@ class WatchHub:
             return
         positions_by_group: dict[WatcherGroup, list[int]] = {}
         for position, event in enumerate(events):
-            if self._outbox.is_overrun:
-                self._outbox.close_all()
+            if self.outbox.is_overrun:
+                self.outbox.close_all()
                 self._states.defer(watchers.synced.watchers(), revision)
                 watchers.synced = WatcherIndex()  # much faster than sweeping its empty groups
                 return
             groups = watchers.synced.find(event.key)
             if groups:
-                self._outbox.count_matches(len(groups) + (len(event.kv) >> 10))
+                self.outbox.count_matches(len(groups) + (len(event.kv) >> 10))
             for group in groups:
                 if group.watchers and group.accepts(event.type):
                     positions_by_group.setdefault(group, []).append(position)
         if positions_by_group:
             self._encode(revision, events, positions_by_group)
         else:
-            self._outbox.skip_revision()
+            self.outbox.skip_revision()
 
     def _encode(
         self, revision: int, events: Sequence[Event], positions_by_group: dict[WatcherGroup, list[int]]
     ) -> None:
-        self._outbox.count_revision()
+        self.outbox.count_revision()
         encoder = EventEncoder(self._source.store.previous)
         budget = StepBudget()
         fan_out = 0
@@ -295,9 +300,9 @@ class WatchHub:
                 # watchers, after their earlier events.
                 self._source.explain(error)
             if len(fields) == len(positions):
-                self._outbox.add(group, revision, fields, fan_out)
+                self.outbox.add(group, revision, fields, fan_out)
             else:
-                self._outbox.close_all()
+                self.outbox.close_all()
                 self._states.defer(list(group.watchers), revision)
 
     def put_off(self, revision: int, spans: list[tuple[bytes, bytes]]) -> None:
@@ -305,10 +310,11 @@ class WatchHub:
 
         `spans` are inclusive key ranges that cover all changed keys. Watchers outside them stay synced.
         """
-        self._source.advance_to(revision)
+        assert revision == self._source.revision + 1, f"revision {revision} published after {self.revision}"
+        self._source.revision = revision
         if revision in self._watchers.waiting:
             self._start_waiting(revision)
-        self._outbox.close_all()
+        self.outbox.close_all()
         self._states.defer(self._watchers.synced.overlapping(spans), revision)
 
     def _start_waiting(self, revision: int) -> None:
@@ -317,28 +323,28 @@ class WatchHub:
             self._states.defer(watchers, revision)
             return
         for watcher in watchers:
-            self._outbox.sync(watcher, Cause.START_NOW, revision + 1)
+            self.outbox.sync(watcher, Cause.START_NOW, revision + 1)
 
     def flush_due(self, now: float) -> float:
         """Deliver the collected events of the groups whose pauses have ended. Return when the next is due.
 
         Any work beyond one step is left to `catch_up`. Call this again after each of its steps.
         """
-        return self._outbox.flush_due(now)
+        return self.outbox.flush_due(now)
 
     def flush(self) -> None:
         """Deliver all collected events, without a pause. Any work beyond one step is left to `catch_up`."""
-        self._outbox.flush()
+        self.outbox.flush()
 
     # Older events.
 
     def catch_up(self, limit_watchers: int = CATCH_UP_WATCHERS_MAX) -> bool:
         """Run one step: send from the outbox, then serve lagging watchers. Return whether work remains."""
-        if self._outbox.has_queued:
-            self._outbox.send_step()
-        if not self._outbox.has_queued:
+        if self.outbox.has_queued:
+            self.outbox.send_step()
+        if not self.outbox.has_queued:
             self._catch_up.step(min(limit_watchers, self._source.rows_max))
-            self._outbox.start_sending()
+            self.outbox.start_sending()
         return self.has_unsynced
 
     def hold_back(self, sink: WatchSink) -> None:
@@ -371,7 +377,7 @@ class WatchHub:
         self.flush()
         self._catch_up.close_passes()
         self._states.break_holds()
-        self._outbox.close_all()
+        self.outbox.close_all()
         watchers = self._watchers
         first_missed = self._source.revision + 1
         self._source.switch_to(store)
@@ -390,7 +396,7 @@ class WatchHub:
         `done` runs immediately unless the outbox has responses to send first. `watchers` is iterated again
         when the request reaches the front of the outbox.
         """
-        self._outbox.request_progress(watchers, done)
+        self.outbox.request_progress(watchers, done)
 
     def tick(self, now: float) -> int:
         """Send progress responses to watchers that had no response for a whole interval.

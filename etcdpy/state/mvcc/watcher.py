@@ -140,11 +140,6 @@ class WatchSource:
         self.revision = store.revision
         self.rows_max = min(store.rows_max, STEP_ROWS_MAX)
 
-    def advance_to(self, revision: int) -> None:
-        """Count the next revision as published."""
-        assert revision == self.revision + 1, f"revision {revision} published after {self.revision}"
-        self.revision = revision
-
 
 def _unchanged(error: Exception) -> Exception:
     return error
