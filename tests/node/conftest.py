@@ -45,7 +45,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
 @pytest.fixture
 def namespace(node: Node) -> None:
     """Make the namespace `etcd` anew, with the restricted Pod Security level."""
-    node.paste(
+    node.repeat(  # an earlier test may have left the API server restarting
         "kubectl delete namespace etcd --ignore-not-found && kubectl create namespace etcd && "
         "kubectl label namespace etcd pod-security.kubernetes.io/enforce=restricted"
     )

@@ -63,5 +63,7 @@ def test_control_plane_returns_from_its_backup(node):
     node.paste("flock /var/lib/etcd/member/lock rm -r /var/lib/etcd/member")
     node.paste(tools + sources.replace("/var/lib/etcd ", "") + recover + start)
     node.repeat(tools + check)
-    node.paste("kubectl -n etcd get configmap archived && kubectl -n etcd delete serviceaccount default")
+    # The API server has a connection for each resource, and each reconnects in its own time. If its health
+    # check has failed for too long meanwhile, the kubelet restarts it.
+    node.repeat("kubectl -n etcd get configmap archived && kubectl -n etcd delete serviceaccount default")
     node.repeat("kubectl -n etcd get serviceaccount default")  # the controllers see new changes
