@@ -13,8 +13,9 @@ pytestmark = [
 RELEASE_0_1_0 = "c9dae859"
 # The chart's own certificates stand in for those of cert-manager.
 PREPARE = """
-ctr -n k8s.io images tag --force $IMAGE:$(sed -n 's/^appVersion: //p' deploy/helm/etcdpy/Chart.yaml) \
-    docker.io/library/etcdpy:latest &&
+CURRENT=$IMAGE:$(sed -n 's/^appVersion: //p' deploy/helm/etcdpy/Chart.yaml) &&
+ctr -n k8s.io images pull $CURRENT >/dev/null &&
+ctr -n k8s.io images tag --force $CURRENT docker.io/library/etcdpy:latest &&
 helm template etcd deploy/helm/etcdpy -n etcd --show-only=templates/secrets.yaml \
     --set image.repository=etcdpy,confirmedMembers=3,tls.renderOnce=true | kubectl create -f-
 """
