@@ -413,7 +413,7 @@ def test_cluster_is_recovered_from_one_volume_and_from_a_backup(project: Clone) 
     project.check_members()
     project.run("docker compose down; docker compose down --volumes m1 m2; docker compose up --detach")
     eventually(lambda: "has no quorum" in project.run("docker compose logs m2"))
-    assert "The choice is /mnt/m3/member" in project.run(RECOVER)
+    assert "The choice is m3:" in project.run(RECOVER)
     project.check_members()
     check_application()
 
