@@ -134,6 +134,10 @@ def test_a_long_run_needs_each_event_that_its_flags_allow(
     assert run.main([f"--seeds={run.SEEDS_MIN}", *flags.split()]) == status
 
 
+def test_the_last_copy_is_not_damaged_beside_a_learner_without_data() -> None:
+    assert run.run_seed(1910, 3, 10_000).failure == ""
+
+
 def test_a_failed_run_prints_the_command_that_replays_it(capsys: pytest.CaptureFixture[str]) -> None:
     with mutations.MUTATIONS["send_before_save"]():
         status = run.main(["--seed", "1", "--seeds", "20", "--turns", "2000"])

@@ -73,8 +73,19 @@ class DamageOperator(Operator):
             and machine not in damaged
             and len(damaged) < (2 if self._size > 3 or keeps_log else 1)
             and self._counts[machine.id] < REPAIRS_MAX
-            and len(self._world.raft_checker.durable[machine.id].terms) > ENTRIES_MIN
+            and self._has_entries(machine)
+            and (not damaged or self._has_source_for([machine, *damaged]))
         )
+
+    def _has_source_for(self, damaged: list[Machine]) -> bool:
+        # A member that is still joining is intact, but has no data to repair the others with.
+        return any(
+            self._has_entries(other) for other in self._world.machines.values() if other not in damaged
+        )
+
+    def _has_entries(self, machine: Machine) -> bool:
+        log = self._world.raft_checker.durable.get(machine.id)  # None before its first start
+        return log is not None and len(log.terms) > ENTRIES_MIN
 
     def _damage(self, machine: Machine, kind: str) -> None:
         process = machine.process
