@@ -504,7 +504,7 @@ class _FlushMonitor:
             if not backend.is_flushing or backend.lack_of_room is not None:
                 return 0
             if backend.flushed_batches != self._counted_flush:
-                # The new flush writes the entries that have queued up so far, so the queue starts anew.
+                # The new flush writes all queued entries, so the count restarts at zero.
                 self._counted_flush = backend.flushed_batches
                 self._flush_bytes = self._queued_bytes
                 self._queue_start = self._committed.added_bytes

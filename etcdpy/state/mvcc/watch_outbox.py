@@ -48,7 +48,7 @@ class _Batch:
     Attributes:
         fan_out: the number of watchers, in all crowded groups, that receive events of the first revision.
         watchers: the recipients, fixed when the batch is closed.
-        sent: the number of recipients served so far.
+        sent: the index in `watchers` of the next recipient.
     """
 
     __slots__ = ("events", "fan_out", "fields", "first_revision", "revision", "sent", "size", "watchers")

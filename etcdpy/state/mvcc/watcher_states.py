@@ -107,7 +107,7 @@ class WatcherStates:
             self.sets.share_hold(victim, hold)
 
     def break_holds(self) -> None:
-        """Give up all holds, because a snapshot replaces the store that they belong to."""
+        """Release all holds, because a snapshot replaces the store that they belong to."""
         for hold in self.sets.holds:
             hold.is_broken = True
             hold.release()
