@@ -247,7 +247,7 @@ class Follower:
             is_new = type(error) is not type(self.error)
             self.error = error
         if is_new and self.snapshot.revision:
-            _log.warning("the view of %r is not connected: %s", self.keys, error)
+            _log.warning("the watch of %r is not connected: %s", self.keys, error)
         if isinstance(error, ForkError) or not (self.snapshot.revision or _is_temporary(error)):
             self._end(error)
 
