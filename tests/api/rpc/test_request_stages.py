@@ -8,6 +8,7 @@ from etcdpy.api.rpc.grpc.backpressure import Backpressure, Client, Need
 from etcdpy.api.rpc.grpc.errors import FAULTS, Code
 from etcdpy.api.rpc.services.kv import KV
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server.apply.large_txn_response import LargeTxnResponse
 from etcdpy.server.base.errors import DataLoss, FlushStalled
 from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.server.repair.damage_guard import Guard
@@ -193,3 +194,10 @@ def test_a_write_needs_no_check_if_a_peer_has_joined_during_its_fetch(bench):
     bench.member.guard.error = DataLoss("only a check would find this")
     bench.end_fetch()
     assert bench.call.is_finished
+
+
+def test_a_checked_txn_reads_its_large_range_in_steps(bench, monkeypatch):
+    monkeypatch.delattr(LargeTxnResponse, "SerializeToString")  # reads all ranges at once
+    bench.send("txn", pb.TxnRequest(success=[{"request_put": WRITE}, {"request_range": KEYS}]))
+    assert (bench.call.is_finished, bench.call.error) == (True, None)
+    assert [kind for kind, _ in bench.member.proposals] == ["txn"]
