@@ -73,10 +73,13 @@ def test_kubernetes_works_after_a_lagging_survivor_is_recovered(
         deploy("new")
         expected = {"early", "new", *["missed"] * has_archive}
         assert listed("get deployments -o json") == stored("deployments") == expected
+        # A controller that lists pods again before ReplicaSets replaces the pods of a ReplicaSet that was
+        # lost. The garbage collector then deletes them.
+        eventually(lambda: len(stored("pods")) == 3 * len(expected), SECONDS_MAX)
         assert listed("get pods -o json") == stored("pods")
         # With this version, the API server responds from its cache.
         assert listed("get --raw /api/v1/namespaces/default/pods?resourceVersion=0") == stored("pods")
-        assert len(stored("pods")) == 3 * len(expected)
+        assert {pod.partition("-")[0] for pod in stored("pods")} == expected
         application.check()
         eventually(lambda: [one.is_learner for one in application.client.member_list()] == [False] * 3, 120)
 
