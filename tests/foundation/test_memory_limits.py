@@ -1,5 +1,6 @@
 """Limits of memory and address space: control groups and `ulimit -v`."""
 
+import mmap
 import platform
 import resource
 import subprocess
@@ -87,7 +88,7 @@ def limit_addresses(monkeypatch):
         monkeypatch.setattr(
             resource, "getrlimit", lambda kind: limits if kind == resource.RLIMIT_AS else real(kind)
         )
-        statm = [str(used_mib * MIB // resource.getpagesize())]
+        statm = [str(used_mib * MIB // mmap.PAGESIZE)]
         monkeypatch.setattr(memory, "_read_lines", lambda _: statm)
 
     return limit
