@@ -20,6 +20,7 @@ from etcdpy.commands.utl.new_member import write_new_member
 from etcdpy.commands.utl.recover import recovery
 from etcdpy.commands.utl.recover.scope import REQUEST_IDS_MAX
 from etcdpy.commands.utl.stopped_member import read_member
+from etcdpy.operations.backup.store import open_store
 from etcdpy.operations.fencing.files import (
     is_set_aside,
     read_notes,
@@ -40,6 +41,7 @@ from tests.commands.utl.conftest import Utl, our_environment
 from tests.commands.utl.in_place_checks import IN_PLACE, Volumes, check_crashes, check_full_disks, files_of
 from tests.commands.utl.outages import digest_of_files, stored_keys
 from tests.commands.utl.salvaging import DATABASE, append, copy, put, segment
+from tests.operations.backup import archives
 from tests.support.backups import sample_snapshot
 from tests.support.small_disk import NAMESPACE
 
@@ -316,6 +318,12 @@ def test_after_going_back_the_rejected_cluster_is_a_question(utl, data, source):
     for sources, recommended in ((["data", "other"], "other"), (["data"], None)):
         done = utl.run("recover", *sources, *IN_PLACE, *members, "-w", "json")
         assert (done.code, json.loads(done.output)["recommended"]) == (1, recommended)
+    assert "a cluster that --go-back has set aside" in json.loads(done.output)["reason"]
+    url = (utl.directory / "archive").as_uri()
+    for timeline_id in ("00000000000000aa", "00000000000000bb"):
+        archives.History(open_store(url), timeline_id).base(5)
+    done = utl.run("recover", "data", url, *IN_PLACE, *members, "-w", "json")
+    assert json.loads(done.output)["recommended"] == f"{url} --timeline=00000000000000bb"
     assert in_place(utl, "data", "other", *members, "--choose=other")["left_out_writes"] == {"data": None}
     assert b"last" in stored_keys(data / DATABASE)
 

@@ -198,6 +198,7 @@ SNAPSHOT = replace(log("2 |", revision=5), kind=Kind.SNAPSHOT)
     [
         (CHOSEN, log("2a 2b |"), 0),
         (CHOSEN, log("2a 2b 2c 2d 2- 2e |", revision=12), 2),
+        (CHOSEN, log("2a 3x 3y |", revision=12), 2),
         (CHOSEN, log("2x 2- 2y |", history_id=8, revision=3), 2),
         (CHOSEN, log("1 2x |", history_id=8, revision=9), None),  # a restore's writes are not in the log
         (CHOSEN, log("2- |", history_id=0, revision=1), 0),
@@ -211,3 +212,21 @@ SNAPSHOT = replace(log("2 |", revision=5), kind=Kind.SNAPSHOT)
 def test_the_writes_that_a_result_lacks_are_counted_or_unknown(chosen, other, writes):
     result = Result(chosen, None, Decision(Code.REQUESTED, ""), (), has_moment=False)
     assert count_left_out(result, replace(other, name="other")) == writes
+
+
+def test_a_log_that_an_earlier_recovery_has_kept_whole_lacks_nothing_unless_the_result_is_damaged():
+    old = replace(log("2a 2b |"), name="old")
+    recovered = log("2c |", cluster_id=2, history_id=8)
+    result = Result(
+        recovered, record_of(old), Decision(Code.REQUESTED, "", base="base"), (), has_moment=False
+    )
+    assert count_left_out(result, old) == 0
+    assert count_left_out(result._replace(record=None), old) is None
+    assert count_left_out(result._replace(chosen=replace(recovered, damage="x")), old) is None
+
+
+@pytest.mark.parametrize(("members", "writes"), [({1, 2}, 0), ({8, 9}, None)])
+def test_only_a_snapshot_of_the_same_cluster_is_older_by_its_revision(members, writes):
+    other = replace(SNAPSHOT, name="other", member_id=0, members=frozenset(members))
+    result = Result(CHOSEN, None, Decision(Code.REQUESTED, ""), (), has_moment=False)
+    assert count_left_out(result, other) == writes

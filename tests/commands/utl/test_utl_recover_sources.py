@@ -1,5 +1,6 @@
 """The facts that `etcdpyutl recover` reads from small sources and passes to its decision. No cluster runs."""
 
+import io
 import json
 import os
 import shutil
@@ -16,6 +17,7 @@ from etcdpy.commands.utl.recover.member_log import fingerprints, read_committed
 from etcdpy.commands.utl.stopped_member import read_member
 from etcdpy.operations.backup.format import Anchor, Mark
 from etcdpy.operations.backup.store import open_store
+from etcdpy.operations.fencing.files import read_notes
 from etcdpy.proto import raft_pb2
 from etcdpy.proto.etcdserver_pb2 import Request
 from etcdpy.proto.rpc_pb2 import PutRequest
@@ -26,8 +28,10 @@ from etcdpy.server.core.stored_id import encode_id
 from etcdpy.server.report.backup_settings import ORIGIN_KEY, Origin
 from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.storage import wal
+from etcdpy.storage.bolt import write_snapshot
 from etcdpy.testing.ports import free_ports
 from tests.commands.utl import salvaging, stopped_source
+from tests.commands.utl.in_place_checks import IN_PLACE
 from tests.commands.utl.outages import recover
 from tests.commands.utl.salvaging import DATABASE, append, copy, delete, put, replace_in, segment
 from tests.commands.utl.stopped_source import (
@@ -65,14 +69,16 @@ def restored(utl, snapshot):
     return utl.directory / "restored"
 
 
+def made_up_puts(first, last):
+    return [Entry(2, index, data=put(b"%d" % index, b"")) for index in range(first, last + 1)]
+
+
 @pytest.fixture
 def archive(utl):
     """A base at index 5, and a segment up to index 9 and revision 7."""
     path = utl.directory / "archive"
     history = History(open_store(path.as_uri()))
-    history.entries = lambda first, last: [
-        Entry(2, n, data=put(b"%d" % n, b"")) for n in range(first, last + 1)
-    ]
+    history.entries = made_up_puts
     history.base(5)
     history.segment(6, 9, [Mark(index=9, revision=7, time_ns=9 * SECOND)])
     return SimpleNamespace(path=path, url=path.as_uri(), history=history)
@@ -91,6 +97,16 @@ def archive_of(stopped, utl, *later):
     history.base(2)
     history.segment(3, len(log), [Mark(index=len(log), revision=3, time_ns=9 * SECOND)])
     return SimpleNamespace(url=url, history=history)
+
+
+def unrelated_archive_of(stopped, utl):
+    """Return the URL of an archive with the member's cluster id, and none of its requests."""
+    url = (utl.directory / "archive").as_uri()
+    history = History(open_store(url), start={"cluster_id": stopped.identity.cluster_id})
+    history.entries = made_up_puts
+    history.base(5)
+    history.segment(6, 9)
+    return url
 
 
 def add_child(archive, last, **start):
@@ -408,6 +424,34 @@ def test_the_members_of_an_archive_are_read_unless_a_directory_has_its_whole_log
     flags = ("--choose=data", "--data-dir=data", "--in-place", "--skip-peer-check")
     warnings = " ".join(preview(utl, "data", archive.url, *flags)["warnings"])
     assert (f"timeline {TIMELINE_ID} may not be fenced" in warnings) == (key == b"other")
+
+
+def recorded_log_of(utl, data, url, *words):
+    """Recover `data` in place, and return what its record keeps of the archive's log."""
+    output = utl.run_ok("recover", *words, url, *IN_PLACE, "--skip-peer-check", "-w", "json")
+    cluster_id = int(json.loads(output)["cluster_id"], 16)
+    return read_notes(data / "member/wal", cluster_id).record.logs[-1]
+
+
+@pytest.mark.parametrize("is_related", [True, False])
+def test_an_archive_gets_the_history_id_only_of_a_related_directory(stopped, utl, data, is_related):
+    url = archive_of(stopped, utl).url if is_related else unrelated_archive_of(stopped, utl)
+    log = recorded_log_of(utl, data, url, "data", "--choose=data")
+    assert log.history.history_id == (HISTORY_ID if is_related else 0)
+
+
+def test_the_record_of_a_restored_archive_has_its_last_members(stopped, utl, data):
+    url = (utl.directory / "archive").as_uri()
+    history = History(open_store(url), start={"cluster_id": stopped.identity.cluster_id})
+    member_id = stopped.identity.member_id
+    member = {"id": member_id, "name": "m", "peerURLs": ["http://127.0.0.1:1"]}
+    buckets = {
+        b"meta": lambda: [(b"consistent_index", (1).to_bytes(8, "big"))],
+        b"members": lambda: [(b"%x" % member_id, json.dumps(member).encode())],
+    }
+    write_snapshot(file := io.BytesIO(), {b"key": list, **buckets})
+    history.base(1, content=[file.getvalue()])
+    assert recorded_log_of(utl, data, url).members == {member_id}
 
 
 def test_the_new_timeline_branches_at_the_last_request_that_the_archive_shares(stopped, utl, data):

@@ -87,6 +87,11 @@ def test_other_systems_have_no_asynchronous_sync(monkeypatch: pytest.MonkeyPatch
     assert open_kernel_sync(lambda *_: None, lambda _: True) is None
 
 
+def test_a_system_that_is_not_linux_has_no_asynchronous_sync(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("etcdpy.server.disk.kernel_sync._syscall", None)
+    assert open_kernel_sync(lambda *_: None, lambda _: True) is None
+
+
 def test_32_bit_python_makes_no_call_of_a_64_bit_kernel(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ctypes.sizeof", lambda _: 4)
     assert open_kernel_sync(lambda *_: None, lambda _: True) is None

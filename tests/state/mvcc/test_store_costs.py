@@ -152,6 +152,9 @@ def test_sorting_needs_memory_for_about_twice_the_limit(disk: Disk) -> None:
         reader.read_all()
         reader.rewind(keeps_order=False)
         assert reader.sorted_bytes == 0
+    single = open_list(store, key=KEYS[0], range_end=KEYS[1], sort_order="DESCEND")
+    single.read_all()
+    assert single.sorted_bytes == item_bytes
 
 
 def test_a_count_visits_only_the_ends_of_its_range_and_later_changes(disk: Disk) -> None:

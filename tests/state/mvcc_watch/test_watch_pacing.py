@@ -202,6 +202,16 @@ def test_a_connection_that_is_back_at_ten_watchers_is_not_crowded_after_the_next
     assert not connection.is_crowded
 
 
+def test_ticks_are_needed_until_each_connection_without_watchers_has_stopped_being_crowded(hub, sink):
+    connections = [WatchConnection() for _ in range(3)]
+    for connection in connections:
+        for watcher in watch(hub, sink, 11, connection=connection):
+            hub.cancel(watcher)
+    while hub.needs_ticks:
+        hub.tick(0)
+    assert not any(connection.is_crowded for connection in connections)
+
+
 def test_watchers_of_nearby_revisions_share_all_passes(store, hub, sink):
     for key in KEYS[: 3 * ROWS]:
         put(store, hub, key)
