@@ -201,6 +201,7 @@ SNAPSHOT = replace(log("2 |", revision=5), kind=Kind.SNAPSHOT)
         (CHOSEN, log("2a 3x 3y |", revision=12), 2),
         (CHOSEN, log("2x 2- 2y |", history_id=8, revision=3), 2),
         (CHOSEN, log("1 2x |", history_id=8, revision=9), None),  # a restore's writes are not in the log
+        (CHOSEN, log("2x 2y |", history_id=8, revision=None), None),
         (CHOSEN, log("2- |", history_id=0, revision=1), 0),
         (CHOSEN, log("", revision=3), None),  # the directory of etcd
         (CHOSEN, log("2a |", is_end_unknown=True), None),

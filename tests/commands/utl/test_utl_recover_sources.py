@@ -12,6 +12,7 @@ import pytest
 
 from etcdpy.commands.utl.data_directory import resolve_layout
 from etcdpy.commands.utl.recover import recovery
+from etcdpy.commands.utl.recover.archive import ArchiveSource
 from etcdpy.commands.utl.recover.facts import Facts, Fingerprint, Kind
 from etcdpy.commands.utl.recover.member_log import fingerprints, read_committed
 from etcdpy.commands.utl.stopped_member import read_member
@@ -438,6 +439,23 @@ def test_an_archive_gets_the_history_id_only_of_a_related_directory(stopped, utl
     url = archive_of(stopped, utl).url if is_related else unrelated_archive_of(stopped, utl)
     log = recorded_log_of(utl, data, url, "data", "--choose=data")
     assert log.history.history_id == (HISTORY_ID if is_related else 0)
+
+
+def test_an_archive_does_not_get_the_history_id_of_another_cluster_with_its_requests(stopped, utl, data):
+    identified = ArchiveSource.identified
+    with patch.object(ArchiveSource, "identified", autospec=True, side_effect=identified) as spy:
+        recorded_log_of(utl, data, archive_of(stopped, utl).url, "data")
+    source, (directory, *_) = spy.call_args.args
+    assert source.identified([directory]).history_id == HISTORY_ID
+    assert source.identified([replace(directory, cluster_id=1)]).history_id == 0
+
+
+def test_data_that_was_set_aside_is_left_out_also_if_the_choice_has_a_higher_revision(utl, data, snapshot):
+    utl.run_ok("recover", "--data-dir=data", "--set-aside")
+    fields = preview(
+        utl, snapshot, *IN_PLACE, "--skip-peer-check", "--initial-cluster=default=http://localhost:2380"
+    )
+    assert list(fields["left_out_writes"].values()) == [2]
 
 
 def test_the_record_of_a_restored_archive_has_its_last_members(stopped, utl, data):
