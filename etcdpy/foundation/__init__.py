@@ -4,6 +4,7 @@
     read_errors     recognizes a block that the disk cannot read
     private_files   files that only their owner can read
     memory          the memory limit of the process, including cgroups
+    collector       hides large data from the garbage collector
     metrics         histograms and the Prometheus text format
     durations       Go's syntax for durations
     text_input      encodings, quotes and lists in user input

@@ -1,10 +1,23 @@
-"""Lists the objects of this process without disturbing its other threads."""
+"""What the garbage collector sees of this process."""
 
 from __future__ import annotations
 
 import gc
 from itertools import chain, compress, repeat
 from operator import call, is_not
+
+
+def collector_visits(root: object, kinds: tuple[type, ...]) -> int:
+    """Return how many references a full collection follows in the containers and `kinds` below `root`."""
+    gc.collect(0)  # it stops tracking the new tuples of numbers
+    found = {id(root): root}
+    waiting = [root]
+    while waiting:
+        for item in gc.get_referents(waiting.pop()):
+            if isinstance(item, (dict, list, tuple, *kinds)) and id(item) not in found:
+                found[id(item)] = item
+                waiting.append(item)
+    return sum(len(gc.get_referents(item)) for item in found.values() if gc.is_tracked(item))
 
 
 def live_objects(kinds: type | tuple[type, ...]) -> list:

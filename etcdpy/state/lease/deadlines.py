@@ -13,6 +13,8 @@ from __future__ import annotations
 import heapq
 from typing import Final
 
+from etcdpy.foundation.collector import untracked
+
 # Below this heap size, a rebuild costs more than it saves.
 REBUILD_ENTRIES_MIN: Final = 64
 REBUILD_ENTRIES_PER_CHANGE: Final = 4
@@ -22,10 +24,10 @@ class Deadlines:
     """Lease ids ordered by deadline, earliest first. Ties are broken by scheduling order."""
 
     def __init__(self) -> None:
-        self._heap: list[tuple[float, int, int]] = []
-        self._old_heap: list[tuple[float, int, int]] = []
+        self._heap: list[tuple[float, int, int]] = untracked([])
+        self._old_heap: list[tuple[float, int, int]] = untracked([])
         self._cleared_heaps: list[list[tuple[float, int, int]]] = []
-        self._serial_by_lease: dict[int, int] = {}
+        self._serial_by_lease: dict[int, int] = untracked({})
         self._next_serial = 0
 
     def __len__(self) -> int:
@@ -51,9 +53,9 @@ class Deadlines:
     def clear(self) -> None:
         """Remove all deadlines. Each later change frees a few entries, because freeing them all is slow."""
         self._cleared_heaps += [heap for heap in (self._heap, self._old_heap) if heap]
-        self._heap = []
-        self._old_heap = []
-        self._serial_by_lease = {}
+        self._heap = untracked([])
+        self._old_heap = untracked([])
+        self._serial_by_lease = untracked({})
 
     def has_due(self, now: float) -> bool:
         """Return whether the earliest entry, valid or not, is due at `now`."""

@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 from google.protobuf.message import DecodeError
 from mypy_extensions import mypyc_attr
 
+from etcdpy.foundation.collector import untracked
 from etcdpy.proto.lease_pb2 import Lease as StoredLease
 from etcdpy.state.lease.deadlines import Deadlines
 from etcdpy.state.lease.errors import (
@@ -82,7 +83,7 @@ class Timing:
         self.stalls = Stalls()
 
 
-@mypyc_attr(acyclic=True)  # otherwise a garbage collection would visit all leases in one pause
+@mypyc_attr(acyclic=True)  # compiled, it then needs no header for the garbage collector
 class Lease:
     """One lease. Only the lessor modifies it.
 
@@ -91,7 +92,7 @@ class Lease:
         ends_at: the deadline before any extension for stalls. Valid if `timed_in` is the current promotion.
         stall_mark: the total stall time when `ends_at` was set.
         expired_in: the number of the promotion during which the lease expired.
-        keys: the attached keys. A dict is smaller than a set, and the garbage collector skips it.
+        keys: the attached keys. A dict is smaller than a set.
     """
 
     __slots__ = (
@@ -115,7 +116,8 @@ class Lease:
         self.stall_mark = 0.0
         self.timed_in = -1
         self.expired_in = -1
-        self.keys: dict[bytes, None] = {}
+        self.keys: dict[bytes, None] = untracked({})
+        untracked(self)
 
     @property
     def expires_at(self) -> float:
@@ -169,8 +171,8 @@ class Lessor:
         self.ttl_min_s = ttl_min_s
         self._retry_s = retry_s
         self._checkpoint_interval_s = checkpoint_interval_s
-        self._leases: dict[int, Lease] = {}
-        self.lease_by_key: dict[bytes, int] = {}
+        self._leases: dict[int, Lease] = untracked({})
+        self.lease_by_key: dict[bytes, int] = untracked({})
         self.is_primary = False
         self._timing = Timing()
         self._promotions = 0
@@ -338,7 +340,7 @@ class Lessor:
         timing.resumed_at = now + extend_s
         self._deadlines.clear()
         self._checkpoints.clear()
-        self._unqueued = self.leases()
+        self._unqueued = untracked(self.leases())
         self._inherited = len(self._unqueued)
         self._call_role_waiters()
 

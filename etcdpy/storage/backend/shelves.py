@@ -1,12 +1,14 @@
 """Hold the changes of a large entry in many small dicts (*shelves*), to avoid long pauses.
 
 A growing dict copies all its items at once, and the garbage collector visits every item of a new list. For a
-million keys, either takes more than 100 ms. Small dicts resize quickly, and the collector skips them because
-they contain only bytes. Each shelf covers one key range, and is sorted when a scan reads it.
+million keys, either takes more than 100 ms. Small dicts resize quickly, and are hidden from the collector.
+Each shelf covers one key range, and is sorted when a scan reads it.
 """
 
 from bisect import bisect_left, bisect_right
 from typing import Final
+
+from etcdpy.foundation.collector import untracked
 
 SHELF_KEYS_MAX: Final = 1024
 
@@ -70,7 +72,7 @@ class Shelves:
         size = SHELF_KEYS_MAX // 2
         keys = sorted(shelf)
         self.parts[number : number + 1] = [
-            {key: shelf[key] for key in keys[at : at + size]} for at in range(0, len(keys), size)
+            untracked({key: shelf[key] for key in keys[at : at + size]}) for at in range(0, len(keys), size)
         ]
         self._starts[number:number] = keys[size::size]
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from math import inf
 from typing import Any
 
@@ -18,6 +19,9 @@ from etcdpy.state.lease import (
     Lessor,
     NotPrimary,
 )
+from etcdpy.state.lease.deadlines import Deadlines
+from etcdpy.state.lease.lessor import Lease
+from tests.support.live_objects import collector_visits
 
 TTL_MIN_S = 2
 RETRY_S = 7.0
@@ -432,3 +436,15 @@ def test_callbacks_for_loading_and_for_a_new_role_are_called_once(lessor: Lessor
     lessor.when_role_changes(lambda: calls.append("demoted"))
     lessor.demote()
     assert calls == ["loaded", "promoted", "demoted"]
+
+
+def test_a_garbage_collection_does_not_visit_the_parts_of_each_lease(lessor: Lessor) -> None:
+    count = 1000
+    for lease_id in range(1, count + 1):
+        lessor.grant(lease_id, 3600)
+        lessor.attach(lease_id, b"%d" % lease_id)
+    # Before Python 3.14, the dict of all leases is tracked again as soon as it gets an uncompiled lease.
+    visits_max = 2 * count * (sys.version_info < (3, 14)) + 200
+    for step in (lambda: lessor.promote(0, 0), lambda: lessor.expired(0)):
+        step()
+        assert collector_visits(lessor, (Deadlines, Lease)) <= visits_max

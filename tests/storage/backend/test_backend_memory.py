@@ -9,6 +9,8 @@ from etcdpy.storage.backend.batch import UNSHELVED_KEYS_MAX
 from etcdpy.storage.backend.committer import TRANSACTION_KEYS
 from etcdpy.storage.backend.errors import BackendFull
 from etcdpy.storage.backend.reader import PIECE_BYTES_MAX
+from etcdpy.storage.backend.shelves import SHELF_KEYS_MAX, Shelves
+from tests.support.live_objects import collector_visits
 
 
 @pytest.fixture
@@ -83,3 +85,9 @@ def test_the_pieces_of_a_scan_are_limited_in_bytes(backend):
         assert list(view.items(Bucket.KEY)) == rows
         assert list(view.items(Bucket.KEY, b"099", b"110")) == rows[99:110]
     assert backend.page(Bucket.KEY, b"", None, 200) == (rows[:104], b"103\0")
+
+
+def test_a_garbage_collection_does_not_visit_shelved_changes():
+    shelves = Shelves()
+    shelves.add({b"%05d" % number: None for number in range(4 * SHELF_KEYS_MAX)})
+    assert collector_visits(shelves, ()) < 100

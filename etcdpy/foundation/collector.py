@@ -1,0 +1,34 @@
+"""Keeps large data out of the pauses of Python's garbage collector.
+
+To find reference cycles, a full collection visits every container and each of its items, while nothing else
+runs. With two million leases that takes longer than an election timeout. Data that is never part of a cycle
+needs no visits, because reference counting frees it.
+"""
+
+from __future__ import annotations
+
+import gc
+from functools import cache
+from typing import TYPE_CHECKING, TypeVar
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+T = TypeVar("T")
+
+
+def untracked(container: T) -> T:
+    """Hide a list, a dict or an instance from the collector, and return it. A cycle through it would leak.
+
+    Before Python 3.14, a dict is hidden anyway until it gets an item that is a container.
+    """
+    if gc.is_tracked(container):  # for an object without the collector's header, the call would crash
+        _untrack_function()(container)
+    return container
+
+
+@cache
+def _untrack_function() -> Callable[[object], None]:
+    import ctypes  # slow to import
+
+    return ctypes.PYFUNCTYPE(None, ctypes.py_object)(("PyObject_GC_UnTrack", ctypes.pythonapi))
