@@ -20,7 +20,7 @@ T = TypeVar("T")
 def untracked(container: T) -> T:
     """Hide a list, a dict or an instance from the collector, and return it. A cycle through it would leak.
 
-    Before Python 3.14, a dict is hidden anyway until it gets an item that is a container.
+    Before Python 3.14, a dict starts hidden, and becomes visible whenever a container is put into it.
     """
     if gc.is_tracked(container):  # for an object without the collector's header, the call would crash
         _untrack_function()(container)

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.request_headers import Route
 from etcdpy.commands import cli
+from etcdpy.foundation import collector
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -87,5 +88,6 @@ def serve_reports() -> None:
 if __name__ == "__main__":
     gc.disable()
     gc.enable = lambda: None
+    collector._untrack_function = lambda: id  # hidden objects would be missing in the reports
     Thread(target=serve_reports, daemon=True).start()
     sys.exit(cli.main())

@@ -72,6 +72,9 @@ class LeaseBackend(Protocol):
 class Timing:
     """Timing state shared by all leases of a lessor, so that a leader change does not touch each lease.
 
+    The garbage collector does not see leases, so it could not free a cycle through one. Therefore nothing
+    in here, including `stalls`, may refer to the lessor or to a lease.
+
     Attributes:
         promotion: sequence number of the current promotion, or 0 if the lessor is not primary.
         resumed_at: the start of the TTL for leases that have not been renewed since the promotion.

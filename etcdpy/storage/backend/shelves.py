@@ -1,8 +1,8 @@
 """Hold the changes of a large entry in many small dicts (*shelves*), to avoid long pauses.
 
 A growing dict copies all its items at once, and the garbage collector visits every item of a new list. For a
-million keys, either takes more than 100 ms. Small dicts resize quickly, and are hidden from the collector.
-Each shelf covers one key range, and is sorted when a scan reads it.
+million keys, either takes more than 100 ms. Small dicts resize quickly, and a split hides them from the
+collector. Each shelf covers one key range, and is sorted when a scan reads it.
 """
 
 from bisect import bisect_left, bisect_right

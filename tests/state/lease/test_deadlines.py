@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 
 from etcdpy.state.lease.deadlines import REBUILD_ENTRIES_MIN, REBUILD_ENTRIES_PER_CHANGE, Deadlines
 from tests.support.groups import examples
+from tests.support.live_objects import collector_visits
 
 ids = st.integers(1, 6)
 steps = st.one_of(
@@ -100,3 +101,13 @@ def test_the_entries_of_several_promotions_are_freed() -> None:
         for lease_id in range(count):
             deadlines.schedule(lease_id, 1.0)
     assert deadlines.entries == 20
+
+
+def test_a_garbage_collection_visits_no_deadline_of_a_rebuilt_heap():
+    deadlines = Deadlines()
+    for _ in range(2):
+        for at in range(4):  # each round invalidates the entries of the last, until the heap is rebuilt
+            for lease_id in range(1000):
+                deadlines.schedule(lease_id, at)
+            assert collector_visits(deadlines, ()) < 100
+        deadlines.clear()

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import gc
 import sys
+import weakref
 from math import inf
 from typing import Any
 
@@ -448,3 +450,16 @@ def test_a_garbage_collection_does_not_visit_the_parts_of_each_lease(lessor: Les
     for step in (lambda: lessor.promote(0, 0), lambda: lessor.expired(0)):
         step()
         assert collector_visits(lessor, (Deadlines, Lease)) <= visits_max
+
+
+def test_a_dropped_lessor_is_freed_although_the_collector_does_not_see_its_leases(backend_type) -> None:
+    backend = backend_type()
+    lessor = Lessor(backend, TTL_MIN_S)
+    backend.owner = lessor  # only a collection can free them now
+    lessor.promote(0, 0)
+    grant(lessor, 7, 3600, now=0)
+    lessor.attach(7, b"key")
+    remains = weakref.ref(backend)
+    del backend, lessor
+    gc.collect()
+    assert remains() is None
