@@ -138,6 +138,7 @@ class _KeyOwner(Writer):
         self._call_seconds = CALL_SECONDS + value_size / BYTES_PER_SECOND
         self._endpoints = endpoints
         self._clients: dict[str, Client] = {}
+        self.must_reconnect = False
 
     @property
     def last_acknowledged(self) -> int:
@@ -145,8 +146,12 @@ class _KeyOwner(Writer):
 
     def _run(self) -> None:
         super()._run()
+        self._close_clients()
+
+    def _close_clients(self) -> None:
         for client in self._clients.values():
             client.close()
+        self._clients.clear()
 
     def _step(self) -> None:
         super()._step()
@@ -162,6 +167,9 @@ class _KeyOwner(Writer):
     def _retry(self, request: Message, response_type: type[T]) -> T:
         deadline = time.monotonic() + TIMEOUT_SECONDS
         while time.monotonic() < deadline:
+            if self.must_reconnect:
+                self.must_reconnect = False
+                self._close_clients()
             self._call_number += 1
             endpoints = self._endpoints()
             endpoint = endpoints[self._call_number % len(endpoints)]
@@ -214,6 +222,11 @@ class Writers:
         started = time.monotonic()
         _wait_for_progress(self.writers, more, seconds)
         return time.monotonic() - started
+
+    def reconnect(self) -> None:
+        """Make every writer replace its connections before its next call."""
+        for writer in self.writers:
+            writer.must_reconnect = True
 
     def check(self) -> None:
         """Check that every member has all acknowledged writes."""

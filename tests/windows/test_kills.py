@@ -1,4 +1,9 @@
-"""A member on Windows that is killed under writers loses no acknowledged write."""
+"""A member on Windows that is killed under writers loses no acknowledged write.
+
+Wine 8 sometimes leaves a connection of a killed process open, and a writer with no other member to turn to
+would wait on it for ever. So writers reconnect after the kill of a single member. They do not reconnect after
+a timeout, which would hide a running member that has stopped reading a connection.
+"""
 
 import contextlib
 import sys
@@ -59,6 +64,7 @@ def test_kill_at_any_moment(tmp_path):
             for _ in range(3):
                 writers.wait_for_progress(30)
                 cluster.kill(member)
+                writers.reconnect()
                 cluster.start_member(member)
         writers.check_history()
     check_logs(cluster)
@@ -86,6 +92,7 @@ def test_kill_during_a_defragmentation(tmp_path, step):
                 with contextlib.suppress(EtcdError):
                     client.defragment()
             cluster.wait_for_kill(member)
+            writers.reconnect()
             cluster.start_member(member)
             writers.wait_for_progress(5)
         writers.check_history()
@@ -100,9 +107,11 @@ def test_kill_during_a_growth_of_the_map_and_a_rotation_of_the_log(tmp_path):
         with Writers(2, lambda: cluster.endpoints, LARGE_VALUE_BYTES) as writers:
             for next_step in (r"before rename 0\.tmp .*\.wal", r"after rename 0\.tmp .*\.wal"):
                 cluster.wait_for_kill(member)
+                writers.reconnect()
                 cluster.kill_at(next_step)
                 cluster.launch(member)
             cluster.wait_for_kill(member)
+            writers.reconnect()
             cluster.start_member(member)
             writers.wait_for_progress(2)
         writers.check_history()
