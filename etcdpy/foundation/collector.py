@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 
 def untracked(container: T) -> T:
-    """Hide a list, a dict or an instance from the collector, and return it. A cycle through it would leak.
+    """Hide a container or an instance from the collector, and return it. A cycle through it would leak.
 
     Before Python 3.14, a dict starts hidden, and becomes visible whenever a container is put into it.
     """

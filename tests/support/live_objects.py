@@ -9,7 +9,6 @@ from operator import call, is_not
 
 def collector_visits(root: object, kinds: tuple[type, ...]) -> int:
     """Return how many references a full collection follows in the containers and `kinds` below `root`."""
-    gc.collect(0)  # it stops tracking the new tuples of numbers
     found = {id(root): root}
     waiting = [root]
     while waiting:

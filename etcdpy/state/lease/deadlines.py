@@ -11,7 +11,7 @@ proportional to the number of leases.
 from __future__ import annotations
 
 import heapq
-from typing import Final
+from typing import Any, Final
 
 from etcdpy.foundation.collector import untracked
 
@@ -19,14 +19,17 @@ from etcdpy.foundation.collector import untracked
 REBUILD_ENTRIES_MIN: Final = 64
 REBUILD_ENTRIES_PER_CHANGE: Final = 4
 
+# (deadline, serial, lease id). Compiled code copies a tuple of fixed length, and the copy would be tracked.
+Entry = tuple[Any, ...]
+
 
 class Deadlines:
     """Lease ids ordered by deadline, earliest first. Ties are broken by scheduling order."""
 
     def __init__(self) -> None:
-        self._heap: list[tuple[float, int, int]] = untracked([])
-        self._old_heap: list[tuple[float, int, int]] = untracked([])
-        self._cleared_heaps: list[list[tuple[float, int, int]]] = []
+        self._heap: list[Entry] = untracked([])
+        self._old_heap: list[Entry] = untracked([])
+        self._cleared_heaps: list[list[Entry]] = []
         self._serial_by_lease: dict[int, int] = untracked({})
         self._next_serial = 0
 
@@ -42,7 +45,10 @@ class Deadlines:
         """Set the deadline of a lease, replacing any previous deadline."""
         self._next_serial += 1
         self._serial_by_lease[lease_id] = self._next_serial
-        heapq.heappush(self._heap, (at, self._next_serial, lease_id))
+        # A collection starts only when allocations outnumber frees. While old entries are freed, new ones
+        # would therefore pile up, and the next collection would visit them all in one pause.
+        entry: Entry = (at, self._next_serial, lease_id)
+        heapq.heappush(self._heap, untracked(entry))
         self._maybe_rebuild()
 
     def forget(self, lease_id: int) -> None:
@@ -64,13 +70,14 @@ class Deadlines:
 
     def pop(self) -> int | None:
         """Remove the earliest entry. Return its lease, or None if the entry is invalid."""
-        _, serial, lease_id = heapq.heappop(self._first_heap())
+        entry: tuple[float, int, int] = heapq.heappop(self._first_heap())
+        _, serial, lease_id = entry
         if self._serial_by_lease.get(lease_id) != serial:
             return None
         del self._serial_by_lease[lease_id]
         return lease_id
 
-    def _first_heap(self) -> list[tuple[float, int, int]]:
+    def _first_heap(self) -> list[Entry]:
         heap = self._heap
         old = self._old_heap
         return old if old and (not heap or old[0] < heap[0]) else heap
