@@ -12,8 +12,7 @@ from tests.damage.faults import change_text
 from tests.damage.supervised import DAMAGED, OURS, SupervisedCluster
 from tests.operations.backup.drill import run_utl
 from tests.releases import stored_data
-from tests.releases.surface import RELEASES
-from tests.support.releases import extracted
+from tests.support.releases import RELEASES, extracted
 
 if TYPE_CHECKING:
     from collections.abc import Callable

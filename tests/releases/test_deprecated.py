@@ -28,7 +28,7 @@ from etcdpy.testing.cluster import ClusterMember
 from etcdpy.testing.firewall import CountedRule, Firewall, NetworkHost, Partition, Rule
 from etcdpy.testing.starter import Starter
 from tests.releases import stored_data
-from tests.releases.surface import RELEASES
+from tests.support.releases import RELEASES
 from tests.support.scrape import scrape
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ RECORDED = sorted(Path(__file__).parent.glob("*/recovery"))
 
 
 def test_the_directories_of_each_release_are_recorded():
-    assert {"27ca04bf", "712c46bc"} <= {recorded.parent.name for recorded in RECORDED}
+    assert {"27ca04bf", "712c46bc", "f34cd77d"} <= {recorded.parent.name for recorded in RECORDED}
 
 
 @pytest.mark.cluster

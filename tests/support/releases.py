@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from packaging.version import Version
 
 from .groups import installed_program
 from .programs import Kind, built_kind, candidate_kind
@@ -31,6 +32,13 @@ OURS = "ours"
 OLD = "3.5.1"
 OUR_RELEASE = "3.7"
 ROOT = Path(__file__).parents[2]
+# The folders with the stored data of etcdpy's releases, oldest first. Each is named after its commit.
+RELEASES = sorted(
+    (path.parent for path in ROOT.glob("tests/releases/*/version.txt")),
+    key=lambda folder: (Version((folder / "version.txt").read_text()), folder.name),
+)
+# The commit of the release from which a rolling upgrade starts.
+PREVIOUS_RELEASE = "f34cd77d"
 
 
 def mix(text: str, *values: Any, slow: bool = False) -> ParameterSet:
@@ -57,7 +65,7 @@ def with_corruption_checks(kinds: Iterable[Kind]) -> list[Kind]:
 def lowest_version(text: str) -> str:
     """Return the cluster version of these members, which is that of the oldest release."""
     releases = (OUR_RELEASE if release == OURS else release for release in text.split())
-    return ".".join(min(releases).split(".")[:2]) + ".0"
+    return ".".join(min(releases, key=Version).split(".")[:2]) + ".0"
 
 
 def wait_for_version(cluster: MixedCluster, releases: str) -> None:

@@ -50,8 +50,8 @@ from tests.commands.utl.salvaging import (
 )
 from tests.damage.pages import BRANCHES, FREE_LIST, MAIN, META_PAGE
 from tests.releases import stored_data
-from tests.releases.surface import RELEASES
 from tests.support.groups import sized
+from tests.support.releases import RELEASES
 
 BLOCK = 4096
 BUMP = "--bump-revision=2000000000"
