@@ -18,11 +18,9 @@ Programs use `client`, `embed` and `testing`. The parts, from the top; each impo
 """
 
 from etcdpy.foundation.compilation import prefer_sources, wants_sources
-from etcdpy.foundation.moved_modules import OldPaths
 from etcdpy.proto.version import __version__
 
 if wants_sources():
     prefer_sources(__path__[0])
-OldPaths.install()
 
 __all__ = ["__version__"]

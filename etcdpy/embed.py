@@ -39,7 +39,6 @@ from etcdpy.config.logs.logger import Logger, error_text
 from etcdpy.config.settings import Config
 from etcdpy.config.validation import check_system, missing_tracing_error
 from etcdpy.config.value_types import ConfigError
-from etcdpy.foundation.deprecated import add_aliases
 from etcdpy.foundation.memory import free_large_buffers_at_once, save_address_space
 from etcdpy.foundation.metrics.process import process_families
 from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
@@ -741,6 +740,3 @@ def _open_tracing(config: Config) -> Tracing:
 async def _first(*futures: asyncio.Future[Any]) -> None:
     """Wait until any of the futures is done."""
     await asyncio.wait(futures, return_when=asyncio.FIRST_COMPLETED)
-
-
-add_aliases(__name__)

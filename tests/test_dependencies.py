@@ -16,7 +16,6 @@ from cryptography.utils import CryptographyDeprecationWarning
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from etcdpy import embed
 from etcdpy.client import Client, EtcdError
 from etcdpy.state.auth import passwords
 from tests.support.server import Server
@@ -100,9 +99,7 @@ def test_the_deprecation_of_a_dependency_is_an_error_only_for_the_newest_version
         warnings.warn_explicit(warning, None, "caller.py", 1, module="etcdpy.caller")
 
 
-def test_our_deprecations_and_other_warnings_are_errors() -> None:
-    with pytest.raises(DeprecationWarning):
-        _ = embed.StartRefused
+def test_other_warnings_are_errors() -> None:
     for category in (UserWarning, RuntimeWarning, ResourceWarning):
         with pytest.raises(category):
             warnings.warn("something is wrong", category, stacklevel=1)

@@ -30,11 +30,6 @@ BROAD = {"Exception", "BaseException"}
 # `sleep(0)` is no polling: it steps through the iterations of the event loop.
 SLEEP = re.compile(r"(time|await asyncio)\.sleep\((?!0\)).*\)")
 WAITING = Path("tests/support/waiting.py")
-# Callers may pass `one=` to these released functions, so the parameter keeps its name.
-RELEASED_WITH_ONE = {
-    Path("etcdpy/testing/firewall/partition.py"): ("cut", "delay", "heal"),
-    Path("etcdpy/testing/deprecated.py"): ("heal",),
-}
 
 # "path: complaint", as the test prints it.
 EXCEPTIONS: frozenset[str] = frozenset()
@@ -115,19 +110,12 @@ def is_missing(module: str) -> bool:
     return module.startswith(FOLDERS) and not path.is_dir() and not path.with_suffix(".py").exists()
 
 
-def habits(path: Path, text: str) -> Iterator[str]:
+def habits(text: str) -> Iterator[str]:
     """Packed assignments and variables named `one` in a file of the product."""
-    nodes = list(ast.walk(ast.parse(text)))
-    released = {
-        parameter
-        for node in nodes
-        if isinstance(node, ast.FunctionDef) and node.name in RELEASED_WITH_ONE.get(path, ())
-        for parameter in node.args.args
-    }
-    for node in nodes:
+    for node in ast.walk(ast.parse(text)):
         if isinstance(node, ast.Assign) and is_packed(node):
             yield f"line {node.lineno} assigns several things: give each a line"
-        elif binds_one(node) and node not in released:
+        elif binds_one(node):
             yield f"line {node.lineno} has a variable `one`: name it for what it holds"
 
 
@@ -225,7 +213,7 @@ def test_files_are_tidy() -> None:
 def test_the_product_has_no_packed_assignment_and_no_variable_named_one() -> None:
     paths = python_files(PRODUCT_FOLDERS)
     assert {path.parts[0] for path in paths} == set(PRODUCT_FOLDERS)
-    found = [f"{path}: {habit}" for path in paths for habit in habits(path, (ROOT / path).read_text())]
+    found = [f"{path}: {habit}" for path in paths for habit in habits((ROOT / path).read_text())]
     assert not found, "\n".join(found)
 
 
@@ -244,13 +232,9 @@ def test_each_rule_can_fail() -> None:
     named_one = ("one = 1", "for one in a: pass", "[0 for one in a]", "lambda one: 0", "def heal(one): pass")
     captured = ("try: pass\nexcept OSError as one: pass", "match a:\n    case one: pass")
     for line in (*packed, *disguised, *named_one, *captured):
-        assert len(list(habits(Path("deploy/untidy.py"), line))) == 1, line
+        assert len(list(habits(line))) == 1, line
     for line in ("a, b = b, a", "taken, self.queue = self.queue, []", "a, b = pair", "cut(one=a)"):
-        assert not list(habits(Path("deploy/tidy.py"), line)), line
-    for path in RELEASED_WITH_ONE:
-        assert not list(habits(path, "def heal(one): return one"))
-        assert list(habits(path, "def heal(): one = 1"))
-        assert list(habits(path, "def isolate(one): pass"))
+        assert not list(habits(line)), line
 
 
 def compiled_files() -> list[Path]:

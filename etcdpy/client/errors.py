@@ -10,8 +10,6 @@ from typing import TYPE_CHECKING, Final, cast
 
 import grpc
 
-from etcdpy.foundation.deprecated import add_aliases
-
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
@@ -261,6 +259,3 @@ def error_from_rpc(error: grpc.RpcError) -> EtcdError:
     return error_from_status(
         code if isinstance(code, grpc.StatusCode) else Code.UNKNOWN, call.details() or ""
     )
-
-
-add_aliases(__name__)

@@ -13,7 +13,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Generic, TypeVar
 
-from etcdpy.foundation.deprecated import add_aliases
 from etcdpy.proto import election_pb2 as election
 from etcdpy.proto import health_pb2 as health
 from etcdpy.proto import lock_pb2 as lock
@@ -139,5 +138,3 @@ HEALTH_CHECK = UnaryRpc(
 )
 HEALTH_LIST = UnaryRpc(_HEALTH + "List", health.HealthListRequest, health.HealthListResponse, repeatable=True)
 HEALTH_WATCH = ServerStreamRpc(_HEALTH + "Watch", health.HealthCheckRequest, health.HealthCheckResponse)
-
-add_aliases(__name__)

@@ -33,7 +33,6 @@ from etcdpy.config.flags import (
     UnsafeFlags,
 )
 from etcdpy.config.value_types import ConfigError
-from etcdpy.foundation.deprecated import add_aliases
 from etcdpy.foundation.durations import parse_duration
 from etcdpy.state.auth import BadTokenOptions, make_tokens
 from etcdpy.state.cluster.urls import Url, parse_initial_cluster
@@ -222,6 +221,3 @@ class Config(
         """Return whether the flag was set, from any source."""
         assert name in FLAGS, name
         return name in self.explicit
-
-
-add_aliases(__name__)

@@ -19,8 +19,6 @@
     interruption    cleanup when a signal ends a tool
     compilation     chooses between compiled modules and their sources
     installation    the commands that install a missing package
-    deprecated      Python names from earlier releases
-    moved_modules   module paths from earlier releases
 
 A module that only one package uses belongs in that package, not here. This file must import nothing, because
 it is loaded before `compilation` chooses between compiled modules and sources.

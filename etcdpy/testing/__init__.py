@@ -7,7 +7,6 @@
     ports          finds and reserves free ports
     namespaces     gives each member a network namespace, which `namespace_program` keeps alive
     firewall/      iptables rules, partitions, packet loss and delays
-    deprecated     names from earlier releases that need more than an alias
     simulation/    whole clusters in one process, on a simulated clock, disk and network (not public)
 
 Invariants:
@@ -15,7 +14,7 @@ Invariants:
 - pytest loads the plugin in every project that has etcdpy installed. The plugin and this file therefore
   import nothing else from etcdpy until a test uses a fixture, and no fixture loads the simulator.
 - Each test gets new servers. A forked member does not outlive its starter, even if the tests are killed.
-- `namespaces` leaves the host's network unchanged, unless a program uses one of its deprecated names.
+- `namespaces` leaves the host's network unchanged.
 - A simulation depends only on its seed. It runs the production member, and replaces only the client port,
   clock, event loop, threads, disk, database and network.
 

@@ -23,7 +23,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
 from etcdpy.config.image_variables import ALLOW_NONE, DEBUG
-from etcdpy.foundation.deprecated import add_aliases
 from etcdpy.foundation.systems import processes
 from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.foundation.systems.signals import ENDING_SIGNALS
@@ -384,8 +383,6 @@ def _watch_members(cluster: Cluster) -> int:
             cluster.stop_member(member)
         return 0
 
-
-add_aliases(__name__)
 
 if __name__ == "__main__":
     raise SystemExit(main())

@@ -16,14 +16,13 @@ import socket
 import subprocess
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, ClassVar, Final, Self
+from typing import TYPE_CHECKING, Final, Self
 
-from etcdpy.foundation.deprecated import add_aliases
 from etcdpy.foundation.systems.processes import HAS_NETWORK_NAMESPACES
 from etcdpy.testing.firewall import Firewall, NetworkHost
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Iterable
 
     from etcdpy.testing.cluster import ClusterMember
 
@@ -112,10 +111,6 @@ class Network:
         ipv6: whether the namespaces have IPv6 addresses instead of IPv4 addresses.
     """
 
-    # Used by `etcdpy.testing.deprecated`: the set of open networks, and a hook that runs on opening.
-    _open: ClassVar[set[Network]] = set()
-    _on_open: Callable[[Network], None] | None = None
-
     def __init__(self, *, ipv6: bool = False) -> None:
         self._prefix = "fd83::" if ipv6 else "10.83.7."
         self._prefix_length = 64 if ipv6 else 24
@@ -127,16 +122,12 @@ class Network:
             self._switch = self._new_namespace()
             self._switch.run("ip", "link", "add", SWITCH, "type", "bridge")
             self._switch.run("ip", "link", "set", SWITCH, "up")
-            if self._on_open is not None:
-                self._on_open(self)
         except NetworkError:
             self._opened.close()
             raise
-        self._open.add(self)
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._open.discard(self)
         self._opened.close()
         self.namespaces.clear()
 
@@ -172,6 +163,3 @@ def is_available() -> bool:
             return network.add().firewall.is_available()
     except (NetworkError, OSError):
         return False
-
-
-add_aliases(__name__)

@@ -29,7 +29,6 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import etcdpy
 from etcdpy.config.logs.line_queue import flush_all
-from etcdpy.foundation.deprecated import add_aliases
 from etcdpy.foundation.systems.processes import CAN_FORK_SERVERS
 
 if TYPE_CHECKING:
@@ -272,6 +271,3 @@ class Helper:
             if ended:
                 self._running.remove(pid)
                 self._codes[pid] = os.waitstatus_to_exitcode(status)
-
-
-add_aliases(__name__)

@@ -13,7 +13,6 @@ import pytest
 
 from etcdpy.client import Client, Closed, DeadLetter, EtcdError, ResourceExhausted, Settings, prefix, rpcs
 from etcdpy.client.recipes import queue_item, waiting_line, work_queue
-from etcdpy.client.recipes.queue_keys import QueueKeys
 from etcdpy.client.recipes.queue_retries import RetryPolicy
 from tests.client.queue_faults import (
     TIMEOUT_S,
@@ -230,24 +229,6 @@ def test_item_that_is_retried_between_the_reads_of_a_worker_is_not_passed_over(c
 
     client._transport.send = retry_before_the_search
     assert drain(queue) == [b"a", b"b"]
-
-
-def test_worker_of_an_earlier_release_delivers_a_delayed_item_when_its_lease_ends(client, monkeypatch):
-    queue, state_from = client.queue("q", retry_delay=TTL_S), QueueKeys.state_from
-    queue.put_many(["a", "b"])
-    fail(queue)
-
-    def state_without_delays(keys, done):
-        state = state_from(keys, done)
-        state.owned, state.delayed = {*state.owned, *state.delayed}, {}
-        return state
-
-    monkeypatch.setattr(QueueKeys, "state_from", state_without_delays)
-    assert drain(client.queue("q")) == [b"b"]
-    lease = client.get("q.queue/slots/0/delay").kv.lease
-    assert client.time_to_live(lease).granted_ttl == TTL_S
-    client.revoke(lease)
-    assert drain(client.queue("q")) == [b"a"]
 
 
 def test_deliveries_to_workers_without_retries_do_not_count(client, wall):

@@ -10,5 +10,5 @@
     discovery           service registration and discovery
     transaction         `client.transact`: optimistic read-modify-write
 
-All recipes are compatible with earlier releases. Locks, elections and discovery also use etcd's key format.
+The keys of a recipe are stored data, so their layout stays. Locks, elections and discovery use etcd's format.
 """

@@ -13,7 +13,6 @@ from etcdpy.client import compare, op, rpcs
 from etcdpy.client.errors import EtcdError, NotHeld
 from etcdpy.client.keys import Key, as_bytes
 from etcdpy.client.recipes.waiting_line import Claim, ClaimRegistry, LateWrites, LineCalls, LineEntry
-from etcdpy.foundation.deprecated import add_aliases
 
 if TYPE_CHECKING:
     from etcdpy.client.lease import AsyncLease, Lease
@@ -151,6 +150,3 @@ def _claims_of(lease: Lease | AsyncLease) -> ClaimRegistry:
     """Return the claim registry of the client that renews a lease. Other clients may share the lease."""
     assert isinstance(lease._client, LineCalls)
     return lease._client._claims
-
-
-add_aliases(__name__)

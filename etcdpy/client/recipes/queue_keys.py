@@ -19,9 +19,6 @@ If a slot has an `item` key but no `owner` key, its item has returned to the wor
 worker takes an item and leaves the wait queue in one transaction. The wait queue only provides fairness and
 avoids conflicts; the conditions of a `Delivery` alone ensure that no two workers take the same item.
 
-Earlier releases treat every slot key other than `item` as an owner. They therefore skip a `dead` item, and
-deliver a delayed item only after the lease on its `delay` key has expired.
-
 A server scans tombstones until they are compacted. To avoid them, slots are reused and no read starts before
 the cursor. Taking an item is therefore no slower after 100,000 items have been processed.
 """
@@ -139,7 +136,7 @@ class QueueKeys:
                 state.dead[state.delivered[slot].value] = kv
         return state
 
-    def find_returned(self, state: QueueState, now_ns: int = 0) -> Delivery | None:
+    def find_returned(self, state: QueueState, now_ns: int) -> Delivery | None:
         """Return the oldest previously delivered item that has no owner and is not delayed."""
         returned = [
             (kv.value, slot, kv)

@@ -25,12 +25,11 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from etcdpy.client import rpcs
+    from etcdpy.client.rpcs import Request, Response
     from etcdpy.client.settings import Endpoint
 
     Metadata = tuple[tuple[str, str], ...]
 
-Request = TypeVar("Request", bound="Message")
-Response = TypeVar("Response", bound="Message")
 T = TypeVar("T")
 Sent = TypeVar("Sent", bound="Message", contravariant=True)
 Received = TypeVar("Received", bound="Message", covariant=True)

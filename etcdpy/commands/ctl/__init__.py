@@ -19,5 +19,5 @@ history/, edit/         etcdpy's `history` and `edit`
 find, transfer/         etcdpy's `find`; `cp` and `mv`
 scan                    prints what `dump` and `find` read at one revision
 kube/                   etcdpy's `kube deleted` and `kube undelete`
-deprecated              commands that have moved to `etcdpyutl`
+offline_commands        the commands of etcdctl 3.5 that work on files; they run `etcdpyutl`
 """

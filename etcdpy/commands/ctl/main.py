@@ -101,15 +101,15 @@ class _MessageFile(io.FileIO):
 
 
 def _parse(argv: Sequence[str]) -> Invocation:
-    """Parse a command line, which may name a deprecated command. Raises HelpRequested or UsageError."""
+    """Parse a command line, which may name a command of etcdctl 3.5. Raises HelpRequested or UsageError."""
     try:
         return parse(ROOT, argv, by_prefix=True)
     except (HelpRequested, UsageError) as error:
-        from etcdpy.commands.ctl import deprecated
+        from etcdpy.commands.ctl import offline_commands
 
-        if not deprecated.is_requested(error.command, argv):
+        if not offline_commands.is_requested(error.command, argv):
             raise
-    return parse(deprecated.command_tree(), argv, by_prefix=True)
+    return parse(offline_commands.command_tree(), argv, by_prefix=True)
 
 
 def version(arguments: Sequence[str], options: Options) -> None:

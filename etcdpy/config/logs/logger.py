@@ -21,7 +21,6 @@ from typing import TYPE_CHECKING, NoReturn
 
 from etcdpy.config.logs.line_queue import LineQueue, stream_queue
 from etcdpy.config.logs.outputs import DEFAULT, BadLogSetting, Rotation, Sink, StreamSink, is_file, open_sink
-from etcdpy.foundation.deprecated import add_aliases
 from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.redaction import hide_in_message
 
@@ -270,6 +269,3 @@ def plain(value: object) -> object:
 def error_text(error: BaseException) -> str:
     """Return the message of an exception, or the name of its type if the message is empty."""
     return str(error) or type(error).__name__
-
-
-add_aliases(__name__)

@@ -10,7 +10,6 @@ Members on the same machine share an address, so a firewall cannot distinguish t
 `etcdpy.testing.namespaces` gives each member its own network namespace. See `docs/program/testing.md`.
 """
 
-from etcdpy.foundation.deprecated import add_aliases
 from etcdpy.testing.firewall.partition import NetworkHost, Partition
 from etcdpy.testing.firewall.program import (
     AlreadyExists,
@@ -34,5 +33,3 @@ __all__ = [
     "Program",
     "Rule",
 ]
-
-add_aliases(__name__)

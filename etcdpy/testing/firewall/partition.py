@@ -56,16 +56,16 @@ class Partition:
         for delay in self._delays.values():
             delay.close()
 
-    def cut(self, one: NetworkHost, other: NetworkHost, *, loss: float = 1.0, one_way: bool = False) -> None:
+    def cut(self, host: NetworkHost, other: NetworkHost, *, loss: float = 1.0, one_way: bool = False) -> None:
         """Drop all packets between two hosts, or only the fraction `loss` of them."""
-        for receiver, rule in self._links(one, other, one_way):
+        for receiver, rule in self._links(host, other, one_way):
             # Insert the drop rule before any delay rule, because a delayed packet skips later rules.
             self._faults.append(replace(rule, loss=loss))
             receiver.firewall.insert(self.chain, self._faults[-1])
 
-    def delay(self, one: NetworkHost, other: NetworkHost, seconds: float, *, one_way: bool = False) -> None:
+    def delay(self, host: NetworkHost, other: NetworkHost, seconds: float, *, one_way: bool = False) -> None:
         """Delay all packets between two hosts."""
-        for receiver, rule in self._links(one, other, one_way):
+        for receiver, rule in self._links(host, other, one_way):
             key = (receiver.firewall, seconds)
             if key not in self._delays:
                 self._delays[key] = PacketDelay(seconds, receiver.firewall.command[:-1])
@@ -79,9 +79,9 @@ class Partition:
             if other != alone:
                 self.cut(alone, other)
 
-    def heal(self, one: NetworkHost, other: NetworkHost, *, one_way: bool = False) -> None:
+    def heal(self, host: NetworkHost, other: NetworkHost, *, one_way: bool = False) -> None:
         """Undo all faults between two hosts."""
-        for receiver, link in self._links(one, other, one_way):
+        for receiver, link in self._links(host, other, one_way):
             for fault in list(self._faults):
                 if (fault.source, fault.destination) == (link.source, link.destination):
                     receiver.firewall.delete(self.chain, fault)

@@ -108,7 +108,7 @@ def test_unused_plugin_imports_no_heavy_modules(pytester: pytest.Pytester) -> No
 
         def test_modules():
             light = {"etcdpy", "etcdpy.proto", "etcdpy.proto.version", "etcdpy.testing"}
-            light |= {f"etcdpy.foundation{name}" for name in ("", ".compilation", ".moved_modules")}
+            light |= {"etcdpy.foundation", "etcdpy.foundation.compilation"}
             loaded = {one for one in sys.modules if one.startswith("etcdpy.") or one == "etcdpy"}
             assert loaded == {*light, "etcdpy.testing.pytest_plugin"}
             assert not sys.modules.keys() & {"grpc", "uvloop", "google.protobuf", "httptools", "lmdb"}

@@ -1,7 +1,8 @@
-"""Commands that have moved to `etcdpyutl`: `snapshot restore`, `snapshot status` and `defrag --data-dir`.
+"""The commands of etcdctl 3.5 that work on files: `snapshot restore`, `snapshot status`, `defrag --data-dir`.
 
-They are not in the regular command tree, so help pages and completions omit them. This module is imported
-only when parsing with the regular tree finds no command to run.
+etcd 3.6 moved them to etcdutl, but scripts for 3.5 still use them. Here they run `etcdpyutl`. They are not in
+the regular command tree, so help pages and completions omit them. This module is imported only when parsing
+with the regular tree finds no command to run.
 """
 
 from __future__ import annotations
