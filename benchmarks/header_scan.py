@@ -21,11 +21,11 @@ import pytest
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog
 from etcdpy.operations.backup.format import BaseState, Mark, Timeline
-from etcdpy.operations.backup.memory_store import MemoryStore
 from etcdpy.operations.backup.store import open_store
 from etcdpy.raft.messages import Entry
 from tests.operations.backup.s3_mock import serving
 from tests.operations.backup.s3_server import use_made_up_keys
+from tests.simulation.memory_store import MemoryStore
 
 from .tools import machine, report
 

@@ -3,7 +3,7 @@
 Programs use `client`, `embed` and `testing`. The parts, from the top; each imports only those below it:
 
     commands            etcdpy, etcdpyctl, etcdpyutl and the proxies
-    testing             pytest fixtures, clusters of processes, the simulator
+    testing             pytest fixtures, clusters of processes, network faults
     embed               assembles a running member from the parts below
     operations          what a member can run without: backup, --join, doctor, console, tracing
     api, client         the client port and the peer port; the client library

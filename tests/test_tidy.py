@@ -95,7 +95,7 @@ def is_sync(node: ast.AST) -> TypeGuard[ast.expr | ast.stmt]:
 
 def polling_loops(path: Path, tree: ast.AST) -> Iterator[str]:
     """Loops in tests and benchmarks that do nothing but sleep, and perhaps check a deadline."""
-    if path.parts[0] == "etcdpy":
+    if path.parts[0] == "etcdpy" or path.is_relative_to("tests/simulation"):  # its clock is simulated
         return
     for node in ast.walk(tree):
         if isinstance(node, ast.While):

@@ -1,4 +1,4 @@
-"""Two kinds of test tools: real server processes for any project's tests, and a simulator for etcdpy's tests.
+"""Real server processes for any project's tests.
 
     pytest_plugin  the fixtures `etcd`, `etcd_client`, `etcd_cluster` and `etcd_servers`
     servers        temporary servers and clusters behind the fixtures; also works without pytest
@@ -7,16 +7,13 @@
     ports          finds and reserves free ports
     namespaces     gives each member a network namespace, which `namespace_program` keeps alive
     firewall/      iptables rules, partitions, packet loss and delays
-    simulation/    whole clusters in one process, on a simulated clock, disk and network (not public)
 
 Invariants:
 
 - pytest loads the plugin in every project that has etcdpy installed. The plugin and this file therefore
-  import nothing else from etcdpy until a test uses a fixture, and no fixture loads the simulator.
+  import nothing else from etcdpy until a test uses a fixture.
 - Each test gets new servers. A forked member does not outlive its starter, even if the tests are killed.
 - `namespaces` leaves the host's network unchanged.
-- A simulation depends only on its seed. It runs the production member, and replaces only the client port,
-  clock, event loop, threads, disk, database and network.
 
-For real processes, start with `cluster.py`; for the simulator, with `simulation/simulator.py`.
+Start with `cluster.py`.
 """

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from etcdpy.foundation.periodic import PeriodicActions
-from etcdpy.testing.simulation.clock import SimClock
-from etcdpy.testing.simulation.loop import Cpu, SimLoop
+from tests.simulation.clock import SimClock
+from tests.simulation.loop import Cpu, SimLoop
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from etcdpy.server.base.proposals import Result
     from etcdpy.server.space.actions import Action
     from etcdpy.server.space.own_alarm import Cause
-    from etcdpy.testing.simulation.machine import Process
+    from tests.simulation.machine import Process
 
 MB = 1_000_000
 

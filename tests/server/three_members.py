@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from etcdpy.server.base.scheduler import ROWS_MAX
-from etcdpy.testing.simulation.machine import HEARTBEAT_MS
-from etcdpy.testing.simulation.network import Cut
-from etcdpy.testing.simulation.simulator import Simulator
+from tests.simulation.machine import HEARTBEAT_MS
+from tests.simulation.network import Cut
+from tests.simulation.simulator import Simulator
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from etcdpy.raft.messages import Message
     from etcdpy.server.base.proposals import Result
-    from etcdpy.testing.simulation.machine import Process
+    from tests.simulation.machine import Process
 
 LEASE = 7
 TICK_S = HEARTBEAT_MS / 1000

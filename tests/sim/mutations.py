@@ -37,11 +37,11 @@ from etcdpy.state.mvcc.watch_outbox import Outbox
 from etcdpy.state.mvcc.watcher import Cause, WatcherState
 from etcdpy.state.mvcc.watcher_states import WatcherStates
 from etcdpy.storage.wal import Log as WalLog
-from etcdpy.testing.simulation import database
-from etcdpy.testing.simulation.backend import MemoryBackend
-from etcdpy.testing.simulation.simulator import Failed, Simulator
 from tests.sim.run import size_of
 from tests.sim.scenarios import ConflictingLogs, FrozenLeader, LateMessages, Scenario, StarvedLeader
+from tests.simulation import database
+from tests.simulation.backend import MemoryBackend
+from tests.simulation.simulator import Failed, Simulator
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -6,14 +6,14 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.testing.simulation.conditions import INSTANT_DISK
-from etcdpy.testing.simulation.simulator import Simulator
+from tests.simulation.conditions import INSTANT_DISK
+from tests.simulation.simulator import Simulator
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from etcdpy.server.repair.obstacles import Obstacle
-    from etcdpy.testing.simulation.machine import Machine
+    from tests.simulation.machine import Machine
 
 
 SNAPSHOT_COUNT = 5

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from multiprocessing import get_context
 from typing import TYPE_CHECKING
 
-from etcdpy.testing.simulation.simulator import Failed, Simulator
+from tests.simulation.simulator import Failed, Simulator
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

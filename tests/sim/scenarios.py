@@ -10,14 +10,14 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.testing.simulation.faults import Faults
-from etcdpy.testing.simulation.machine import HEARTBEAT_MS, DiskSpeed
-from etcdpy.testing.simulation.network import Cut
-from etcdpy.testing.simulation.peers import REPEAT_S_MAX
+from tests.simulation.faults import Faults
+from tests.simulation.machine import HEARTBEAT_MS, DiskSpeed
+from tests.simulation.network import Cut
+from tests.simulation.peers import REPEAT_S_MAX
 
 if TYPE_CHECKING:
-    from etcdpy.testing.simulation.conditions import Conditions
-    from etcdpy.testing.simulation.machine import Machine, Process, World
+    from tests.simulation.conditions import Conditions
+    from tests.simulation.machine import Machine, Process, World
 
 HEARTBEAT_S = HEARTBEAT_MS / 1000
 FAST_DISK = DiskSpeed(0.5, 0.001, 0.0)

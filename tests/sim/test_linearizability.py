@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.testing.simulation.linearizability import Call, Kind, check_history, is_linearizable
+from tests.simulation.linearizability import Call, Kind, check_history, is_linearizable
 from tests.support.groups import examples
 
 KEY = b"k"

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.testing.simulation.simulator import Simulator
 from tests.sim.mutations import (
     MUTATIONS,
     SCENARIO_MEMBERS,
@@ -17,6 +16,7 @@ from tests.sim.mutations import (
     TURNS,
     seeds_until_found,
 )
+from tests.simulation.simulator import Simulator
 
 if TYPE_CHECKING:
     from collections.abc import Callable

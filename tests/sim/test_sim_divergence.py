@@ -11,13 +11,13 @@ from etcdpy.server.repair.obstacles import SOURCES_DIFFER, UNEXPLAINED
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.storage import wal
 from etcdpy.storage.backend import budget
-from etcdpy.testing.simulation.divergence import KEYS, DivergenceOperator, skip_next_change
 from tests.sim.quiet_cluster import SNAPSHOT_COUNT, Scenario, obstacle
+from tests.simulation.divergence import KEYS, DivergenceOperator, skip_next_change
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from etcdpy.testing.simulation.machine import Machine
+    from tests.simulation.machine import Machine
 
 pytestmark = pytest.mark.patches  # the simulator replaces the disk
 

@@ -9,9 +9,9 @@ from collections import Counter
 import pytest
 
 from etcdpy.net.http1.client import HttpClient
-from etcdpy.testing.simulation.clock import SimClock
-from etcdpy.testing.simulation.loop import Cpu, SimLoop
-from etcdpy.testing.simulation.network import Cut, SimNetwork
+from tests.simulation.clock import SimClock
+from tests.simulation.loop import Cpu, SimLoop
+from tests.simulation.network import Cut, SimNetwork
 
 DATA = bytes(range(20))
 

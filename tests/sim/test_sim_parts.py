@@ -12,10 +12,10 @@ from hypothesis import strategies as st
 
 from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage.backend import Backend, Bucket
-from etcdpy.testing.simulation.backend import MemoryBackend
-from etcdpy.testing.simulation.clock import SimClock
-from etcdpy.testing.simulation.database import Database
-from etcdpy.testing.simulation.disk import SECTOR_BYTES, PowerLost, SimDisk
+from tests.simulation.backend import MemoryBackend
+from tests.simulation.clock import SimClock
+from tests.simulation.database import Database
+from tests.simulation.disk import SECTOR_BYTES, PowerLost, SimDisk
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
 

@@ -6,9 +6,9 @@ import pytest
 
 from etcdpy.state.mvcc.key_index import BAD_ENTRY
 from etcdpy.storage.backend import BackendCorrupt
-from etcdpy.testing.simulation.operators import HistoryOperator
-from etcdpy.testing.simulation.reads import try_read
 from tests.sim.quiet_cluster import Scenario
+from tests.simulation.operators import HistoryOperator
+from tests.simulation.reads import try_read
 
 pytestmark = pytest.mark.patches  # the simulator replaces the disk
 

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.raft.messages import Entry, Ready
-from etcdpy.testing.simulation.conditions import REPLICA_SEEDS, WITH_REPLICA
-from etcdpy.testing.simulation.simulator import Simulator
 from tests.sim import mutations, run
+from tests.simulation.conditions import REPLICA_SEEDS, WITH_REPLICA
+from tests.simulation.simulator import Simulator
 from tests.support.groups import sized
 
 if TYPE_CHECKING:
@@ -82,7 +82,7 @@ def test_new_seeds_are_correct() -> None:
 
 def test_a_run_only_depends_on_its_seed(pytestconfig: pytest.Config) -> None:
     code = (
-        "from etcdpy.testing.simulation.simulator import Simulator\n"
+        "from tests.simulation.simulator import Simulator\n"
         "for seed in (1, 2, 3):\n"
         "    simulator = Simulator(seed, 3)\n"
         "    simulator.run(1500)\n"

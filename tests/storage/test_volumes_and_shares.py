@@ -12,7 +12,7 @@ from etcdpy.commands.utl import main as utl
 from etcdpy.foundation.systems.files import posix_files
 from etcdpy.storage import wal
 from etcdpy.storage.backend import Backend, BackendError, Bucket, replacement
-from etcdpy.testing.simulation.disk import PowerLost, SimDisk
+from tests.simulation.disk import PowerLost, SimDisk
 
 
 def test_a_log_keeps_its_directory_and_the_other_files_in_it(tmp_path):

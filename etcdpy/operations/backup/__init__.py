@@ -23,7 +23,7 @@ Invariants:
 
     format, names    the data model and the file names; read `format` first. `documents` encodes it as JSON
     archive          reads and writes single files, with `packing` (zstd) and `encryption` (age)
-    store            the interface of `directory_store`, `object_store` (S3, GCS, Azure) and `memory_store`
+    store            the interface of `directory_store` and `object_store` (S3, GCS, Azure)
     location         parses the archive's URL
     catalog          lists what is restorable, and chooses the files for a moment (see `moments`)
     decision         the rules of that choice and of pruning, as pure functions

@@ -1,7 +1,7 @@
 """A member's system dependencies: clock, event loop, threads, disk and random numbers.
 
 `embed` supplies the real implementations, and the simulator supplies simulated ones
-(`etcdpy.testing.simulation.machine`).
+(`tests.simulation.machine`).
 """
 
 from __future__ import annotations

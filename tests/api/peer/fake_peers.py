@@ -13,7 +13,7 @@ from etcdpy.net.http1.listening import close_listeners
 from etcdpy.raft.messages import Message, MessageType
 from etcdpy.server.core.history_id import HistoryId
 from etcdpy.server.core.origin import Lineage
-from etcdpy.testing.simulation.disk import SimDisk
+from tests.simulation.disk import SimDisk
 from tests.support.waiting import wait_until
 
 CLUSTER = 0xABCDEF

@@ -7,8 +7,8 @@ import pytest
 
 from etcdpy.api.peer.rollout import WAIT_S_MAX
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.testing.simulation.network import Cut
 from tests.server.three_members import ThreeMembers
+from tests.simulation.network import Cut
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
 

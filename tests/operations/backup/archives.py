@@ -9,9 +9,9 @@ import json
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import TimelineCatalog
 from etcdpy.operations.backup.format import BaseState, Mark, Timeline
-from etcdpy.operations.backup.memory_store import MemoryStore
 from etcdpy.operations.backup.retention import Retention
 from etcdpy.raft.messages import Entry
+from tests.simulation.memory_store import MemoryStore
 
 SECOND = 10**9
 TIMELINE_ID = "00000000000000aa"

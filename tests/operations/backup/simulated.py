@@ -6,9 +6,9 @@ from etcdpy.foundation.metrics import exposition
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.testing.simulation.backups import SimBackups
-from etcdpy.testing.simulation.simulator import Simulator
 from tests.server.three_members import disk
+from tests.simulation.backups import SimBackups
+from tests.simulation.simulator import Simulator
 from tests.support.scrape import parse
 
 SETTINGS = {

@@ -16,9 +16,9 @@ from etcdpy.state.mvcc.errors import Finding
 from etcdpy.storage.wal.committed_reader import CommittedReader
 from etcdpy.storage.wal.log import HELD_SEGMENTS_MAX
 from etcdpy.storage.wal.segment import list_segments
-from etcdpy.testing.simulation import backups
-from etcdpy.testing.simulation.machine import EPOCH_S, Process
 from tests.operations.backup.simulated import ArchivedCluster
+from tests.simulation import backups
+from tests.simulation.machine import EPOCH_S, Process
 from tests.support.groups import sized
 
 pytestmark = pytest.mark.patches  # the simulator replaces the disk

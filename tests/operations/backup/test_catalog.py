@@ -12,10 +12,10 @@ from etcdpy.operations.backup.catalog import Catalog, time_text
 from etcdpy.operations.backup.documents import encode_document
 from etcdpy.operations.backup.errors import DamagedError, MissingError, NotRestorableError, StoreError
 from etcdpy.operations.backup.format import Gap, Mark
-from etcdpy.operations.backup.memory_store import MemoryStore
 from etcdpy.operations.backup.retention import Retention, prune
 from etcdpy.operations.backup.store import open_store
 from tests.operations.backup.archives import SECOND, History, back_to, base_state, ranges, read_moment
+from tests.simulation.memory_store import MemoryStore
 from tests.support.groups import sized
 
 OTHER_ID = "00000000000000bb"

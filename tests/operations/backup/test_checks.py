@@ -15,9 +15,9 @@ from etcdpy.operations.backup.archiver.timelines import LOST
 from etcdpy.operations.backup.catalog import Catalog
 from etcdpy.operations.backup.errors import BackupError, StoreError
 from etcdpy.operations.backup.format import Timeline
-from etcdpy.testing.simulation.backups import restores
 from tests.operations.backup.archives import History
 from tests.operations.backup.simulated import ArchivedCluster
+from tests.simulation.backups import restores
 from tests.support.groups import sized
 
 pytestmark = pytest.mark.patches  # the simulator replaces the disk

@@ -5,8 +5,8 @@ import pytest
 from etcdpy.config.logs.logger import Logger
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.encryption import Recipients, generate_identity
-from etcdpy.testing.simulation import backups
 from tests.operations.backup.simulated import ArchivedCluster
+from tests.simulation import backups
 
 CURRENT, OTHER = generate_identity()[1], generate_identity()[1]
 

@@ -16,7 +16,7 @@ from etcdpy.server.startup.bootstrap import StoredCluster
 from etcdpy.server.startup.force_flag import ONCE_NAME, WARNING_INTERVAL_S, ForceFlag, is_repeated
 from etcdpy.state.cluster.founding import FoundingReport, Stage
 from etcdpy.state.cluster.member import MemberRecord, encode_member
-from etcdpy.testing.simulation.disk import SimDisk
+from tests.simulation.disk import SimDisk
 
 CLUSTER = 0xAB
 DATA, WAL = Path("/data"), Path("/wal")

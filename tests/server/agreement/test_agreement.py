@@ -19,8 +19,6 @@ from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage import wal
 from etcdpy.storage.backend import Bucket
-from etcdpy.testing.simulation import divergence
-from etcdpy.testing.simulation.database import Database
 from tests.server.repair.damaged_cluster import (
     Cluster,
     damage_record,
@@ -30,6 +28,8 @@ from tests.server.repair.damaged_cluster import (
     records,
     value,
 )
+from tests.simulation import divergence
+from tests.simulation.database import Database
 
 pytestmark = pytest.mark.patches  # the simulator replaces the disk
 

@@ -3,8 +3,8 @@
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.testing.simulation.machine import SMALL_LIMITS
 from tests.server.three_members import LEASE, ThreeMembers
+from tests.simulation.machine import SMALL_LIMITS
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
 

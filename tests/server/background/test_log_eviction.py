@@ -8,8 +8,8 @@ from etcdpy.config.sources import load
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import MessageType
 from etcdpy.server.background import raft_snapshots
-from etcdpy.testing.simulation.conditions import Conditions
 from tests.server.three_members import ThreeMembers
+from tests.simulation.conditions import Conditions
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
 

@@ -12,7 +12,7 @@ from etcdpy.server.core.counters import WatchTimes
 from etcdpy.state.mvcc import WatchHub
 from etcdpy.state.mvcc.watcher import WatchConnection
 from etcdpy.state.mvcc.watcher_sets import ProgressTimers
-from etcdpy.testing.simulation.clock import SimClock
+from tests.simulation.clock import SimClock
 from tests.state.mvcc_watch.conftest import FakeStore
 
 pytestmark = pytest.mark.patches

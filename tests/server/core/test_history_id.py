@@ -7,8 +7,8 @@ import pytest
 from etcdpy.raft.messages import Entry
 from etcdpy.server.core.history_id import HISTORY_ID_NAME, NO_HISTORY_ID, REPEAT_S
 from etcdpy.server.core.origin import Lineage
-from etcdpy.testing.simulation.disk import SimDisk
 from tests.server.core.history_starts import ADDED, ELECTED, FIRST, SECOND, WAL, after_crash, recover, start
+from tests.simulation.disk import SimDisk
 
 
 @pytest.fixture

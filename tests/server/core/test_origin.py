@@ -6,8 +6,8 @@ import pytest
 
 from etcdpy.server.core.origin import NO_ORIGIN, ORIGIN_BYTES, ORIGIN_NAME, RESTORED_KEY, Lineage
 from etcdpy.server.core.stored_id import encode_id
-from etcdpy.testing.simulation.disk import SimDisk
 from tests.server.core.history_starts import ADDED, ELECTED, FIRST, WAL, after_crash, recover, start
+from tests.simulation.disk import SimDisk
 
 OURS, OTHER = 0xAA, 0xBB
 RESTORED = Lineage(0, OURS, is_strict=True)

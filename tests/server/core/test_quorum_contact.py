@@ -9,9 +9,9 @@ from etcdpy.raft.messages import Entry, EntryType, Message, MessageType
 from etcdpy.server.apply.requests import wrap_request
 from etcdpy.server.base import renewal_batches
 from etcdpy.server.core.quorum_contact import QuorumContact
-from etcdpy.testing.simulation.network import Cut
 from tests.raft.network import Network
 from tests.server.three_members import LEASE, TICK_S, ThreeMembers
+from tests.simulation.network import Cut
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
 

@@ -7,8 +7,8 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import Entry, HardState, Message, MessageType
-from etcdpy.testing.simulation.checkers import RaftChecker, Violation
 from tests.server.three_members import ThreeMembers, disk
+from tests.simulation.checkers import RaftChecker, Violation
 
 pytestmark = pytest.mark.patches
 

@@ -6,8 +6,8 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import CAMPAIGN_EARLY, Message, MessageType
-from etcdpy.testing.simulation.network import Cut
 from tests.server.three_members import LEASE, TICK_S, ThreeMembers
+from tests.simulation.network import Cut
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
 

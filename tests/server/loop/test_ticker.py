@@ -7,8 +7,8 @@ import pytest
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import Message, MessageType, Role
 from etcdpy.server.loop.ticker import Ticker
-from etcdpy.testing.simulation.network import Cut
 from tests.server.three_members import LEASE, TICK_S, ThreeMembers
+from tests.simulation.network import Cut
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
 

@@ -9,12 +9,12 @@ from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.state.mvcc.errors import Finding
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage.backend import Bucket
-from etcdpy.testing.simulation.reads import try_read
 from tests.server.three_members import ThreeMembers
+from tests.simulation.reads import try_read
 
 if TYPE_CHECKING:
     from etcdpy.server.repair.obstacles import Obstacle
-    from etcdpy.testing.simulation.machine import Process
+    from tests.simulation.machine import Process
 
 
 KEYS = (b"a", b"b", b"c")

@@ -16,14 +16,14 @@ from etcdpy.server.repair.file_decisions import FREE_BYTES_MIN
 from etcdpy.server.repair.repair_log import REPAIRS_MAX
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.auth import InvalidAuthToken
-from etcdpy.testing.simulation.machine import SimDatabases
-from etcdpy.testing.simulation.operators import HASHED_PASSWORD, PASSWORD
 from tests.server.repair.damaged_cluster import KEYS, Cluster, damage_record, halt, lag, obstacle, value
 from tests.server.space_cluster import MB, set_free
+from tests.simulation.machine import SimDatabases
+from tests.simulation.operators import HASHED_PASSWORD, PASSWORD
 
 if TYPE_CHECKING:
     from etcdpy.server.base.proposals import Result
-    from etcdpy.testing.simulation.machine import Process
+    from tests.simulation.machine import Process
 
 pytestmark = pytest.mark.patches  # the simulator replaces the disk
 

@@ -14,7 +14,7 @@ from tests.server.three_members import LEASE, TICK_S, ThreeMembers, disk
 
 if TYPE_CHECKING:
     from etcdpy.server.base.proposals import Result
-    from etcdpy.testing.simulation.machine import Process
+    from tests.simulation.machine import Process
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
 

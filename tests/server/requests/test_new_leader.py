@@ -12,7 +12,7 @@ from tests.server.three_members import LEASE, ThreeMembers
 
 if TYPE_CHECKING:
     from etcdpy.server.base.proposals import Result
-    from etcdpy.testing.simulation.machine import Process
+    from tests.simulation.machine import Process
 
 pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
 

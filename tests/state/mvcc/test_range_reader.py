@@ -11,8 +11,8 @@ from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.state.mvcc import Compacted, FutureRevision, Store
 from etcdpy.state.mvcc.values import STEP_BYTES
 from etcdpy.storage.backend import Bucket
-from etcdpy.testing.simulation.backend import MemoryBackend
-from etcdpy.testing.simulation.database import Database
+from tests.simulation.backend import MemoryBackend
+from tests.simulation.database import Database
 
 if TYPE_CHECKING:
     from etcdpy.state.mvcc import RangeReader

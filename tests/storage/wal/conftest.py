@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.proto import raft_pb2
-from etcdpy.testing.simulation.disk import SimDisk
+from tests.simulation.disk import SimDisk
 
 if TYPE_CHECKING:
     from etcdpy.storage.wal import Log

@@ -12,7 +12,7 @@ from etcdpy.storage.wal.committed_reader import CommittedReader
 from etcdpy.storage.wal.entry_reader import RUN_BYTES, EntryUnavailable, Runs
 from etcdpy.storage.wal.segment import SegmentName
 from etcdpy.storage.wal.snapshot_files import SnapshotFiles
-from etcdpy.testing.simulation.disk import SimDisk
+from tests.simulation.disk import SimDisk
 from tests.storage.wal.conftest import Writer
 
 

@@ -18,7 +18,7 @@ from etcdpy.storage.wal.errors import (
     SnapshotFailed,
 )
 from etcdpy.storage.wal.snapshot_files import SnapshotFiles, decode_snapshot
-from etcdpy.testing.simulation.disk import SimDisk
+from tests.simulation.disk import SimDisk
 from tests.storage.wal.conftest import Writer
 from tests.storage.wal.segments import DIRECTORY, PATH
 

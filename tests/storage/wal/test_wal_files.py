@@ -15,7 +15,7 @@ import pytest
 from etcdpy.storage.wal import files as module
 from etcdpy.storage.wal.errors import LogFailed, SnapshotFailed
 from etcdpy.storage.wal.files import RealFiles, remove_file, replace_file, write_all, write_file
-from etcdpy.testing.simulation.disk import PowerLost, SimDisk
+from tests.simulation.disk import PowerLost, SimDisk
 
 PATH = Path("/file")
 

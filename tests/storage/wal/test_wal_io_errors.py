@@ -10,7 +10,7 @@ import pytest
 
 from etcdpy.proto import raft_pb2
 from etcdpy.storage.wal import Log, LogFailed, SnapshotFiles, SnapshotRecord, UnreadableSegment
-from etcdpy.testing.simulation.disk import SimDisk
+from tests.simulation.disk import SimDisk
 from tests.storage.wal.conftest import Writer
 from tests.support.bad_sector import fail_with_eio
 

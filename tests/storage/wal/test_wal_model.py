@@ -11,7 +11,7 @@ from etcdpy.storage.wal.entry_reader import EntryUnavailable
 from etcdpy.storage.wal.log import snapshot_records
 from etcdpy.storage.wal.record import RecordReader
 from etcdpy.storage.wal.segment import list_segments
-from etcdpy.testing.simulation.disk import SimDisk
+from tests.simulation.disk import SimDisk
 from tests.storage.wal.conftest import Writer
 from tests.storage.wal.segments import CONF_STATE, DIRECTORY
 from tests.support.groups import sized

@@ -14,7 +14,7 @@ from etcdpy.storage.wal.entry_reader import EntryUnavailable
 from etcdpy.storage.wal.log import HELD_SEGMENTS_MAX
 from etcdpy.storage.wal.record import RecordKind
 from etcdpy.storage.wal.segment import SegmentName, contiguous_end
-from etcdpy.testing.simulation.disk import SimDisk
+from tests.simulation.disk import SimDisk
 from tests.storage.wal.conftest import Writer
 from tests.storage.wal.segments import DIRECTORY, PATH, Segment, encode, recover
 

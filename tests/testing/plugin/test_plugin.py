@@ -117,23 +117,6 @@ def test_unused_plugin_imports_no_heavy_modules(pytester: pytest.Pytester) -> No
     run_pytest(pytester).assert_outcomes(passed=1)
 
 
-@pytest.mark.cluster
-@pytest.mark.usefixtures("scratch")
-def test_fixtures_do_not_load_the_simulator(pytester: pytest.Pytester) -> None:
-    pytester.makepyfile(
-        """
-        import sys
-        import pytest
-
-        @pytest.mark.etcd(size=1)
-        def test_modules(etcd_servers, etcd, etcd_client, etcd_cluster):
-            assert "etcdpy.testing.cluster" in sys.modules
-            assert "etcdpy.testing.simulation" not in sys.modules
-        """
-    )
-    run_pytest(pytester).assert_outcomes(passed=1)
-
-
 def test_modules_with_rewritten_assertions_count_as_sources(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from etcdpy.proto.rpc_pb2 import RangeRequest
-    from etcdpy.testing.simulation.machine import Process
+    from tests.simulation.machine import Process
 
 
 def try_read(process: Process, read: Callable[[], object]) -> bool:

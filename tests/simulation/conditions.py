@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from etcdpy.config.settings import Config
-from etcdpy.testing.simulation.machine import HEARTBEAT_MS, DiskSpeed, World
+from tests.simulation.machine import HEARTBEAT_MS, DiskSpeed, World
 
 # With every 7th seed, connection resets are the only injected fault.
 RESET_SEEDS = 7

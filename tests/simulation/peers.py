@@ -22,8 +22,8 @@ from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES, depth_of, encode_entry,
 from etcdpy.state.mvcc.records import REVISION_BYTES, is_tombstone
 from etcdpy.storage.backend import Bucket, DamagedRecord
 from etcdpy.storage.backend.checksums import record_sum
-from etcdpy.testing.simulation.backend import MemoryBackend
-from etcdpy.testing.simulation.database import Database
+from tests.simulation.backend import MemoryBackend
+from tests.simulation.database import Database
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterable, Sequence
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from etcdpy.server.core.origin import Lineage
     from etcdpy.server.peer_api import Respond
     from etcdpy.storage.backend import Backend, BackendError
-    from etcdpy.testing.simulation.machine import Process
+    from tests.simulation.machine import Process
 
 # Later marshal formats depend on reference counts, which would make the snapshot size nondeterministic.
 MARSHAL_VERSION = 2

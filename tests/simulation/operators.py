@@ -13,8 +13,8 @@ from etcdpy.server.base.errors import TooManyRequests
 from etcdpy.state.auth import AuthError, InvalidAuthToken, RoleAlreadyExist, RoleNotGranted, UserAlreadyExist
 from etcdpy.state.mvcc import MvccError
 from etcdpy.storage.backend import BackendCorrupt
-from etcdpy.testing.simulation.checkers import Violation
-from etcdpy.testing.simulation.clients import WITHOUT_EFFECT
+from tests.simulation.checkers import Violation
+from tests.simulation.clients import WITHOUT_EFFECT
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from etcdpy.server.base.proposals import Result
     from etcdpy.state.mvcc import HashKV
-    from etcdpy.testing.simulation.machine import Process, World
+    from tests.simulation.machine import Process, World
 
     # A sequence of requests, each as its kind and its message.
     Script = Iterator[tuple[str, Message]]

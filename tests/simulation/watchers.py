@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING
 from etcdpy.proto.kv_pb2 import Event, KeyValue
 from etcdpy.proto.rpc_pb2 import WatchResponse
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK
-from etcdpy.testing.simulation.checkers import Violation
-from etcdpy.testing.simulation.clients import count_at_replica
+from tests.simulation.checkers import Violation
+from tests.simulation.clients import count_at_replica
 
 if TYPE_CHECKING:
     from etcdpy.state.mvcc.watch_events import EncodedEvents
     from etcdpy.state.mvcc.watcher import Watcher
-    from etcdpy.testing.simulation.machine import Process, World
+    from tests.simulation.machine import Process, World
 
 FIRST_REVISION = 2
 ALL_KEYS = b"\0"

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
     from etcdpy.raft.messages import Entry, HardState, Message, Ready
     from etcdpy.raft.raw_node import RawNode
-    from etcdpy.testing.simulation.database import Database
+    from tests.simulation.database import Database
 
 
 # How many recent configurations can supply a quorum. A leader can have up to two committed configuration

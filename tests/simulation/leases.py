@@ -13,12 +13,12 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.base.proposals import Result
 from etcdpy.state.lease import LeaseNotFound
 from etcdpy.state.lease.lessor import NEVER
-from etcdpy.testing.simulation.checkers import Violation
-from etcdpy.testing.simulation.clients import count_at_replica
-from etcdpy.testing.simulation.machine import STEP_S_MAX
+from tests.simulation.checkers import Violation
+from tests.simulation.clients import count_at_replica
+from tests.simulation.machine import STEP_S_MAX
 
 if TYPE_CHECKING:
-    from etcdpy.testing.simulation.machine import Process, World
+    from tests.simulation.machine import Process, World
 
 # Average number of renewal attempts per TTL.
 ATTEMPTS = 12

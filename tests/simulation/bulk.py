@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
-from etcdpy.testing.simulation.checkers import Violation
-from etcdpy.testing.simulation.operators import Operator
-from etcdpy.testing.simulation.reads import read_in_steps, try_read
+from tests.simulation.checkers import Violation
+from tests.simulation.operators import Operator
+from tests.simulation.reads import read_in_steps, try_read
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
-    from etcdpy.testing.simulation.machine import Process, World
+    from tests.simulation.machine import Process, World
 
 # Rows per step in runs that use this client. `KEYS` exceeds the number of rows that one turn may touch.
 ROWS_MAX = 6

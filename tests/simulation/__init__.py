@@ -9,4 +9,8 @@ checkers     the invariants of Raft and of the stores; `linearizability` checks 
 clients      read and write keys; `watchers`, `leases` and `bulk` add more clients; `reads` reads ranges
 operators    change members and users, compact, defragment and compare hashes
 backups      archivers with an unreliable store, and the checks of their archive
+memory_store that store: a backup archive in memory, with injected faults
+
+A simulation depends only on its seed. It runs the production member, and replaces only the client port,
+clock, event loop, threads, disk, database and network.
 """

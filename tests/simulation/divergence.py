@@ -24,15 +24,15 @@ from etcdpy.state.mvcc.key_index import LIVE_BYTES
 from etcdpy.state.mvcc.records import REVISION_BYTES, is_tombstone
 from etcdpy.storage import wal
 from etcdpy.storage.backend import Bucket
-from etcdpy.testing.simulation.checkers import Violation
-from etcdpy.testing.simulation.damage import ENTRIES_MIN, is_damaged
-from etcdpy.testing.simulation.database import Database
-from etcdpy.testing.simulation.operators import Operator
-from etcdpy.testing.simulation.reads import try_read
+from tests.simulation.checkers import Violation
+from tests.simulation.damage import ENTRIES_MIN, is_damaged
+from tests.simulation.database import Database
+from tests.simulation.operators import Operator
+from tests.simulation.reads import try_read
 
 if TYPE_CHECKING:
-    from etcdpy.testing.simulation.faults import Faults
-    from etcdpy.testing.simulation.machine import Machine, Process, World
+    from tests.simulation.faults import Faults
+    from tests.simulation.machine import Machine, Process, World
 
 PREFIX = b"d/"
 KEYS = [PREFIX + b"%d" % number for number in range(3)]

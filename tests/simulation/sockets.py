@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any
 from etcdpy.net.http1.listening import KEEPALIVE
 
 if TYPE_CHECKING:
-    from etcdpy.testing.simulation.loop import SimLoop
-    from etcdpy.testing.simulation.network import Factory, Host, SimNetwork
+    from tests.simulation.loop import SimLoop
+    from tests.simulation.network import Factory, Host, SimNetwork
 
 # Size of the kernel's send buffer. It is small, so that even small snapshots cause backpressure.
 KERNEL_BYTES = 4096

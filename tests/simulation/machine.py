@@ -32,12 +32,12 @@ from etcdpy.state.cluster.bootstrap import initial_conf_changes
 from etcdpy.state.cluster.urls import parse_urls
 from etcdpy.storage import wal
 from etcdpy.storage.backend import BackendCorrupt, Bucket
-from etcdpy.testing.simulation.backend import MemoryBackend
-from etcdpy.testing.simulation.checkers import ProgressChecker, Violation
-from etcdpy.testing.simulation.database import Database
-from etcdpy.testing.simulation.disk import PowerLost, SimDisk
-from etcdpy.testing.simulation.loop import Cpu, SimLoop
-from etcdpy.testing.simulation.peers import CheckedSender, SimLocalMember
+from tests.simulation.backend import MemoryBackend
+from tests.simulation.checkers import ProgressChecker, Violation
+from tests.simulation.database import Database
+from tests.simulation.disk import PowerLost, SimDisk
+from tests.simulation.loop import Cpu, SimLoop
+from tests.simulation.peers import CheckedSender, SimLocalMember
 
 if TYPE_CHECKING:
     import asyncio
@@ -55,9 +55,9 @@ if TYPE_CHECKING:
     from etcdpy.storage.backend import Backend
     from etcdpy.storage.backend.metrics import BackendMetrics
     from etcdpy.storage.backend.volume import Volume
-    from etcdpy.testing.simulation.checkers import RaftChecker, StoreChecker
-    from etcdpy.testing.simulation.clock import SimClock
-    from etcdpy.testing.simulation.network import SimNetwork
+    from tests.simulation.checkers import RaftChecker, StoreChecker
+    from tests.simulation.clock import SimClock
+    from tests.simulation.network import SimNetwork
 
 T = TypeVar("T")
 

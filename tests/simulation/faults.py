@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from etcdpy.raft.messages import Role
-from etcdpy.testing.simulation.machine import HEARTBEAT_MS, Machine, World
-from etcdpy.testing.simulation.network import LATE_S_MAX, Cut
+from tests.simulation.machine import HEARTBEAT_MS, Machine, World
+from tests.simulation.network import LATE_S_MAX, Cut
 
 if TYPE_CHECKING:
-    from etcdpy.testing.simulation.conditions import Conditions
+    from tests.simulation.conditions import Conditions
 
 # Fraction of crashes that leave the peers' connections half open.
 SILENT_CRASHES = 0.15

@@ -18,7 +18,7 @@ from etcdpy.storage.backend.checksums import record_crc, record_sum
 from etcdpy.storage.backend.committer import call_all, ignore
 from etcdpy.storage.backend.flush_schedule import INTERVAL_S, OPERATIONS_MAX, FlushSchedule
 from etcdpy.storage.backend.metrics import BackendMetrics
-from etcdpy.testing.simulation.database import Database, Tables, View, counted_bytes
+from tests.simulation.database import Database, Tables, View, counted_bytes
 
 if TYPE_CHECKING:
     import random
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from etcdpy.storage.backend import Reader
     from etcdpy.storage.backend.committer import Done
     from etcdpy.storage.backend.fetching import Lookups, Queue
-    from etcdpy.testing.simulation.database import Change
+    from tests.simulation.database import Change
 
     # A backend's state: the rows of each bucket, their sorted keys, the unflushed changes, and the digest.
     _View = tuple[list[dict[bytes, bytes]], list[list[bytes]], list[Change], int]

@@ -13,13 +13,13 @@ from etcdpy.server.repair.repair_log import REPAIRS_MAX
 from etcdpy.state.mvcc.key_index import decode_meta
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage.backend import Bucket
-from etcdpy.testing.simulation.checkers import Violation
-from etcdpy.testing.simulation.database import Database
-from etcdpy.testing.simulation.operators import Operator
+from tests.simulation.checkers import Violation
+from tests.simulation.database import Database
+from tests.simulation.operators import Operator
 
 if TYPE_CHECKING:
-    from etcdpy.testing.simulation.faults import Faults
-    from etcdpy.testing.simulation.machine import Machine, Process, World
+    from tests.simulation.faults import Faults
+    from tests.simulation.machine import Machine, Process, World
 
 # Reads do not notice a damaged index, so only the entries of these keys are damaged. No client reads them.
 PREFIX = b"z/"

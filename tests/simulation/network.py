@@ -10,15 +10,15 @@ import errno
 from enum import Enum
 from typing import TYPE_CHECKING
 
-from etcdpy.testing.simulation.sockets import SimSocket
+from tests.simulation.sockets import SimSocket
 
 if TYPE_CHECKING:
     import random
     from collections import Counter
     from collections.abc import Callable, Iterable
 
-    from etcdpy.testing.simulation.clock import SimClock
-    from etcdpy.testing.simulation.loop import SimLoop
+    from tests.simulation.clock import SimClock
+    from tests.simulation.loop import SimLoop
 
     Factory = Callable[[], asyncio.Protocol]
 
@@ -61,7 +61,7 @@ class Host:
         """Open a connection, retrying until cancelled if the host does not respond. Raises OSError."""
         network = self._network
         await asyncio.sleep(2 * network.delay())
-        while (other := network.find(self, address)) is None:  # noqa: ASYNC110  # as TCP does
+        while (other := network.find(self, address)) is None:  # as TCP does
             await asyncio.sleep(REDIAL_S)
         cut = network.cut_between(self, other)
         if cut is Cut.NO_ROUTE:

@@ -19,7 +19,6 @@ from etcdpy.operations.backup.archiver.entries import without_logins
 from etcdpy.operations.backup.archiver.environment import ArchiverLimits, Environment
 from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
 from etcdpy.operations.backup.errors import BackupError, StoreError
-from etcdpy.operations.backup.memory_store import MemoryStore
 from etcdpy.operations.backup.moments import Moment
 from etcdpy.operations.backup.replay import replayed
 from etcdpy.server.snapshots import database, describe
@@ -29,7 +28,8 @@ from etcdpy.storage import bolt
 from etcdpy.storage.backend import Bucket, DamagedRecord
 from etcdpy.storage.backend.volume import Volume
 from etcdpy.storage.wal import EntryUnavailable
-from etcdpy.testing.simulation.checkers import Violation
+from tests.simulation.checkers import Violation
+from tests.simulation.memory_store import MemoryStore
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -38,8 +38,8 @@ if TYPE_CHECKING:
     from etcdpy.raft.messages import Entry
     from etcdpy.server.core.state import State
     from etcdpy.storage.backend import Reader
-    from etcdpy.testing.simulation.database import View
-    from etcdpy.testing.simulation.machine import Process, World
+    from tests.simulation.database import View
+    from tests.simulation.machine import Process, World
 
 T = TypeVar("T")
 

@@ -23,19 +23,19 @@ from etcdpy.state.cluster import MemberRecord
 from etcdpy.state.cluster.bootstrap import Cluster, new_cluster
 from etcdpy.storage.backend import Bucket, budget
 from etcdpy.storage.backend.flush_schedule import SMALL_BATCH_WAIT_S
-from etcdpy.testing.simulation import backups, bulk, damage
-from etcdpy.testing.simulation.checkers import RaftChecker, StoreChecker, Violation
-from etcdpy.testing.simulation.clients import CallHistory, GroupClient, KeyClient, Workload
-from etcdpy.testing.simulation.clock import SimClock
-from etcdpy.testing.simulation.conditions import INSTANT_DISK, Conditions
-from etcdpy.testing.simulation.divergence import DivergenceOperator
-from etcdpy.testing.simulation.faults import Faults
-from etcdpy.testing.simulation.leases import LeaseClient
-from etcdpy.testing.simulation.linearizability import check_history
-from etcdpy.testing.simulation.machine import Machine, Process, World, founding_entries
-from etcdpy.testing.simulation.network import SimNetwork
-from etcdpy.testing.simulation.operators import AuthOperator, HistoryOperator, MembershipOperator, Operator
-from etcdpy.testing.simulation.watchers import WatchClient
+from tests.simulation import backups, bulk, damage
+from tests.simulation.checkers import RaftChecker, StoreChecker, Violation
+from tests.simulation.clients import CallHistory, GroupClient, KeyClient, Workload
+from tests.simulation.clock import SimClock
+from tests.simulation.conditions import INSTANT_DISK, Conditions
+from tests.simulation.divergence import DivergenceOperator
+from tests.simulation.faults import Faults
+from tests.simulation.leases import LeaseClient
+from tests.simulation.linearizability import check_history
+from tests.simulation.machine import Machine, Process, World, founding_entries
+from tests.simulation.network import SimNetwork
+from tests.simulation.operators import AuthOperator, HistoryOperator, MembershipOperator, Operator
+from tests.simulation.watchers import WatchClient
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -14,16 +14,16 @@ from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.server.base.errors import CallerDeadline, ProposalDropped, TooManyRequests
 from etcdpy.state.auth import AuthError
 from etcdpy.state.mvcc.records import encode_revision
-from etcdpy.testing.simulation.checkers import Violation
-from etcdpy.testing.simulation.linearizability import Call, Kind
-from etcdpy.testing.simulation.reads import read_in_steps
+from tests.simulation.checkers import Violation
+from tests.simulation.linearizability import Call, Kind
+from tests.simulation.reads import read_in_steps
 
 if TYPE_CHECKING:
     import random
 
     from etcdpy.server.base.proposals import Result
-    from etcdpy.testing.simulation.checkers import StoreChecker
-    from etcdpy.testing.simulation.machine import Process, World
+    from tests.simulation.checkers import StoreChecker
+    from tests.simulation.machine import Process, World
 
 # Errors that guarantee that the request had no effect.
 WITHOUT_EFFECT = (CallerDeadline, ProposalDropped, TooManyRequests, AuthError)

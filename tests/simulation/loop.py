@@ -14,8 +14,8 @@ if TYPE_CHECKING:
     import random
     from collections.abc import Callable, Coroutine
 
-    from etcdpy.testing.simulation.clock import SimClock
-    from etcdpy.testing.simulation.network import Factory, Host
+    from tests.simulation.clock import SimClock
+    from tests.simulation.network import Factory, Host
 
 # After a pause, a process reads all of its pending input within this time.
 WAKING_S = 0.01
