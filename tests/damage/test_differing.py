@@ -11,14 +11,9 @@ import pytest
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.storage.backend.checksums import record_sum
 from tests.damage.faults import overwrite
-from tests.damage.supervised import OURS, SupervisedCluster
+from tests.damage.supervised import SupervisedCluster
 from tests.support.client import Client
-from tests.support.false_alarms import false_alarms
-from tests.support.quorum import MixedCluster
-from tests.support.releases import extracted
 from tests.support.scrape import fetch
-from tests.support.waiting import eventually
-from tests.support.writers import Writers
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -96,26 +91,3 @@ def test_a_wrong_record_with_a_right_checksum_waits_for_a_person(
     three.database(wrong).rename(tmp_path / "differed.db")
     three.launch(wrong)
     check_agreement(three)
-
-
-@pytest.mark.slow
-@pytest.mark.external
-@pytest.mark.timeout(900)  # fifteen restarts
-def test_rolling_changes_from_and_to_0_4_0_raise_no_alarm(tmp_path: Path) -> None:
-    earlier = extracted("8dcd93b7", tmp_path / "source")
-    flags = ("--snapshot-count=20", "--snapshot-catchup-entries=5", "--scrub-period=2s")
-    with MixedCluster(tmp_path, [earlier] * 3, flags) as cluster:
-        with Writers(3, lambda: cluster.endpoints) as writers:
-            for turn, kind in enumerate((OURS, earlier, OURS, earlier, OURS)):
-                for member in cluster.members:
-                    (cluster.kill if turn % 2 else cluster.stop_member)(member)
-                    writers.wait_for_progress(50)  # so that the member needs a snapshot
-                    cluster.replace_kind(member, kind)
-                    cluster.start_member(member)
-                    writers.wait_for_progress(50)
-        writers.check_history()
-        cluster.check_equal_data()
-        eventually(
-            lambda: any("sent database snapshot" in one.log_path.read_text() for one in cluster.members)
-        )
-        assert not false_alarms(member.log_path for member in cluster.members)

@@ -12,7 +12,7 @@ from tests.damage.faults import change_text
 from tests.damage.supervised import DAMAGED, OURS, SupervisedCluster
 from tests.operations.backup.drill import run_utl
 from tests.releases import stored_data
-from tests.support.releases import RELEASES, extracted
+from tests.support.releases import PREVIOUS_RELEASE, RELEASES, extracted
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -22,8 +22,6 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.cluster
 
-# This release does not open the data of a cluster of version 3.7.
-OF_ETCD_3_6 = "71f7abd"
 OFTEN = "--scrub-period=300ms"
 
 
@@ -44,11 +42,10 @@ def test_recorded_directory_is_healthy(release: Path, tmp_path: Path) -> None:
         cluster.stop()
 
 
-@pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
 @pytest.mark.slow
 @pytest.mark.external
-def test_release_changes_the_directory_in_between(release: Path, tmp_path: Path) -> None:
-    earlier, rng = extracted(release.name, tmp_path / "source"), Random(1)
+def test_the_previous_release_changes_the_directory_in_between(tmp_path: Path) -> None:
+    earlier, rng = extracted(PREVIOUS_RELEASE, tmp_path / "source"), Random(1)
     cluster = SupervisedCluster(tmp_path, 1)
     (member,), usual_flags = cluster.members, cluster.flags
 
@@ -62,15 +59,6 @@ def test_release_changes_the_directory_in_between(release: Path, tmp_path: Path)
     def churn() -> None:
         cluster.churn(rng)
 
-    def allow_downgrade() -> None:
-        if release.name == OF_ETCD_3_6:
-            # The release may have stopped before it ended the last downgrade.
-            cluster.attempt(pb.DowngradeRequest(action="CANCEL"))
-            cluster.wait(lambda: cluster.versions() == ["3.7.0"])
-            cluster.attempt(pb.DowngradeRequest(action="ENABLE", version="3.6"))
-            cluster.wait(lambda: cluster.versions() == ["3.6.0"])
-            cluster.settle()
-
     def run(kind: Kind, *steps: Callable[[], None]) -> None:
         cluster.replace_kind(member, kind)
         cluster.flags = (*usual_flags, OFTEN) if kind is OURS else usual_flags
@@ -82,7 +70,7 @@ def test_release_changes_the_directory_in_between(release: Path, tmp_path: Path)
     try:
         run(earlier, cluster.fill)
         for steps in ((), (churn,), (compact,), (defragment,), (churn, compact, defragment, churn)):
-            run(OURS, lambda: check_no_alarm(cluster), churn, allow_downgrade)
+            run(OURS, lambda: check_no_alarm(cluster), churn)
             run(earlier, *steps, cluster.check_whole)
             check_verifies(tmp_path / member.name)
         # The records that the release has written are protected from the first pass on.

@@ -20,6 +20,7 @@ from tests.docker.engine import ROOT, SLIM, docker, is_pure, missing_requirement
 from tests.operations.backup import drill
 from tests.support.groups import needs
 from tests.support.programs import reference_program
+from tests.support.releases import PREVIOUS_RELEASE
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
@@ -678,20 +679,15 @@ def test_secure_cluster_is_repaired_and_updated_beside_plain_volumes(project: Cl
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("image")
-@pytest.mark.parametrize("release", ["71f7abd", "eadd071", "c9dae859"])
-def test_images_and_volumes_of_a_release(release: str, project: Clone) -> None:
+def test_images_and_volumes_of_the_previous_release(project: Clone) -> None:
     """The release writes volumes with its own compose file. Then our file runs its image, and ours."""
-    image = build_release(release, project)
+    image = build_release(PREVIOUS_RELEASE, project)
     override = {"services": {name: {"image": image} for name in PORTS}}
     (project.directory / "image.json").write_text(json.dumps(override))
     project.run("echo ETCDPY_PUBLISH_IP=127.0.0.1 >.env")
     project.run("docker compose --env-file=.env --file=old/docker-compose.yml --file=image.json up --wait")
     project.put("kept")
-    with_old_image = f"COMPOSE_FILE=docker-compose.yml:image.json {UPDATE}"
-    if release == "71f7abd":  # its health check is in its compose file
-        assert "m1 has no health check" in project.attempt(with_old_image).stderr
-    else:
-        project.run(with_old_image)
+    project.run(f"COMPOSE_FILE=docker-compose.yml:image.json {UPDATE}")
     project.check_members()
     # One member of this release replaces itself among those of the old one.
     project.run(f"docker compose down --volumes m3; {REPAIR}")

@@ -8,6 +8,7 @@ import pytest
 import etcdpy
 from tests.manual.page import ROOT
 from tests.node.rig import ETCDCTL, KUBECTL, STATUS, blocks
+from tests.support.releases import PREVIOUS_RELEASE, PREVIOUS_VERSION
 
 pytestmark = [
     pytest.mark.slow,
@@ -20,7 +21,6 @@ _, INSTALL = blocks(PAGE, "Install")
 PUT, FETCH, LOG_IN = blocks(PAGE, "Connect")
 FUNCTIONS, UPGRADE, ROLL = blocks(PAGE, "Upgrade")
 DOCTOR, RECOVER = blocks(PAGE, "Disaster recovery")
-RELEASE_0_6_0 = "a6e5b428"
 GO_BACK = f"{RECOVER.strip()} --go-back"
 ARCHIVE = f"{KUBECTL} exec etcd-0 -- etcdctl --user=root:secret backup now"
 AUTH = "auth.existingSecret=root"
@@ -53,10 +53,10 @@ def read_header(node):
     return max(headers, key=lambda header: header["revision"])
 
 
-def test_upgrade_from_0_6_0_loses_no_write_and_lets_clients_connect(node):
-    old = node.check_out(RELEASE_0_6_0)
-    node.paste(f"docker build -q --network=host --build-arg=ETCDPY_PURE=1 -t $IMAGE:0.6.0 {old}")
-    node.paste("docker push -q $IMAGE:0.6.0")
+def test_upgrade_from_the_previous_release_loses_no_write_and_lets_clients_connect(node):
+    old = node.check_out(PREVIOUS_RELEASE)
+    node.paste(f"docker build -q --network=host --build-arg=ETCDPY_PURE=1 -t $IMAGE:{PREVIOUS_VERSION} {old}")
+    node.paste(f"docker push -q $IMAGE:{PREVIOUS_VERSION}")
     install(node, f"{AUTH},global.storageClass=missing", old)
     kept = f"{KUBECTL} get secret etcd-ca etcd-client -o jsonpath='{{..data}}' | sha256sum"
     secrets = node.paste(kept)

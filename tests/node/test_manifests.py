@@ -1,8 +1,9 @@
-"""The plain manifests replace those of a release, with the manual's commands."""
+"""The plain manifests replace those of the previous release, with the manual's commands."""
 
 import pytest
 
 from tests.node.rig import ETCDCTL, KUBECTL, STATUS, blocks
+from tests.support.releases import PREVIOUS_RELEASE
 
 pytestmark = [
     pytest.mark.slow,
@@ -10,7 +11,6 @@ pytestmark = [
     pytest.mark.timeout(2400),
     pytest.mark.usefixtures("namespace"),
 ]
-RELEASE_0_1_0 = "c9dae859"
 # The chart's own certificates stand in for those of cert-manager.
 PREPARE = """
 CURRENT=$IMAGE:$(sed -n 's/^appVersion: //p' deploy/helm/etcdpy/Chart.yaml) &&
@@ -25,7 +25,7 @@ def test_manifest_is_rolled_out_over_that_of_a_release(node):
     hold, change = blocks("deploy/README.md", "Roll out a change")
     roll = blocks("deploy/helm/README.md", "Upgrade")[-1]
     node.paste(PREPARE)
-    node.paste(f"kubectl apply -f {node.check_out(RELEASE_0_1_0)}/deploy/kubernetes/etcd.yaml && {STATUS}")
+    node.paste(f"kubectl apply -f {node.check_out(PREVIOUS_RELEASE)}/deploy/kubernetes/etcd.yaml && {STATUS}")
     node.paste(blocks("deploy/README.md", "Add or remove a pod")[0])
     with node.writing():
         node.paste(f"kubectl cordon node1 && {KUBECTL} delete pod etcd-0")

@@ -13,7 +13,7 @@ from etcdpy.client import Client
 from etcdpy.commands.utl.main import main as etcdpyutl
 from etcdpy.storage.backend.buckets import NAMES, TAILS_NAME
 from tests.releases import stored_data
-from tests.support.releases import PREVIOUS_RELEASE, RELEASES
+from tests.support.releases import PREVIOUS_VERSION, RELEASES
 from tests.support.scrape import scrape
 
 if TYPE_CHECKING:
@@ -29,13 +29,12 @@ def recorded(request: pytest.FixtureRequest, tmp_path: Path) -> dict[str, Any]:
 
 def test_every_release_is_recorded() -> None:
     earlier = {"71f7abd", "eadd071", "c9dae859", "8dcd93b7", "787c3b4e", "a6e5b428", "27ca04bf", "712c46bc"}
-    assert earlier <= {release.name for release in RELEASES}
-    assert RELEASES[-1].name == PREVIOUS_RELEASE
+    assert {*earlier, "f34cd77d"} <= {release.name for release in RELEASES}
 
 
 def test_the_version_is_above_that_of_the_previous_release() -> None:
     """A backup makes a new base after an upgrade only if the version has changed."""
-    assert Version(__version__) > Version((RELEASES[-1] / "version.txt").read_text())
+    assert Version(__version__) > Version(PREVIOUS_VERSION)
 
 
 def test_every_stored_table_is_known(recorded: dict[str, Any], tmp_path: Path) -> None:

@@ -37,8 +37,9 @@ RELEASES = sorted(
     (path.parent for path in ROOT.glob("tests/releases/*/version.txt")),
     key=lambda folder: (Version((folder / "version.txt").read_text()), folder.name),
 )
-# The commit of the release from which a rolling upgrade starts.
-PREVIOUS_RELEASE = "f34cd77d"
+# The commit and the version of the release from which a rolling upgrade starts.
+PREVIOUS_RELEASE = RELEASES[-1].name
+PREVIOUS_VERSION = (RELEASES[-1] / "version.txt").read_text().strip()
 
 
 def mix(text: str, *values: Any, slow: bool = False) -> ParameterSet:

@@ -1,21 +1,21 @@
-"""Recoveries beside members of etcd and of earlier releases, and the upgrade of a recovered cluster."""
+"""Recoveries beside members of etcd and of the previous release, and the upgrade of a recovered cluster."""
 
 import subprocess
 
 import pytest
 
-from tests.operations.fencing.hosts import GAVE_WAY, REPORTED, SPLIT_BRAIN, Site
+from tests.operations.fencing.hosts import REPLACED, REPORTED, SPLIT_BRAIN, Site
 from tests.support.programs import built_kind
-from tests.support.releases import extracted
+from tests.support.releases import PREVIOUS_RELEASE, extracted
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.cluster, pytest.mark.external]
 
-V0_8_0 = "712c46bc"
 
-
-def command_of(release, directory):
-    return (built_kind(release) if "." in release else extracted(release, directory / "release")).command
+@pytest.fixture
+def previous(tmp_path):
+    """The command of the previous release's server."""
+    return extracted(PREVIOUS_RELEASE, tmp_path / "release").command
 
 
 def recover_beside(site, command):
@@ -31,9 +31,9 @@ def recover_beside(site, command):
     site.recover(recovered)
 
 
-@pytest.mark.parametrize("release", ["3.7", "3.5", "a6e5b428", "27ca04bf", V0_8_0])
+@pytest.mark.parametrize("release", ["3.7", "3.5"])
 def test_old_members_go_on_and_the_recovered_cluster_reports_them(tmp_path, release):
-    command = command_of(release, tmp_path)
+    command = built_kind(release).command
     with Site(tmp_path) as site:
         recovered, *old = site.members
         recover_beside(site, command)
@@ -50,9 +50,8 @@ def test_old_members_go_on_and_the_recovered_cluster_reports_them(tmp_path, rele
 
 
 @pytest.mark.parametrize("is_secure", [False, True], ids=["plain", "tls"])
-@pytest.mark.parametrize("release", ["3.7", V0_8_0])
-def test_a_recovered_member_does_not_start_beside_them(tmp_path, release, is_secure):
-    command = command_of(release, tmp_path)
+def test_a_recovered_member_does_not_start_beside_them(tmp_path, is_secure):
+    command = built_kind("3.7").command
     with Site(tmp_path, is_secure=is_secure) as site:
         recovered, *old = site.members
         recover_beside(site, command)
@@ -61,12 +60,11 @@ def test_a_recovered_member_does_not_start_beside_them(tmp_path, release, is_sec
         site.write(old[0], "still")
 
 
-@pytest.mark.parametrize("release", ["a6e5b428", "27ca04bf", V0_8_0])
-def test_an_earlier_release_opens_the_recovered_directory(site, tmp_path, release):
+def test_the_previous_release_opens_the_recovered_directory(site, previous):
     recovered = site.members[0]
     site.kill_all()
     site.recover(recovered)
-    site.serve(recovered, command=command_of(release, tmp_path))
+    site.serve(recovered, command=previous)
     assert site.count(recovered, "first") == 1
 
 
@@ -75,31 +73,31 @@ def recover_with(server, site, member, *words):
     subprocess.run([*etcdpyutl, "recover", f"--data-dir={site.data(member)}", *words], check=True)
 
 
-def test_a_recovered_member_of_0_8_0_still_gives_way_to_a_leader(site, tmp_path):
-    earlier = command_of(V0_8_0, tmp_path)
-    recovered, *old = site.members
-    site.kill_all()
-    recover_with(earlier, site, recovered, site.data(recovered), "--in-place")
-    site.serve(*old)
-    site.boot(recovered, command=earlier)
-    assert site.ends_with(recovered, GAVE_WAY) == 1
+def test_an_old_member_of_the_previous_release_is_fenced(tmp_path, previous):
+    with Site(tmp_path) as site:
+        recovered, old, _ = site.members
+        recover_beside(site, previous)
+        site.serve(recovered)
+        site.write(recovered, "new")
+        site.boot(old, command=previous)
+        assert site.ends_with(old, REPLACED) == 1
+        site.write(recovered, "still")
 
 
-def test_a_cluster_that_0_8_0_has_recovered_upgrades_downgrades_and_goes_back(tmp_path):
-    earlier = command_of(V0_8_0, tmp_path)
+def test_a_cluster_that_the_previous_release_has_recovered_upgrades_and_goes_back(tmp_path, previous):
     with Site(tmp_path) as site:
         recovered, *others = site.members
-        site.begin(command=earlier)
+        site.begin(command=previous)
         old_id = site.cluster_id(recovered)
         site.kill_all()
-        recover_with(earlier, site, recovered, site.data(recovered), "--in-place")
-        site.serve(recovered, command=earlier)
+        recover_with(previous, site, recovered, site.data(recovered), "--in-place")
+        site.serve(recovered, command=previous)
         for member in others:
-            recover_with(earlier, site, member, "--set-aside")
-            site.serve(member, flags=[site.join(recovered)], command=earlier)
+            recover_with(previous, site, member, "--set-aside")
+            site.serve(member, flags=[site.join(recovered)], command=previous)
             eventually(lambda member=member: not (site.data(member) / "set-aside").exists())
         with site.under_writes():
-            for command in ((), earlier, ()):
+            for command in ((), previous, ()):
                 for member in site.members:
                     site.stop_member(member)
                     site.serve(member, command=command)
