@@ -114,6 +114,9 @@ class Cluster:
         base_port: the first port; 0 for any free ports.
         ports: explicit ports to use, two per member.
         starter: if given, forks the members instead of running `command`.
+
+    Attributes:
+        members: a `ClusterMember` for each member, also for those that are stopped.
     """
 
     def __init__(
@@ -339,14 +342,7 @@ def _environment() -> dict[str, str]:
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run a cluster until it is interrupted."""
-    parser = argparse.ArgumentParser(prog="python -m etcdpy.testing.cluster", description=__doc__)
-    parser.add_argument("--size", type=int, default=3, help="number of members (default: 3)")
-    parser.add_argument("--directory", type=Path, help="keep data and logs here (default: temporary)")
-    parser.add_argument(
-        "--base-port", type=int, default=0, help="first port to use (default: any free ports)"
-    )
-    parser.add_argument("flags", nargs="*", help="additional flags for every member, after --")
-    options = parser.parse_args(argv)
+    options = _parser().parse_args(argv)
     with contextlib.ExitStack() as stack:
         directory = options.directory or Path(
             stack.enter_context(tempfile.TemporaryDirectory(prefix="etcdpy-cluster-"))
@@ -363,6 +359,17 @@ def main(argv: Sequence[str] | None = None) -> int:
         sys.stdout.write(f"endpoints: {endpoints}\nlogs: {directory}/*.log\nFor etcdpyctl:\n  {export}\n")
         sys.stdout.flush()
         return _watch_members(cluster)
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(prog="python -m etcdpy.testing.cluster", description=__doc__)
+    parser.add_argument("--size", type=int, default=3, help="number of members (default: 3)")
+    parser.add_argument("--directory", type=Path, help="keep data and logs here (default: temporary)")
+    parser.add_argument(
+        "--base-port", type=int, default=0, help="first port to use (default: any free ports)"
+    )
+    parser.add_argument("flags", nargs="*", help="additional flags for every member, after --")
+    return parser
 
 
 def _watch_members(cluster: Cluster) -> int:

@@ -91,18 +91,22 @@ class Logger:
         return level >= self.level
 
     def debug(self, message: str, /, **fields: object) -> None:
+        """Write a line at the level `debug`."""
         if self.level <= 0:
             self._write(Level.DEBUG, message, fields)
 
     def info(self, message: str, /, **fields: object) -> None:
+        """Write a line at the level `info`."""
         if self.level <= 1:
             self._write(Level.INFO, message, fields)
 
     def warn(self, message: str, /, **fields: object) -> None:
+        """Write a line at the level `warn`."""
         if self.level <= 2:
             self._write(Level.WARN, message, fields)
 
     def error(self, message: str, /, **fields: object) -> None:
+        """Write a line at the level `error`."""
         if self.level <= 3:
             self._write(Level.ERROR, message, fields)
 
