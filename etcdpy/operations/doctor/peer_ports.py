@@ -35,8 +35,8 @@ def _ask(dialer: Dialer) -> PeerAnswer | None:
 def is_at_other_server(dialers: list[Dialer], metrics: Metrics | None, cluster_id: int) -> bool:
     """Return whether all of a member's peer URLs lead to other servers.
 
-    etcd and etcdpy release c9dae859 report such a URL as connected. A firewall can make the probe slow, so
-    the URLs are probed only if their ports differ from the ports that the member listens on.
+    etcd reports such a URL as connected. A firewall can make the probe slow, so the URLs are probed only
+    if their ports differ from the ports that the member listens on.
     """
     listening = metrics.flags.get("listen-peer-urls", "") if metrics else ""
     ports = {url.rpartition(":")[2] for url in listening.split(",")}

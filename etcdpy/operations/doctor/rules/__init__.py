@@ -183,7 +183,7 @@ def _row(member: SeenMember, quorum: Quorum) -> MemberRow:
     role = "learner" if member.is_learner else "leader" if member.id == quorum.leader_id else "voter"
     program = "" if metrics is None else "etcd "
     if metrics is not None and metrics.is_etcdpy:
-        program = f"etcdpy {metrics.release or '0.1.0'}, API "
+        program = f"etcdpy {metrics.release}, API "
     return MemberRow(
         id=f"{member.id:x}",
         name=member.name,

@@ -17,11 +17,11 @@ if TYPE_CHECKING:
 def check_split_brain(seen: Observations) -> Iterator[Finding]:
     """Report the other side of a recovery if both have a leader."""
     for cluster_id, urls in _split_clusters(seen).items():
-        where = f"at {urls}" if urls else "in the archive"  # 0.8.0 has also looked there
+        where = f" at {urls}" if urls else ""
         yield Finding(
             Severity.FAILING,
             "split-brain",
-            f"This cluster and cluster {cluster_id} {where} both serve after a recovery. Each may have "
+            f"This cluster and cluster {cluster_id}{where} both serve after a recovery. Each may have "
             f"writes that the other lacks, so no member was stopped. {_describe_unread(seen)}",
             f"Stop the clients, and save a snapshot of each side that responds. {KEEP_ONE}",
         )
