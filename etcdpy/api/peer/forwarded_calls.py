@@ -264,8 +264,6 @@ class ForwardedCalls:
         for renewal, ttl in zip(batch, ttls, strict=True):
             if ttl > 0:
                 renewal.done(Result(pb.LeaseKeepAliveResponse(ID=renewal.lease_id, TTL=ttl)))
-            elif ttl == renewal_batches.NOT_FOUND:
-                renewal.done(Result(error=LeaseNotFound(f"lease {renewal.lease_id:x}")))
             else:
                 self._singles.append(_as_single(renewal))
 

@@ -1,7 +1,7 @@
 """The wire format for forwarding a batch of lease renewals between etcdpy members.
 
-The request body is a list of lease IDs. The response body has one number per lease: the TTL, `NOT_FOUND` or
-`MUST_WAIT`. All numbers are signed 64-bit big-endian integers. etcd responds to this request with 404.
+The request body is a list of lease IDs. The response body has one number per lease: the TTL or `MUST_WAIT`.
+All numbers are signed 64-bit big-endian integers. etcd responds to this request with 404.
 """
 
 from __future__ import annotations
@@ -15,8 +15,6 @@ if TYPE_CHECKING:
 PATH: Final = "/etcdpy/leases"
 # Maximum batch size. The leader renews a whole batch in one step.
 RENEWALS_MAX: Final = 1024
-# Only earlier releases send this. A current leader first confirms with a quorum that the lease is missing.
-NOT_FOUND: Final = 0
 # The renewal has to wait for a log entry or a quorum. The sender retries it as a separate request.
 MUST_WAIT: Final = -1
 

@@ -15,7 +15,6 @@ from etcdpy.api.peer.forwarded_calls import (
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.base import renewal_batches as batches
 from etcdpy.server.base.errors import NoLeader, Timeout
-from etcdpy.state.lease import LeaseNotFound
 
 TTL_S, TIMEOUT_S = 10, 7.0
 
@@ -86,10 +85,9 @@ def test_renewals_share_a_few_requests_while_the_leader_pauses(follower):
 
 
 def test_renewal_that_must_wait_leaves_its_batch(follower):
-    follower.renew(1, -2, 3)
-    follower.answer(follower.sent[0], 200, batches.encode([batches.MUST_WAIT, TTL_S, batches.NOT_FOUND]))
+    follower.renew(1, -2)
+    follower.answer(follower.sent[0], 200, batches.encode([batches.MUST_WAIT, TTL_S]))
     assert follower.results[-2].response.TTL == TTL_S
-    assert isinstance(follower.results[3].error, LeaseNotFound)
     assert [sent.path for sent in follower.sent] == [RENEW]
     follower.answer_like_etcd()
     assert follower.results[1].response.TTL == TTL_S
