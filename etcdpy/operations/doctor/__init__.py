@@ -7,7 +7,6 @@ is reported as skipped, never as passed.
     gathering, visits    the order of the examination (read this first); the requests to one member
     sources, sockets     how a member is queried: by gRPC; by HTTP and TLS handshakes
     observations         the collected facts; `metrics` parses those from /metrics
-    old_texts            the codes for the texts of members that send no codes
     rules/               pure functions that turn observations into findings, one file per topic
     accounts             reads the users and roles of each member
     report, pages        the findings and their JSON; the manual page of each finding

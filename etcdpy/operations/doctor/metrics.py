@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.config.shared_flags import SHARED_FLAGS
 from etcdpy.operations.doctor.observations import Backup, Certificate, Durations, Integrity, Metrics, Volume
-from etcdpy.operations.doctor.old_texts import code_of_old_text
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -158,7 +157,7 @@ def _integrity(value: Callable[[str], float], series: defaultdict[str, Series]) 
         is_outvoted=value("etcdpy_db_outvoted") > 0,
         is_flush_stalled=value("etcdpy_db_flush_stalled") > 0,
         obstacle=reason,
-        obstacle_code=obstacle.get("code") or code_of_old_text(reason),
+        obstacle_code=obstacle.get("code", ""),
         repairs=int(value("etcdpy_db_recent_repairs")),
         scrubbed_at=value("etcdpy_scrub_last_pass_timestamp_seconds"),
         scrub_findings=int(value("etcdpy_scrub_findings")),

@@ -6,7 +6,6 @@ import math
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from etcdpy.operations.doctor.old_texts import code_of_old_text
 from etcdpy.server.report.status_codes import StatusCode, code_of
 
 if TYPE_CHECKING:
@@ -119,7 +118,7 @@ class Metrics:
     """The metrics that the rules use. Counters and histograms cover the time since the member started.
 
     Attributes:
-        release: the version of etcdpy; empty for etcd, and for etcdpy 0.1.0, which does not report it.
+        release: the version of etcdpy; empty for etcd.
         connected_peers: the members whose peer port this member can reach. A connection dialled by either
             side carries raft messages in both directions.
         foreign_peers: the members that this member rejects because they have a different history id.
@@ -297,7 +296,7 @@ class Contact:
     def has_error(self, code: StatusCode) -> bool:
         """Return whether the status has an error with a code."""
         errors = () if self.status is None else self.status.errors
-        return any((code_of(error) or code_of_old_text(error)) == code for error in errors)
+        return any(code_of(error) == code for error in errors)
 
     @property
     def view(self) -> RaftView:

@@ -17,7 +17,6 @@ class Obstacle:
     text: str
 
 
-# The doctor of 0.5.0 matches the first text, and the first four words of the second.
 NOT_COMPARED: Final = Obstacle("not-compared", "its data has not been compared since its start")
 NO_MAJORITY: Final = Obstacle(
     "no-majority",
@@ -36,9 +35,7 @@ SOURCES_DIFFER: Final = Obstacle(
 MAINTENANCE_OFF: Final = Obstacle(
     "maintenance-off", f"--auto-maintenance is off: restart with it, or {REPLACE}"
 )
-UNSUPPORTED: Final = Obstacle(
-    "unsupported", f"etcd and earlier releases of etcdpy cannot send their database: {REPLACE}"
-)
+UNSUPPORTED: Final = Obstacle("unsupported", f"members of etcd cannot send their database: {REPLACE}")
 NOT_SENT: Final = Obstacle(
     "not-sent", "the healthy members cannot send their database: check their logs and this member's peer URL"
 )

@@ -18,7 +18,7 @@ class StatusCode(StrEnum):
 
 
 def with_code(text: str, code: StatusCode) -> str:
-    """Append a code. It comes last, because the doctor of 0.5.0 matches the start of the text."""
+    """Append a code to the text of a status error."""
     return f"{text} [{code}]"
 
 

@@ -7,14 +7,12 @@ import pytest
 from etcdpy.operations.doctor.metrics import parse_metrics
 from etcdpy.operations.doctor.observations import Hash, Integrity
 from etcdpy.operations.doctor.report import Severity
-from etcdpy.server.repair.obstacles import NO_MAJORITY, NOT_COMPARED
 from etcdpy.server.report import status
 from tests.operations.doctor.reports import checked, codes, member, report
 
-# As 0.5.0 sends them, without codes.
-DIFFERS = {"errors": ["etcdserver: data differs from member 3"]}
-STALLED = {"errors": ["etcdserver: the database's flush has stalled"]}
-DAMAGED = {"errors": ["etcdserver: damaged database: the record at revision 3 is damaged"]}
+DIFFERS = {"errors": ["etcdserver: data differs from member 3 [different-data]"]}
+STALLED = {"errors": ["etcdserver: the database's flush has stalled [flush-stalled]"]}
+DAMAGED = {"errors": ["etcdserver: damaged database: the record at revision 3 is damaged [damaged-database]"]}
 NO_READ, NO_METRICS = {"read_s": math.inf}, {"metrics": None}
 
 
@@ -44,12 +42,9 @@ def test_the_gauges_are_parsed():
         ('code="not-compared",reason="any text"', "not-compared"),
         ('code="future",reason="it has no database"', "future"),
         ('reason="it is being checked"', ""),
-        # The doctor of 0.5.0 needs these texts too.
-        (f'reason="{NOT_COMPARED.text}"', "not-compared"),
-        (f'reason="{NO_MAJORITY.text}"', "no-majority"),
     ],
 )
-def test_the_text_of_an_obstacle_counts_only_without_a_code(labels, code):
+def test_an_obstacle_is_known_by_its_code(labels, code):
     text = f'etcd_server_id{{server_id="1"}} 1\netcdpy_db_repair_obstacle_info{{{labels}}} 1'
     assert parse_metrics(text).integrity.obstacle_code == code
 
@@ -61,13 +56,10 @@ def test_the_text_of_an_obstacle_counts_only_without_a_code(labels, code):
         ("any text [different-data]", "different-data"),
         ("any text [flush-stalled]", "flush-stalled"),
         (f"{status.STALLED} [future]", ""),
-        # The doctor of 0.5.0 needs these texts too.
-        (f"{status.DAMAGED}a bad record (key 'a [flush-stalled]')", "damaged-database"),
-        (f"{status.DIFFERS}2", "different-data"),
-        (status.STALLED, "flush-stalled"),
+        (f"{status.DAMAGED}a bad record (key 'a [flush-stalled]') [damaged-database]", "damaged-database"),
     ],
 )
-def test_the_text_of_a_status_error_counts_only_without_a_code(error, finding):
+def test_a_status_error_is_known_by_its_code(error, finding):
     assert codes(member(1), member(2), member(3, {"errors": [error]}, contact=NO_METRICS)) == finding
 
 
