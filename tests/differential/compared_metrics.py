@@ -16,9 +16,7 @@ ETCD_ONLY = {
 }
 ETCDPY_ONLY = {
     "etcdpy_": "metrics of limits that etcd does not have",
-    "etcd_debugging_mvcc_range_total": "deprecated",
-    "etcd_debugging_store_reads_total": "deprecated",
-    "etcd_debugging_store_writes_total": "deprecated",
+    "etcd_debugging_mvcc_range_total": "etcd 3.5 has it",
 }
 DIFFERENT_LABELS = {
     "etcd_server_go_version": "the label is the version of the language",

@@ -51,10 +51,8 @@ COUNTERS = {
     "etcdpy_scheduler_busy_seconds_total": "Event loop time spent on this kind of long-running work.",
     "etcdpy_backup_failures_total": "Number of failed attempts to read or write the archive.",
     "etcdpy_backup_gaps_total": "Number of gaps in the archive that this member has closed.",
-    # Metrics kept from earlier releases. etcd 3.7 does not have them.
+    # etcd 3.7 lacks this metric, but dashboards for etcd 3.5 use it.
     "etcd_debugging_mvcc_range_total": "Deprecated: use etcd_mvcc_range_total.",
-    "etcd_debugging_store_reads_total": "Deprecated: always 0. Use /v2/stats/store.",
-    "etcd_debugging_store_writes_total": "Deprecated: always 0. Use /v2/stats/store.",
 }
 GAUGES = {
     "etcd_cluster_version": (

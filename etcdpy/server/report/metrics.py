@@ -53,7 +53,7 @@ def member_families(
     yield from _log(member, storage)
     yield single("etcdpy_log_lines_dropped_total", dropped_lines())
     yield from _old_store()
-    yield from _deprecated(member)
+    yield single("etcd_debugging_mvcc_range_total", member.state.store.metrics.ranges)
 
 
 def _labelled(name: str, **values: str) -> Family:
@@ -326,11 +326,3 @@ def _old_store() -> Iterator[Family]:
     prefix = "etcd_debugging_store_"
     for name in ("expires_total", "watchers", "watch_requests_total"):
         yield single(prefix + name, 0)
-
-
-def _deprecated(member: Member) -> Iterator[Family]:
-    """Yield the metrics kept from earlier releases, with their original series."""
-    yield single("etcd_debugging_mvcc_range_total", member.state.store.metrics.ranges)
-    writes = ("create", "set", "update", "delete", "compareAndSwap", "compareAndDelete")
-    yield _by_label("etcd_debugging_store_reads_total", "action", {"get": 0, "getRecursive": 0})
-    yield _by_label("etcd_debugging_store_writes_total", "action", dict.fromkeys(writes, 0))
