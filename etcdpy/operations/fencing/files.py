@@ -38,10 +38,15 @@ class Notes(NamedTuple):
 
 
 class SetAside(NamedTuple):
-    """The end of the log that was set aside, and the name of that copy. Both may be empty."""
+    """The end of the log that was set aside, and the name of that copy. Both may be empty.
+
+    Attributes:
+        source_logs: see `rule.count_set_aside`.
+    """
 
     tail: LogTail
     kept_name: str
+    source_logs: tuple[LogTail, ...] = ()
 
 
 def read_notes(wal_dir: Path, cluster_id: int) -> Notes | None:
@@ -65,14 +70,16 @@ def is_set_aside(layout: Layout) -> bool:
 
 def read_set_aside(layout: Layout) -> SetAside:
     def decode(fields: codec.Fields) -> SetAside:
-        return SetAside(codec.decode_tail(fields), str(fields["kept"]))
+        source_logs = tuple(map(codec.decode_tail, fields.get("source_logs", ())))
+        return SetAside(codec.decode_tail(fields), str(fields["kept"]), source_logs)
 
     return _read(layout.data_dir / SET_ASIDE_NAME, decode) or SetAside(LogTail(UNKNOWN_HISTORY), "")
 
 
-def write_set_aside(layout: Layout, tail: LogTail, kept_name: str) -> Path:
+def write_set_aside(layout: Layout, mark: SetAside) -> Path:
     path = layout.data_dir / SET_ASIDE_NAME
-    wal.replace_file(wal.RealFiles(), path, _encode(codec.encode(tail) | {"kept": kept_name}))
+    fields = codec.encode(mark.tail) | {"kept": mark.kept_name, "source_logs": codec.encode(mark.source_logs)}
+    wal.replace_file(wal.RealFiles(), path, _encode(fields))
     return path
 
 

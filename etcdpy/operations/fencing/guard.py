@@ -140,8 +140,9 @@ class Guard:
         if self._notes is not None:
             return
         member = self._member
-        tail, kept_name = self._set_aside
-        writes = 0 if tail.history.cluster_id == member.cluster_id else rule.count_unread(tail, record.logs)
+        tail, kept_name, source_logs = self._set_aside
+        is_own_cluster = tail.history.cluster_id == member.cluster_id
+        writes = 0 if is_own_cluster else rule.count_set_aside(tail, source_logs, record)
         if writes:
             member.log.warn(
                 f"the old data of {member.config.name} may have {writes} writes that this cluster lacks",

@@ -14,12 +14,13 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import TYPE_CHECKING
 
-from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, UNKNOWN_WRITE
+from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, UNKNOWN_WRITE, Report
+from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-    from etcdpy.operations.fencing.records import LogTail, Record, Report
+    from etcdpy.operations.fencing.records import LogTail, Record
 
 
 class Verdict(Enum):
@@ -100,7 +101,8 @@ def are_rivals(own: Report, other: Report) -> bool:
 
 def is_read(tail: LogTail, logs: Iterable[LogTail]) -> bool:
     """Return whether one of these logs provably has each write of `tail`."""
-    return not _writes_after(tail, max((_shared_index(tail, log) for log in logs), default=0))
+    indexes = (_shared_index(tail, log, is_unforced=_has_same_members(tail, log)) for log in logs)
+    return not _writes_after(tail, max(indexes, default=0))
 
 
 def count_unread(tail: LogTail, logs: Iterable[LogTail]) -> int:
@@ -108,9 +110,24 @@ def count_unread(tail: LogTail, logs: Iterable[LogTail]) -> int:
 
     A member that has lagged for long shares no write with the end of another log, so `is_read` can prove
     nothing about it. That is no cause for alarm. Unlike `is_read`, this function therefore assumes that a log
-    of the same history and members has the writes up to its commit index.
+    of the same history has the writes up to its commit index, unless one of the two may have been forced.
     """
-    return _writes_after(tail, max((_shared_index(tail, log, log.committed) for log in logs), default=0))
+    indexes = (
+        _shared_index(tail, log, log.committed, is_unforced=_shares_members(tail, log)) for log in logs
+    )
+    # A bootstrap, a restore or a recovery has made the entries of the first term, and no client.
+    return _writes_after(tail, max([tail.terms.get(BOOTSTRAP_TERM, 0), *indexes]))
+
+
+def count_set_aside(tail: LogTail, source_logs: Iterable[LogTail], record: Record) -> int:
+    """Return at most how many writes a recovered cluster lacks of the data that a member has set aside.
+
+    Args:
+        source_logs: if that data comes from a recovery that no client has used, the logs which that one has
+            read. Its own log then has no write, but its database has theirs.
+    """
+    counts = [count_unread(log, record.logs) for log in source_logs if replaces(record, Report(log.history))]
+    return count_unread(tail, record.logs) + max(counts, default=0)
 
 
 def _are_siblings(first: Record | None, second: Record | None) -> bool:
@@ -127,8 +144,21 @@ def _writes_after(tail: LogTail, index: int) -> int:
     return max(tail.first_index - 1 - index, 0) + sum(later > index for later in tail.writes)
 
 
-def _shared_index(tail: LogTail, log: LogTail, assumed_index: int = 0) -> int:
-    """Return an index up to which `log` has each write of `tail`."""
+def _has_same_members(tail: LogTail, log: LogTail) -> bool:
+    return bool(tail.members) and tail.members == log.members
+
+
+def _shares_members(tail: LogTail, log: LogTail) -> bool:
+    """`--force-new-cluster` keeps only one member, and no id returns. So two common ones rule it out."""
+    return _has_same_members(tail, log) or len(tail.members & log.members) > 1
+
+
+def _shared_index(tail: LogTail, log: LogTail, assumed_index: int = 0, *, is_unforced: bool) -> int:
+    """Return an index up to which `log` has each write of `tail`.
+
+    Args:
+        is_unforced: whether the members show that no `--force-new-cluster` separates the two logs.
+    """
     # A request id is unique, so two logs that share one also share all earlier entries.
     shared = [
         index for index, write in tail.writes.items() if log.writes.get(index) == write != UNKNOWN_WRITE
@@ -137,8 +167,8 @@ def _shared_index(tail: LogTail, log: LogTail, assumed_index: int = 0) -> int:
         return max(shared)
     # A lagging log, or a snapshot, shares no request id with the other, so compare terms instead. One leader
     # has written all entries of a term, so two logs that have the term agree up to where it ends in the
-    # shorter one. `--force-new-cluster` breaks that rule, but it also changes the members.
-    if not (tail.history.is_same(log.history) and tail.members and tail.members == log.members):
+    # shorter one. `--force-new-cluster` breaks that rule.
+    if not (tail.history.is_same(log.history) and is_unforced):
         return 0
     ends = [min(index, log.terms.get(term, 0)) for term, index in tail.terms.items()]
     differing = [index for index in tail.writes if index >= log.first_index]

@@ -22,6 +22,7 @@ from etcdpy.commands.utl.recover.scope import REQUEST_IDS_MAX
 from etcdpy.commands.utl.stopped_member import read_member
 from etcdpy.operations.backup.store import open_store
 from etcdpy.operations.fencing.files import (
+    SetAside,
     is_set_aside,
     read_notes,
     read_set_aside,
@@ -264,7 +265,7 @@ def test_a_crash_while_setting_aside_leaves_the_data_or_the_mark(tmp_path, origi
 
 def test_setting_aside_replaces_the_mark_of_earlier_data(utl, data):
     layout = resolve_layout(str(data), "")
-    write_set_aside(layout, LogTail(History(0)), "member.before-0")
+    write_set_aside(layout, SetAside(LogTail(History(0)), "member.before-0"))
     utl.run_ok("recover", "--data-dir=data", "--set-aside")
     assert read_set_aside(layout).tail.writes
 

@@ -7,6 +7,8 @@ import shutil
 import pytest
 
 from etcdpy.commands.utl.main import main as etcdpyutl
+from etcdpy.commands.utl.recover import scope
+from etcdpy.operations.fencing.files import read_notes
 from tests.operations.fencing.hosts import (
     NO_BOOTSTRAP,
     REPLACED,
@@ -151,6 +153,41 @@ def test_unread_writes_of_a_member_that_joins_are_reported_until_its_copy_is_gon
     eventually(lambda: "m2 may have 7 writes" in site.findings(ahead)["left-out-writes"], 60)
     shutil.rmtree(next(site.data(ahead).glob("member.before-*")))
     eventually(lambda: "left-out-writes" not in site.findings(ahead), 60)
+
+
+@pytest.mark.parametrize("unread", [0, 7])
+def test_a_recovery_that_never_started_has_only_the_unread_writes_of_its_source(site, unread):
+    recovered, unused, _ = site.members
+    site.stop_member(recovered)
+    site.write(unused, "unread", unread)
+    site.kill_all()
+    site.recover(unused)
+    recover_and_serve(site, recovered)
+    site.rejoin(unused, recovered)
+    assert left_out_by(site, unused) == ([unread] if unread else [])
+
+
+def test_a_member_that_lagged_across_a_change_of_membership_has_no_unread_writes(tmp_path, monkeypatch):
+    monkeypatch.setattr(scope, "REQUEST_IDS_MAX", 1)  # so that a few writes are a long lag
+    with Site(tmp_path, 4) as site:
+        recovered, lagging, _, removed = site.members
+        site.begin()
+        site.stop_member(lagging)
+        with site.connect(recovered, timeout=60) as client:
+            removed_id = site.voters(recovered)[removed.name]
+            eventually(lambda: client.member_remove(removed_id), 90)
+        site.write(recovered, "later", 3)
+        recover_and_serve(site, recovered)
+        site.rejoin(lagging, recovered)
+        assert left_out_by(site, lagging) == []
+
+
+def left_out_by(site, member):
+    """Return the counts that a member has stored for its copies when it got the record of its new cluster."""
+    cluster_id = int(site.cluster_id(member), 16)
+    wal_dir = site.data(member) / "member/wal"
+    eventually(lambda: read_notes(wal_dir, cluster_id))
+    return list(read_notes(wal_dir, cluster_id).unread.values())
 
 
 def test_a_member_that_has_joined_fences_too(site):

@@ -78,6 +78,15 @@ def test_only_a_timeline_that_was_read_and_has_grown_counts():
         pytest.param(tail(91, {93: 300}, {3: 93}), False, 1, id="a write that the log lacks"),
         pytest.param(tail(1, {70: 170}, {2: 70}), False, 0, id="beyond the known end of a term"),
         pytest.param(tail(1, {40: 140}, {2: 45}, members=frozenset({2})), False, 1, id="forced"),
+        pytest.param(
+            tail(1, {40: 140}, {2: 45}, members=frozenset({2, 4})), False, 1, id="forced, and grown"
+        ),
+        pytest.param(tail(31, {40: 140}, {2: 45}, members=frozenset({1, 2})), False, 0, id="missed a join"),
+        pytest.param(tail(1, {40: 140}, {2: 45}, members=frozenset({1, 2, 4})), False, 0, id="was replaced"),
+        pytest.param(
+            tail(91, {93: 300}, {3: 93}, members=frozenset({1, 2})), False, 1, id="missed one, ahead"
+        ),
+        pytest.param(tail(2, {}, {1: 1}, history=History(3)), False, 0, id="a recovery that never started"),
         pytest.param(tail(1, {40: 140}, {2: 45}, members=frozenset()), False, 1, id="unknown members"),
         pytest.param(tail(31, {40: 140}, {2: 45}, history=History(1, 8)), False, 31, id="another history"),
         pytest.param(tail(1, {}, {2: 4}, history=History(1, 8)), False, 0, id="an idle empty bootstrap"),
@@ -87,6 +96,14 @@ def test_only_a_timeline_that_was_read_and_has_grown_counts():
 def test_an_old_member_is_fenced_only_if_all_its_writes_were_read(own, is_fenced, unread):
     verdict = rule.check_old_member(own, RECOVERED, has_had_leader=False)
     assert (verdict is Verdict.FENCE, rule.count_unread(own, RECORD.logs)) == (is_fenced, unread)
+
+
+def test_an_unused_recovery_has_the_writes_of_the_replaced_logs_that_it_has_read():
+    unused = tail(2, {}, {1: 1}, history=History(3))
+    ahead = tail(91, {100: 200, 101: 201, 105: 205}, {3: 105})
+    of_earlier_cluster = tail(31, {40: 140}, {2: 45}, history=History(7, 7))
+    assert rule.count_set_aside(unused, [READ, of_earlier_cluster], RECORD) == 0
+    assert rule.count_set_aside(unused, [READ, ahead], RECORD) == 2
 
 
 def test_entries_that_cannot_be_judged_match_no_others():

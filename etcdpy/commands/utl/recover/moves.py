@@ -74,7 +74,10 @@ class StoppedMember:
         if current is not None or not files.is_set_aside(self.layout):
             # The mark comes first, so that no crash leaves an empty member without it.
             tail = LogTail(UNKNOWN_HISTORY) if current is None else current.facts.tail
-            self._hand_over(files.write_set_aside(self.layout, tail, kept_name))
+            source_logs = (
+                current.record.logs if current and current.record and not current.has_written else ()
+            )
+            self._hand_over(files.write_set_aside(self.layout, files.SetAside(tail, kept_name, source_logs)))
         self.exchange.set_aside(kept_name, self._command)
         return Moved(None if current is None else current.facts, self._places_of(kept_name), keys=keys)
 
