@@ -178,8 +178,6 @@ def _check_cluster(config: Config, found: Findings) -> None:
         ClusterApi(config)  # reads the credentials
         if founding_cluster(config) is None:
             return
-    if warning := validation.empty_join_warning(config):
-        found.warnings.append(warning)
     urls_by_name = validation.check_initial_cluster(config)
     check_local_name(urls_by_name, config.name)
     check_duplicates(urls_by_name)

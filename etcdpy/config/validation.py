@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.config.flags import AUDIT_LEVELS, NAME_DEFAULT
+from etcdpy.config.flags import AUDIT_LEVELS, FLAGS, NAME_DEFAULT
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.installation import EXTRAS, install_command
@@ -42,6 +42,8 @@ _DEFAULT_FLAGS = {
     DEFAULT_NAME: "name",
     DEFAULT_DATA_DIR: "data-dir",
 }
+# Apart from `--join`, these tell a member without data what its cluster is.
+_CLUSTER_SOURCES = ("initial-cluster", "discovery-srv", "discovery-endpoints")
 # etcd warnings that almost every member logs.
 ROUTINE = (SINGLE_PORT, SIMPLE_TOKEN)
 
@@ -115,21 +117,9 @@ def check(config: Config) -> None:
         raise ConfigError("--enable-console needs --enable-grpc-gateway")
 
 
-def empty_join_warning(config: Config) -> str | None:
-    """Return a warning if a new member creates a cluster only because a template left `--join` empty.
-
-    It is no error, because a template may do that on purpose for the first member.
-    """
-    if not config.is_set("join") or config.join or config.has_initial_cluster:
-        return None
-    return (
-        "--join or ETCD_JOIN is empty, so this member creates a new cluster of its own. To join a cluster "
-        "instead, stop the member, move its data directory away, and give that cluster's client URLs"
-    )
-
-
 def check_initial_cluster(config: Config) -> dict[str, tuple[Url, ...]]:
     """Return the initial cluster for a new member. Raises ConfigError if the flag is missing or invalid."""
+    _check_no_empty_source(config)
     try:
         urls_by_name = config.initial_urls_by_name
     except BadUrl as error:
@@ -137,6 +127,20 @@ def check_initial_cluster(config: Config) -> dict[str, tuple[Url, ...]]:
     if not config.initial_cluster:
         raise ConfigError("initial cluster unset and no discovery endpoints found")
     return urls_by_name
+
+
+def _check_no_empty_source(config: Config) -> None:
+    """Refuse the default cluster of one if a template has left the setting empty that names the real one."""
+    if config.has_initial_cluster or config.join:
+        return
+    empty = [FLAGS[name].variable for name in _CLUSTER_SOURCES if name in config.empty_variables]
+    if config.is_set("join"):
+        empty.insert(0, "--join or ETCD_JOIN")
+    if empty:
+        raise ConfigError(
+            f"{empty[0]} is empty, so this member would create a separate cluster of its own; give it a "
+            "value, or remove it to create a cluster of one"
+        )
 
 
 def find_warnings(config: Config) -> list[tuple[str, dict[str, object]]]:

@@ -20,7 +20,7 @@ from etcdpy.api.peer.headers import CLUSTER_ID, parse_id, replaced_ids
 from etcdpy.api.peer.srv_discovery import find_by_srv
 from etcdpy.config.removed_flags import DISCOVERY_REPLACEMENT
 from etcdpy.config.unsupported import NotSupported
-from etcdpy.config.validation import check_initial_cluster, empty_join_warning
+from etcdpy.config.validation import check_initial_cluster
 from etcdpy.net.http1.client import HttpClient
 from etcdpy.net.http1.listening import join_host_port
 from etcdpy.net.srv_records import DnsResolver
@@ -94,8 +94,6 @@ async def find_cluster(
         config.initial_cluster = format_initial_cluster(found)
     else:
         found = check_initial_cluster(config)
-        if warning := empty_join_warning(config):
-            log.warn(warning)
     urls = {name: [str(url) for url in listed] for name, listed in found.items()}
     check_local_name(urls, config.name)
     advertised = [str(url) for url in config.initial_advertise_peer_urls]

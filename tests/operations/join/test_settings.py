@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import re
 import shutil
-from contextlib import closing
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -168,29 +167,31 @@ def test_an_embedded_read_replica_neither_joins_nor_requests_its_promotion(tmp_p
         ([], {"ETCD_JOIN": '""\r'}, ""),
         ([], {}, 'join: ""'),
         ([], {}, "join:"),
+        ([], {"ETCD_INITIAL_CLUSTER": ""}, ""),
+        ([], {"ETCD_DISCOVERY_SRV": ""}, ""),
+        ([], {"ETCD_DISCOVERY_ENDPOINTS": "", "ETCD_DISCOVERY_TOKEN": ""}, ""),
     ],
 )
-def test_an_empty_value_creates_a_cluster_with_a_warning(tmp_path, capsys, flags, environment, file):
+def test_an_empty_value_creates_no_cluster_of_one(tmp_path, capsys, flags, environment, file):
     if file:
         (tmp_path / "config.yml").write_text(file)
         flags = [f"--config-file={tmp_path / 'config.yml'}"]
-    explicit = load(flags, environment, []).explicit
-    config = replace(Config.for_test(tmp_path / "data"), explicit=explicit)
-    log = tmp_path / "log"
-    config = replace(config, log_outputs=(str(log),), log_level="warn")
-    warning = "--join or ETCD_JOIN is empty"
+    loaded = load(flags, environment, [])
+    usual = Config.for_test(tmp_path / "data")
+    config = replace(usual, explicit=loaded.explicit, empty_variables=loaded.empty_variables)
+    refusal = "is empty, so this member would create a separate cluster"
 
-    async def start_and_stop():
-        with closing(Logger.from_config(config)) as logger:
-            await (await embed.start(config, logger)).stop()
+    async def start_and_stop(settings):
+        await (await embed.start(settings, Logger.silent())).stop()
 
-    assert config_check.report(replace(config, explicit=explicit | {"initial-cluster"}), [])
-    assert warning not in "".join(capsys.readouterr())
-    assert config_check.report(config, [])
-    assert warning in "".join(capsys.readouterr())
-    for _ in range(2):  # the second time, the member has data
-        asyncio.run(start_and_stop())
-        assert log.read_text().count(warning) == 1
+    assert not config_check.report(config, [])
+    assert refusal in capsys.readouterr().err
+    with pytest.raises(ConfigError, match=refusal):
+        asyncio.run(start_and_stop(config))
+    # The first member of a cluster may have an empty `--join`, and a member with data needs no such setting.
+    for accepted in (replace(config, explicit=config.explicit | {"initial-cluster"}), config):
+        assert config_check.report(accepted, [])
+        asyncio.run(start_and_stop(accepted))
 
 
 def test_an_empty_variable_is_ignored_beside_a_config_file(tmp_path):
