@@ -2,9 +2,14 @@
 #
 #   docker compose exec m1 etcdctl --endpoints=m1:2379,m2:2379,m3:2379 endpoint status
 #
-# The cluster has no authentication until you enable it (docs/operate/tls.md). With the line
-# ETCDPY_PUBLISH_IP=127.0.0.1 in the file `.env`, only this machine reaches the ports. Otherwise they are on all
-# addresses, and Compose warns by naming the second variable in `ports`, which is not meant to be set.
+# A new cluster needs one of these lines in the file `.env`:
+#
+#   ETCDPY_PUBLISH_IP=127.0.0.1      only this machine reaches the ports
+#   ETCD_ROOT_PASSWORD=...           clients must log in (docs/operate/tls.md)
+#   ALLOW_NONE_AUTHENTICATION=yes    everyone who reaches the ports has full access
+#
+# Without the first, the ports are on all addresses, and Compose warns by naming the second variable in `ports`,
+# which is not meant to be set.
 #
 # `up --wait --no-recreate` replaces a member that has lost its volume (deploy/compose/README.md).
 # deploy/compose/update.sh applies changed settings or a new image to one member at a time.
@@ -12,7 +17,7 @@
 # deploy/compose/secure.yml starts a new cluster with TLS and authentication (deploy/compose/README.md).
 #
 # In `.env`, ETCD_ENABLE_CONSOLE=true turns on the web console, and ETCDPY_PURE=1 builds the image without compiling.
-# ETCD_ROOT_PASSWORD gives a new cluster authentication. deploy/compose/settings.env lists the other settings.
+# deploy/compose/settings.env lists the other settings.
 #
 # Without compaction, the history fills the quota (docs/operate/full-disk.md). This line in `.env` keeps one hour:
 #
@@ -38,15 +43,6 @@ x-member: &member
     # With authentication, a member needs the password of root to replace itself. Put it into `.env`.
     ETCD_JOIN_PASSWORD:
     ETCD_LISTEN_PEER_URLS: http://0.0.0.0:2380
-    # Under these names, they apply only to a new cluster, so a forgotten line in `.env` locks nobody out.
-    ETCDPY_DOTENV_ETCD_ROOT_PASSWORD: ${ETCD_ROOT_PASSWORD:-}
-    ETCDPY_DOTENV_ETCD_ROOT_PASSWORD_FILE: ${ETCD_ROOT_PASSWORD_FILE:-}
-    ETCDPY_DOTENV_ALLOW_NONE_AUTHENTICATION: ${ALLOW_NONE_AUTHENTICATION:-}
-    # Which of the three are set.
-    ETCDPY_DOTENV: >-
-      ${ETCD_ROOT_PASSWORD+ETCD_ROOT_PASSWORD}
-      ${ETCD_ROOT_PASSWORD_FILE+ETCD_ROOT_PASSWORD_FILE}
-      ${ALLOW_NONE_AUTHENTICATION+ALLOW_NONE_AUTHENTICATION}
 
 services:
   m1:

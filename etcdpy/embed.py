@@ -45,6 +45,7 @@ from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_
 from etcdpy.foundation.systems.limits import raise_descriptor_limit
 from etcdpy.foundation.systems.signals import on_hangup
 from etcdpy.net.http1.listening import check_listen_urls
+from etcdpy.operations import root_user
 from etcdpy.operations.console.console import Console, routes_when_off
 from etcdpy.operations.fencing.first_start import check_set_aside
 from etcdpy.operations.fencing.guard import Guard
@@ -67,13 +68,12 @@ from etcdpy.server.report.metric_names import single
 from etcdpy.server.report.metrics import member_families
 from etcdpy.server.report.raft_status import raft_status
 from etcdpy.server.runtime import NS_PER_S, Runtime
-from etcdpy.server.startup import bootstrap, force_flag, root_user
+from etcdpy.server.startup import bootstrap, force_flag
 from etcdpy.server.startup.crash_note import CrashNote, may_be_damage
 from etcdpy.server.startup.databases import DatabaseFiles
 from etcdpy.server.startup.fence import Fence
 from etcdpy.server.startup.start_error import start_error_text
 from etcdpy.state.auth import AuthError
-from etcdpy.state.auth.passwords import PASSWORD_BYTES_MAX
 from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.state.cluster.membership import CorruptMembership
 from etcdpy.state.cluster.urls import parse_urls
@@ -82,7 +82,7 @@ from etcdpy.storage.backend import BackendCorrupt, BackendError, BackendFull, ex
 from etcdpy.storage.wal import WalError
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Iterator
+    from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 
     from etcdpy.api.peer.tls import PeerTls
     from etcdpy.api.rpc.port.listeners import Listeners
@@ -144,7 +144,6 @@ class Server:
     def __init__(
         self, config: Config, log: Logger, cluster: Cluster | None, tls: PeerTls | None = None
     ) -> None:
-        root_user.prepare(config, log, creates_cluster=cluster is not None and not config.is_joining)
         self.config = config
         self.log = log
         self._loop = asyncio.get_running_loop()
@@ -202,8 +201,6 @@ class Server:
         self._certificates = _member_certificates(config)
         self.lock = -1
         self.root_password = ""
-        self._secures_existing = False
-        self.is_founder = not config.is_joining
         self._listeners: Listeners | None = None
         self._tracing: Tracing | None = None
 
@@ -290,10 +287,9 @@ class Server:
         if self.config.join and self.member.is_learner and not self.failed.done():
             await self._become_voter()
         if self.root_password and not self.failed.done():
-            await self._enable_authentication()
+            await self._unless_failed(root_user.enable_authentication(self.member, self.root_password))
         if self.failed.done():
             return
-        root_user.finish(self.config)
         await self._listeners.start()
         if self._console is not None:
             self._console.start(self._listeners)
@@ -314,32 +310,18 @@ class Server:
         """Wait for promotion to voter. The client port opens afterwards, so only voters appear healthy."""
         from etcdpy.operations.join.joiner import promote
 
-        promotion = self._loop.create_task(promote(self.member, self.log, self.root_password))
+        await self._unless_failed(promote(self.member, self.log, self.root_password))
+
+    async def _unless_failed(self, step: Coroutine[Any, Any, None]) -> None:
+        """Run a step of the start, and cancel it if the member fails."""
+        task = self._loop.create_task(step)
         try:
-            await _first(promotion, self.failed)
+            await _first(task, self.failed)
         finally:
-            promotion.cancel()
-            await asyncio.wait([promotion])
-        if not promotion.cancelled():
-            promotion.result()
-
-    async def _enable_authentication(self) -> None:
-        """Apply the root password, or warn that the cluster stays open."""
-        if root_user.is_pending(self.member) or (self.is_founder and self._secures_existing):
-            await self._create_root_user()
-        if not (self.member.state.auth.is_enabled or self.failed.done()):
-            self.log.warn(
-                "a root password is set, but the existing cluster has no authentication",
-                hint="create the user root if it is missing, and run `etcdpyctl auth enable`",
-            )
-
-    async def _create_root_user(self) -> None:
-        made: asyncio.Future[Exception | None] = self._loop.create_future()
-        root_user.create_root_user(self.member, self.api.hash_password, self.root_password, made.set_result)
-        await _first(made, self.failed)
-        error = made.result() if made.done() else None
-        if error is not None:
-            raise StartFailed(f"failed to create the root user: {error_text(error)}") from error
+            task.cancel()
+            await asyncio.wait([task])
+        if not task.cancelled():
+            task.result()
 
     def _metric_families(self) -> Iterator[Family]:
         """Yield all metrics except the client port's."""
@@ -438,8 +420,8 @@ async def start(
     """Start a member on the running event loop. Return once it is serving or has failed (`Server.failed`).
 
     Args:
-        root_password: if set, a new cluster starts with authentication enabled and this root password. It is
-            also the default password for `config.join`.
+        root_password: if set, enables authentication before clients are served, unless the cluster has had it
+            before. It is also the default password for `config.join`.
         srv: the resolver for `--discovery-srv`. The default uses the system's DNS servers.
 
     Raises:
@@ -456,7 +438,7 @@ async def start(
         log.warn(slow_checksums_warning())
     for warning in find_ineffective(config):
         log.warn(warning)
-    password = root_password or config.initial_root_password
+    root_user.check_password(root_password)
     backup = _backup(config, log)
     bootstrap.check_data_directory(config, log)  # before the lock, which adds a file
     lock = bootstrap.lock_data_directory(bootstrap.layout(config))
@@ -468,13 +450,13 @@ async def start(
         fields = config_report.settings(config, is_initialized=has_data, local_address=local_address)
         log.info("starting an etcd server", **fields)
         if not has_data:
-            await _check_first_start(config, log, password)
+            await _check_first_start(config, log)
         tls = _peer_tls(config, log)
         if has_data and config.force_new_cluster:
             await _check_force(config, log, tls)
         find_data = backup.find_data if backup is not None and config.refuse_empty_bootstrap else None
         if config.join:
-            server = await _join(config, log, tls, password, find_data)
+            server = await _join(config, log, tls, root_password, find_data)
         else:
             cluster = None if has_data else await _find_cluster(config, log, tls, srv, find_data)
             server = Server(config, log, cluster, tls)
@@ -486,8 +468,7 @@ async def start(
     server.lock = lock
     if audit is not None:
         server.attach_audit(audit)
-    server.root_password = password
-    server._secures_existing = bool(root_password)
+    server.root_password = root_password
     try:
         if backup is not None:
             server.attach_backup(backup)
@@ -498,7 +479,7 @@ async def start(
     return server
 
 
-async def _check_first_start(config: Config, log: Logger, root_password: str) -> None:
+async def _check_first_start(config: Config, log: Logger) -> None:
     """Try the settings of a member without data, and raise the error that would stop it later.
 
     A new member stores IDs that derive from its flags, and discovery and `--join` register it elsewhere.
@@ -511,8 +492,6 @@ async def _check_first_start(config: Config, log: Logger, root_password: str) ->
         bootstrap.check_no_database(where, _databases_before_start(config, log))
     check_set_aside(config, log)
     config.create_tokens()
-    if not (config.is_joining or config.join):
-        _check_root_password(config, root_password)
     # A generated certificate names the listen addresses and is kept, so the addresses are checked first.
     await check_listen_urls(config)
     urls = (*config.listen_client_urls, *config.listen_client_http_urls, *config.listen_metrics_urls)
@@ -520,14 +499,6 @@ async def _check_first_start(config: Config, log: Logger, root_password: str) ->
         from etcdpy.api.rpc.port.tls import ServerTls  # imports `cryptography`
 
         ServerTls(config, Logger.silent())  # the listeners log the warnings
-
-
-def _check_root_password(config: Config, password: str) -> None:
-    """Raise ConfigError or StartFailed if a new cluster could not get its root user."""
-    if config.root_password_error:
-        raise ConfigError(config.root_password_error)
-    if len(password.encode()) > PASSWORD_BYTES_MAX:
-        raise StartFailed(f"the root password is longer than {PASSWORD_BYTES_MAX} bytes; use a shorter one")
 
 
 def _audit(config: Config, log: Logger) -> Audit | None:
@@ -571,24 +542,15 @@ async def _join(
     config: Config, log: Logger, tls: PeerTls | None, root_password: str, find_data: FindData | None
 ) -> Server:
     """Create the server for `--join`. Without data, first wait until a cluster can be joined or created."""
-    from etcdpy.operations.join.founding import is_founder
-
     if bootstrap.has_data(config):
-        server = Server(config, log, None, tls)
-    else:
-        # Imported here because it needs the gRPC library, which the server does not otherwise load.
-        from etcdpy.operations.join.decision import Found
-        from etcdpy.operations.join.joiner import find_place
+        return Server(config, log, None, tls)
+    # Imported here because it needs the gRPC library, which the server does not otherwise load.
+    from etcdpy.operations.join.decision import Found
+    from etcdpy.operations.join.joiner import find_place
 
-        place = await find_place(config, log, tls, root_password, find_data)
-        if isinstance(place, Found):
-            _check_root_password(config, root_password)
-        settings = config if isinstance(place, Found) else replace(config, initial_cluster_state="existing")
-        if settings.is_joining and is_founder(config, place.cluster.local.id):
-            root_user.mark_pending(config)  # the other founders were faster, but may not have finished
-        server = Server(settings, log, place.cluster, tls)
-    server.is_founder = is_founder(config, server.member.member_id)
-    return server
+    place = await find_place(config, log, tls, root_password, find_data)
+    settings = config if isinstance(place, Found) else replace(config, initial_cluster_state="existing")
+    return Server(settings, log, place.cluster, tls)
 
 
 @asynccontextmanager

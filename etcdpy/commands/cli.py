@@ -42,7 +42,7 @@ from etcdpy.foundation.systems.signals import hangups_ignored
 from etcdpy.foundation.text_input import unwrap
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
     from etcdpy.config.settings import Config
 
@@ -52,21 +52,21 @@ EXIT_USAGE = 2
 SUBCOMMANDS = ("gateway", "grpc-proxy")
 
 
-def main(argv: Sequence[str] | None = None, *, root_password: str = "") -> int:
+def main(argv: Sequence[str] | None = None, *, check: Callable[[Config], None] | None = None) -> int:
     """Run the command with `argv` (without the program name) and return its exit code.
 
     Args:
-        root_password: if set, a new cluster starts with authentication enabled and this root password.
+        check: a further check of the member's settings, which raises ConfigError.
     """
     if argv is None:
         restart_in_utf8_mode()
     try:
-        return run_command(list(sys.argv[1:] if argv is None else argv), root_password)
+        return run_command(list(sys.argv[1:] if argv is None else argv), check)
     finally:
         flush_all()
 
 
-def run_command(arguments: list[str], root_password: str) -> int:
+def run_command(arguments: list[str], check: Callable[[Config], None] | None) -> int:
     if arguments and arguments[0] in SUBCOMMANDS:
         return run_proxy(arguments[0], arguments[1:])
     if elsewhere := find_program(arguments):
@@ -75,7 +75,7 @@ def run_command(arguments: list[str], root_password: str) -> int:
     if advice and os.isatty(2):
         return exit_with_message(advice, EXIT_BAD_SETTINGS)
     with ignoring_hangups():
-        code = run_member(arguments, root_password)
+        code = run_member(arguments, check)
     return exit_with_message(advice, code) if advice else code
 
 
@@ -89,15 +89,17 @@ def ignoring_hangups() -> Iterator[None]:
         yield
 
 
-def run_member(arguments: list[str], root_password: str) -> int:
+def run_member(arguments: list[str], check: Callable[[Config], None] | None) -> int:
     messages: list[DeferredLog] = []
     is_check = False
-    is_quiet = not root_password and quiet_log.is_wanted(arguments)  # loading removes some variables
+    is_quiet = quiet_log.is_wanted(arguments)  # loading removes some variables
     try:
         is_check = parse_arguments(arguments).get(CHECK_CONFIG, False)
-        config = load_settings(arguments, messages)
+        config, root_password = load_settings(arguments, messages)
+        if check is not None:
+            check(config)
         if is_check:
-            return check_config(config, messages)
+            return check_config(config, messages, root_password)
         log = open_log(config, is_quiet=is_quiet)
     except UsageError as error:
         lines = (str(error), error.hint, config_help.USAGE)
@@ -135,27 +137,19 @@ def run_member(arguments: list[str], root_password: str) -> int:
     return embed.run(config, log, root_password, on_ready, partial(failed_start.explain_failure, config))
 
 
-def load_settings(arguments: Sequence[str], messages: list[DeferredLog]) -> Config:
-    """Load the settings like `load`, and add the `image_variables`."""
-    warnings = image_variables.empty_password_warnings(os.environ)
-    password = ""
-    problem = ""
-    try:
-        password = image_variables.take_root_password(os.environ)
-    except image_variables.BadVariable as error:
-        problem = str(error)
-    if unwrap(password) != password:
-        warnings.append(image_variables.WRAPPED_PASSWORD)
+def load_settings(arguments: Sequence[str], messages: list[DeferredLog]) -> tuple[Config, str]:
+    """Load the settings like `load`, with the `image_variables`. Return them and the root password."""
+    auth_variables = image_variables.take_auth_variables(os.environ)
     config = load(arguments, os.environ, messages, default_host)
-    config.initial_root_password = password
-    config.root_password_error = problem
+    password = image_variables.read_root_password(auth_variables)
+    warnings = [] if unwrap(password) == password else [image_variables.WRAPPED_PASSWORD]
     if image_variables.wants_debug(os.environ):
         if not config.is_set("log-level"):
             config.log_level = "debug"
         elif config.log_level != "debug":
             warnings.append(f"{image_variables.DEBUG} has no effect, because the log level is set")
     messages.extend(DeferredLog("warn", warning, {}) for warning in warnings)
-    return config
+    return config, password
 
 
 def run_proxy(name: str, arguments: Sequence[str]) -> int:
@@ -178,11 +172,13 @@ def silence_grpc() -> None:
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 
 
-def check_config(settings: Config | ConfigError, messages: Sequence[DeferredLog]) -> int:
+def check_config(
+    settings: Config | ConfigError, messages: Sequence[DeferredLog], root_password: str = ""
+) -> int:
     """Run `--check-config` and return its exit code."""
     from etcdpy.commands.config_check import report
 
-    return EXIT_OK if report(settings, messages) else EXIT_BAD_SETTINGS
+    return EXIT_OK if report(settings, messages, root_password) else EXIT_BAD_SETTINGS
 
 
 def exit_with_message(text: str, code: int) -> int:

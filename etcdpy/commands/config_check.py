@@ -6,6 +6,7 @@ import datetime
 import os
 import sys
 from dataclasses import dataclass, field
+from functools import partial
 from importlib.util import find_spec
 from itertools import combinations
 from pathlib import Path
@@ -57,22 +58,22 @@ class Findings:
     errors: list[str] = field(default_factory=list)
 
 
-def report(settings: Config | ConfigError, messages: Sequence[DeferredLog]) -> bool:
+def report(settings: Config | ConfigError, messages: Sequence[DeferredLog], root_password: str = "") -> bool:
     """Print any problems with the settings, including a load error. Return whether the settings are valid."""
     found = Findings([_line(record.message, record.fields) for record in messages if record.level == "warn"])
     if isinstance(settings, ConfigError):
         found.errors.append(_error_line(settings))
     else:
-        _check(settings, found)
+        _check(settings, found, root_password)
     lines = [*(f"warning: {text}" for text in found.warnings), *(f"error: {text}" for text in found.errors)]
     sys.stderr.write("".join(f"{line}\n" for line in lines))
     sys.stdout.write(f"The configuration is {'not valid' if found.errors else 'valid'}.\n")
     return not found.errors
 
 
-def _check(config: Config, found: Findings) -> None:
+def _check(config: Config, found: Findings, root_password: str) -> None:
     steps = (_check_flags, _check_log, _check_addresses, _check_directories, _check_backup, _check_cluster)
-    for step in (*steps, _check_root_password, _check_tls):
+    for step in (*steps, partial(_check_root_password, root_password), _check_tls):
         try:
             step(config, found)
         except ConfigError as error:
@@ -213,13 +214,23 @@ def _has_data(config: Config) -> bool:
     return bootstrap.layout(config).wal_dir.is_dir() and bootstrap.has_data(config)
 
 
-def _check_root_password(config: Config, found: Findings) -> None:
-    if not config.root_password_error:
+def _check_root_password(password: str, config: Config, found: Findings) -> None:
+    """Warn if the password would lock out the clients of an existing cluster, or would have no effect."""
+    if not password:
         return
-    if _has_data(config) or config.is_joining or config.join:
-        found.warnings.append(f"{config.root_password_error}; this stops only a new cluster")
+    from etcdpy.operations import root_user  # slow to import
+
+    root_user.check_password(password)
+    if _has_data(config):
+        switch = root_user.read_switch(bootstrap.layout(config).backend)
+    elif config.join or config.is_joining:
+        switch = None
     else:
-        found.errors.append(config.root_password_error)
+        return
+    if switch is None:
+        found.warnings.append(root_user.WILL_ENABLE)
+    elif not switch:
+        found.warnings.append(f"{root_user.STAYS_DISABLED}; {root_user.HOW_TO_ENABLE}")
 
 
 def _check_tls(config: Config, found: Findings) -> None:

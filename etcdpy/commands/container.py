@@ -1,12 +1,11 @@
 """Entry point of the container image: runs `etcdpy`, accepting the conventions of other etcd images.
 
-A root password (`config.image_variables`) enables authentication in any cluster without users, not only in a
-new one.
+All settings are `etcdpy` flags or their `ETCD_*` variables. By default, the data is stored in the volume and
+clients are served on all addresses. A new volume is served there only with a root password, or if the user
+has allowed an open store.
 
-All other settings are `etcdpy` flags or their `ETCD_*` variables. By default, the data is stored in the
-volume and clients are served on all addresses. Other images expect `etcd` as the first argument, so a leading
-`etcd` or `etcdpy` is dropped. If the first argument names another program, that program runs instead. An
-empty variable counts as unset, and causes a warning if that weakens security.
+Other images expect `etcd` as the first argument, so a leading `etcd` or `etcdpy` is dropped. If the first
+argument names another program, that program runs instead.
 """
 
 from __future__ import annotations
@@ -20,18 +19,13 @@ from typing import TYPE_CHECKING
 from etcdpy.commands import cli, container_volume
 from etcdpy.commands.commandline.utf8_mode import restart_in_utf8_mode
 from etcdpy.config.flags import variable_of
-from etcdpy.config.image_variables import (
-    ALLOW_NONE,
-    PASSWORD,
-    WRAPPED_PASSWORD,
-    BadVariable,
-    empty_password_warnings,
-    take_root_password,
-)
-from etcdpy.foundation.text_input import unwrap
+from etcdpy.config.image_variables import ALLOW_NONE, PASSWORD, PASSWORD_FILE, take_auth_variables
+from etcdpy.config.value_types import ConfigError
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, MutableMapping, Sequence
+
+    from etcdpy.config.settings import Config
 
 # These defaults are not set with ENV in the image, because setting both a variable and its flag is an error.
 DEFAULTS = {
@@ -40,8 +34,9 @@ DEFAULTS = {
     "advertise-client-urls": "http://0.0.0.0:2379",
 }
 SERVER_NAMES = frozenset(("etcd", "etcdpy"))
-# Set by docker-compose.yml: names of variables in `.env`. It is also the prefix of those that it has renamed.
-DOTENV = "ETCDPY_DOTENV"
+# Set by docker-compose.yml: the variables in `.env` that it does not pass on, and the address of its ports.
+DOTENV_UNUSED = "ETCDPY_DOTENV_UNUSED"
+PUBLISH_IP = "ETCDPY_PUBLISH_IP"
 NEED_NO_DATA = frozenset(("h", "help", "version"))
 EXIT_NOT_FOUND = 127
 
@@ -55,48 +50,67 @@ def main(argv: Sequence[str] | None = None) -> int:
         program = arguments.pop(0)
         if Path(program).name not in SERVER_NAMES:
             return exec_program(program, arguments)
-    warnings = find_empty_variables(arguments, os.environ)
+    warnings = find_empty_variables(arguments, os.environ) + take_dotenv(os.environ)
     try:
-        password = take_root_password(os.environ)
-        warnings += take_dotenv(os.environ, password)
         warnings += choose_volume(arguments, os.environ)
-    except (BadVariable, container_volume.NeedsImport) as error:
+    except container_volume.NeedsImport as error:
         sys.stderr.write(f"{error}\n")
         return cli.EXIT_BAD_SETTINGS
-    if unwrap(password) != password:
-        warnings.append(WRAPPED_PASSWORD)
     for warning in warnings:
         sys.stderr.write(f"warning: {warning}\n")
+    check = refuse_new_volume if is_open_by_default(arguments, os.environ) else None
     set_defaults(arguments, os.environ)
-    return cli.main(arguments, root_password=password)
+    return cli.main(arguments, check=check)
 
 
 def find_empty_variables(arguments: Sequence[str], environment: Mapping[str, str]) -> list[str]:
     """Return warnings about variables that are set but empty, a common accident with templates."""
-    return empty_password_warnings(environment) + [
+    return [
         f"{variable} is empty, so the image's default is used: {value}"
         for variable, value in missing_defaults(arguments, environment).items()
         if variable in environment
     ]
 
 
-def take_dotenv(environment: MutableMapping[str, str], password: str) -> list[str]:
-    """Give the variables from Compose's `.env` their own names back. Return warnings about unused ones.
-
-    Call this after `take_root_password`, with its result. `cli` then applies them only to a new cluster.
-    """
+def take_dotenv(environment: MutableMapping[str, str]) -> list[str]:
+    """Return warnings about the variables in Compose's `.env` that have no effect."""
+    unused = environment.pop(DOTENV_UNUSED, None)
+    if unused is None:
+        return []
     warnings = [
         f"{name} in .env has no effect; set it in docker-compose.override.yml"
-        for name in environment.pop(f"{DOTENV}_UNUSED", "").split()
+        for name in unused.split()
         if name not in environment
     ]
-    for name in environment.pop(DOTENV, "").split():
-        value = environment.pop(f"{DOTENV}_{name}", "")
-        if not password:
-            environment[name] = value
-        elif name != ALLOW_NONE and (name, value) != (PASSWORD, password):
-            warnings.append(f"{name} in .env is not used, because the service sets a root password itself")
+    # The secure cluster has a password file, and shares `.env` with the plain cluster that it has followed.
+    if environment.get(PASSWORD_FILE) and environment.pop(PASSWORD, ""):
+        warnings.append(f"{PASSWORD} in .env has no effect, because the service has {PASSWORD_FILE}")
     return warnings
+
+
+def is_open_by_default(arguments: Sequence[str], environment: Mapping[str, str]) -> bool:
+    """Return whether the image's own address would serve everyone, and no setting has asked for that."""
+    return (
+        variable_of("listen-client-urls") in missing_defaults(arguments, environment)
+        and not take_auth_variables(dict(environment))
+        and not environment.get(PUBLISH_IP, "").startswith(("127.", "[::1]", "::1"))
+    )
+
+
+def refuse_new_volume(config: Config) -> None:
+    """Raise ConfigError if the member has no data. One that has data may have clients without a login."""
+    from etcdpy.server.startup.bootstrap import has_data  # slow to import
+
+    try:
+        is_new = not has_data(config)
+    except OSError:  # the start reports a directory that it cannot read
+        return
+    if is_new:
+        raise ConfigError(
+            "everyone who reaches this container would have full access to its new store",
+            hint=f"set {PASSWORD}, or ETCD_LISTEN_CLIENT_URLS=https://0.0.0.0:2379 with client certificates. "
+            f"To serve without a login, set {ALLOW_NONE}=yes, or {PUBLISH_IP}=127.0.0.1 in Compose's .env",
+        )
 
 
 def choose_volume(arguments: Sequence[str], environment: MutableMapping[str, str]) -> list[str]:

@@ -1,20 +1,18 @@
 """The variables that other etcd images have introduced. They have no flags.
 
-    ETCD_ROOT_PASSWORD, ETCD_ROOT_PASSWORD_FILE
-        the root password; a new cluster starts with authentication enabled
-    ALLOW_NONE_AUTHENTICATION
-        if `no`, refuse to create a cluster without a root password, because everyone would have full access
-    BITNAMI_DEBUG
-        `true` makes `debug` the default log level
-
-The image's entry point applies the first three to existing clusters too. Elsewhere, releases before 0.6.0
-ignored them, so a forgotten variable must neither stop an existing cluster nor lock its clients out.
+ETCD_ROOT_PASSWORD, ETCD_ROOT_PASSWORD_FILE
+    the root password, which enables authentication in any cluster that has never had it
+ALLOW_NONE_AUTHENTICATION
+    `no` refuses a start without a root password; `yes` lets the image serve a new volume without one
+BITNAMI_DEBUG
+    `true` makes `debug` the default log level
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.text_input import BOM, as_argument, read_password_file, typed_text, unwrap
 
 if TYPE_CHECKING:
@@ -30,52 +28,49 @@ NO = frozenset(("no", "false", "0"))
 WRAPPED_PASSWORD = "the quotes or spaces around the root password are part of it"
 
 
-class BadVariable(Exception):
-    """An environment variable is invalid. The message names the variable and the reason."""
-
-
-def take_root_password(environment: MutableMapping[str, str]) -> str:
-    """Return the root password or "", and remove `AUTH_VARIABLES` from the environment.
+def take_auth_variables(environment: MutableMapping[str, str]) -> dict[str, str]:
+    """Remove `AUTH_VARIABLES` from the environment, and return those that are set.
 
     The password must not stay in the environment, and etcdpy would warn about unknown variables.
+    """
+    variables = {}
+    for name in AUTH_VARIABLES:
+        # Ignoring a name that follows a file's byte order mark would leave the cluster open.
+        for written in (as_argument(BOM + name), name):
+            if written in environment:
+                variables[name] = environment.pop(written)
+    if not unwrap(variables.get(ALLOW_NONE, "")):
+        variables.pop(ALLOW_NONE, None)
+    return variables
+
+
+def read_root_password(variables: Mapping[str, str]) -> str:
+    """Return the root password from the result of `take_auth_variables`, or "" if none is wanted.
 
     Raises:
-        BadVariable: the password cannot be read, or is required and missing.
+        ConfigError: the password is empty, cannot be read, or is required and missing.
     """
-    for name in AUTH_VARIABLES:
-        marked = as_argument(BOM + name)
-        if marked in environment:  # ignoring such a variable would start a cluster without authentication
-            environment.setdefault(name, environment.pop(marked))
-    password = typed_text(environment.pop(PASSWORD, "")).removesuffix("\r").removeprefix(BOM)
-    file = unwrap(environment.pop(PASSWORD_FILE, ""))
-    allow_none = unwrap(environment.pop(ALLOW_NONE, "")).lower()
-    if file:
+    password = typed_text(variables.get(PASSWORD, "")).removesuffix("\r").removeprefix(BOM)
+    if not unwrap(password):
+        password = ""
+    if file := unwrap(variables.get(PASSWORD_FILE, "")):
         if password:
-            raise BadVariable(f"{PASSWORD} and {PASSWORD_FILE} are both set; set only one of them")
+            raise ConfigError(f"{PASSWORD} and {PASSWORD_FILE} are both set; set only one of them")
         try:
             password = read_password_file(file)
         except ValueError as error:
-            raise BadVariable(f"{PASSWORD_FILE}: {error}") from error
+            raise ConfigError(f"{PASSWORD_FILE}: {error}") from error
+    for name in (PASSWORD, PASSWORD_FILE):
+        if name in variables and not password:
+            raise ConfigError(f"{name} is empty; set it, or unset it to run without authentication")
     if any("\ud800" <= letter <= "\udfff" for letter in password):
-        raise BadVariable(f"{PASSWORD} is not UTF-8; save the environment file in that encoding")
-    if allow_none not in YES | NO | {""}:
-        raise BadVariable(f"{ALLOW_NONE} is {allow_none!r}; it must be yes or no")
+        raise ConfigError(f"{PASSWORD} is not UTF-8; save the environment file in that encoding")
+    allow_none = unwrap(variables.get(ALLOW_NONE, "yes")).lower()
+    if allow_none not in YES | NO:
+        raise ConfigError(f"{ALLOW_NONE} is {allow_none!r}; it must be yes or no")
     if allow_none in NO and not password:
-        raise BadVariable(f"{ALLOW_NONE} does not allow starting without authentication: set {PASSWORD}")
+        raise ConfigError(f"{ALLOW_NONE} does not allow starting without authentication: set {PASSWORD}")
     return password
-
-
-def empty_password_warnings(environment: Mapping[str, str]) -> list[str]:
-    """Return warnings about `AUTH_VARIABLES` that are set but empty, a common accident with templates."""
-    values = {name.removeprefix(BOM): value.removesuffix("\r") for name, value in environment.items()}
-    has_password = values.get(PASSWORD, "").removeprefix(BOM) or unwrap(values.get(PASSWORD_FILE, ""))
-    if has_password or unwrap(values.get(ALLOW_NONE, "")).lower() in YES:
-        return []
-    return [
-        f"{name} is empty, so a new cluster has no authentication; {ALLOW_NONE}=no refuses such a start"
-        for name in AUTH_VARIABLES
-        if name in values and not unwrap(values[name].removeprefix(BOM))
-    ]
 
 
 def wants_debug(environment: Mapping[str, str]) -> bool:

@@ -83,16 +83,12 @@ class Config(
         empty_variables: the flags whose environment variables are set but empty, and therefore ignored.
         declined: the backup flags that were set to `none`. Their attributes are empty.
         has_detected_peer_url: the advertised peer URL is this machine's address, which no setting names.
-        initial_root_password: enables authentication if this member creates a new cluster.
-        root_password_error: why a required root password is missing. The member then creates no cluster.
     """
 
     explicit: frozenset[str] = frozenset()
     empty_variables: frozenset[str] = field(default=frozenset(), compare=False)
     declined: frozenset[str] = frozenset()
     has_detected_peer_url: bool = field(default=False, compare=False)
-    initial_root_password: str = field(default="", repr=False)
-    root_password_error: str = ""
 
     def __post_init__(self) -> None:
         if self.backup_url == NONE:

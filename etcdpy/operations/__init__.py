@@ -2,6 +2,7 @@
 
     backup      continuous backup to a directory or an object store, and restoring from it
     join        `--join`: a member without data bootstraps a cluster, joins one or replaces itself
+    root_user   `ETCD_ROOT_PASSWORD`: creates root, and enables authentication
     fencing     who stops when a recovered cluster meets the one that it replaces
     doctor      collects what the members report, compares it, and suggests remedies
     console     the web console

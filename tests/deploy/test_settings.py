@@ -8,6 +8,7 @@ import subprocess
 import pytest
 
 from etcdpy.config.flags import FLAGS
+from etcdpy.config.image_variables import AUTH_VARIABLES
 from tests.deploy.manifests import DEPLOY, environment, stateful_set, static_pod, valid_config
 from tests.support.groups import installed_program
 
@@ -34,6 +35,11 @@ def test_systemd_unit_has_valid_variables() -> None:
     assert str(valid_config([], variables).data_dir) == "%S/etcdpy"
 
 
+def test_systemd_unit_needs_its_settings() -> None:
+    lines = UNIT.read_text().splitlines()
+    assert {"EnvironmentFile=/etc/default/etcdpy", "AssertFileNotEmpty=/etc/default/etcdpy"} <= set(lines)
+
+
 def test_systemd_unit_allows_the_paths_of_the_manual() -> None:
     lines = UNIT.read_text().splitlines()
     assert "ProtectSystem=strict" not in lines  # it makes every other disk read-only
@@ -42,7 +48,7 @@ def test_systemd_unit_allows_the_paths_of_the_manual() -> None:
 
 def test_changelog_lists_what_compose_passes_on() -> None:
     names = set(re.findall(r"(?m)^ETCD_.*", (DEPLOY / "compose/settings.env").read_text()))
-    assert names <= {flag.variable for flag in FLAGS.values()}
+    assert names <= {*AUTH_VARIABLES, *(flag.variable for flag in FLAGS.values())}
     assert names <= set(re.findall(r"ETCD_\w+", (DEPLOY.parent / "CHANGELOG.md").read_text()))
 
 

@@ -118,11 +118,14 @@ def test_cluster_is_built_and_survives_the_loss_of_each_member(project: Clone) -
 
     assert "has a plain cluster" in project.attempt(START_SECURE).stderr
 
-    project.run("echo ETCD_ROOT_PASSWORD=forgotten >>.env")
     project.run(f"docker compose down; echo ETCD_ENABLE_CONSOLE=true >>.env; {START}")
     project.check_members(keys=3)
     assert project.run(f"{HTTP_STATUS} {URL}/console/") == "200"
-    assert "the existing cluster has no authentication" in project.run("docker compose logs m1")
+
+    project.run(f"echo ETCD_ROOT_PASSWORD=secret >>.env; {UPDATE}")
+    assert "user name is empty" in project.attempt(f"{ETCDPYCTL} get without-m1").stderr
+    project.login = "export ETCDCTL_USER=root:secret"
+    project.check_members(keys=3)
 
 
 def test_secure_cluster_admits_only_its_clients_and_peers(project: Clone) -> None:
@@ -180,6 +183,7 @@ def test_dotenv_reaches_the_members_and_erases_no_backup_setting(project: Clone)
         assert variables["ETCD_AUTO_COMPACTION_RETENTION"] == "1"
         assert variables["ETCD_BACKUP_RETENTION"] == "30d"
         assert variables.get("ETCD_BACKUP_RECIPIENT") is None
+        assert variables.get("ETCD_ROOT_PASSWORD") is None  # an empty one is an error
 
 
 def test_ports_are_public_only_with_a_warning(project: Clone) -> None:
@@ -191,7 +195,9 @@ def test_ports_are_public_only_with_a_warning(project: Clone) -> None:
     services = json.loads(done.stdout)["services"]
     assert [name for name, service in services.items() if "build" in service] == ["m1"]
 
-    project.run("docker compose up --detach m1")
+    refusal = project.attempt("docker compose run --rm --no-TTY m1").stderr
+    assert "ALLOW_NONE_AUTHENTICATION=yes" in refusal
+    project.run("ALLOW_NONE_AUTHENTICATION=yes docker compose up --detach m1")
     assert project.published() == {"0.0.0.0"}
     project.run("docker compose down --timeout=0")
 
@@ -272,7 +278,9 @@ def test_member_runs(options: list[str], arguments: list[str], tmp_path: Path) -
     """A member starts with any user, a read-only file system, and a directory of root."""
     tmp_path.chmod(0o700)
     options = [option.format(directory=tmp_path) for option in options]
-    container = docker("run", "--detach", *options, "etcdpy", *arguments)
+    container = docker(
+        "run", "--detach", "--env=ALLOW_NONE_AUTHENTICATION=yes", *options, "etcdpy", *arguments
+    )
     eventually(lambda: docker("exec", container, "etcdctl", "put", "a", "b") == "OK")
     docker("stop", container)
     assert docker("inspect", "--format={{.State.ExitCode}}", container) == "0"

@@ -64,10 +64,9 @@ def test_a_wrong_flag_is_found_first(start, flags, error, join):
 
 
 def test_a_root_password_that_is_too_long_is_found_first(start):
-    with pytest.raises(embed.StartError, match="72 bytes"):
-        start(root_password="x" * 73)
-    with pytest.raises(ReachedCluster):  # a login uses only the first 72 bytes
-        start("--initial-cluster-state=existing", root_password="x" * 73)
+    for flags in ("", "--initial-cluster-state=existing"):
+        with pytest.raises(embed.StartError, match="72 bytes"):
+            start(flags, root_password="x" * 73)
 
 
 def test_a_wrong_tracing_setting_is_found_first(start, monkeypatch):

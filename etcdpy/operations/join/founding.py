@@ -1,12 +1,11 @@
-"""The cluster that a member with `--join` may bootstrap. Voters with data need only this part of `join`."""
+"""The cluster that a member with `--join` may bootstrap."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
 from etcdpy.config.validation import check_initial_cluster
-from etcdpy.config.value_types import ConfigError
-from etcdpy.state.cluster.bootstrap import BootstrapError, new_cluster
+from etcdpy.state.cluster.bootstrap import new_cluster
 
 if TYPE_CHECKING:
     from etcdpy.config.settings import Config
@@ -25,12 +24,3 @@ def founding_cluster(config: Config) -> Cluster | None:
     if config.name not in urls_by_name:
         return None
     return new_cluster(urls_by_name, config.initial_cluster_token, config.name)
-
-
-def is_founder(config: Config, member_id: int) -> bool:
-    """Return whether an id belongs to an initial member. Added and replaced members have different ids."""
-    try:
-        cluster = founding_cluster(config)
-    except (BootstrapError, ConfigError):
-        return False  # a member with data does not need a valid --initial-cluster
-    return cluster is not None and cluster.local.id == member_id

@@ -11,15 +11,10 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy import embed
-from etcdpy.commands import container, container_volume
-from etcdpy.config.logs.logger import Logger, open_logger
+from etcdpy.commands import cli, container, container_volume
+from etcdpy.config.logs.logger import Logger
 from etcdpy.proto import rpc_pb2 as pb
-from tests.commands.cli.proposing import propose
-from tests.support.client import Client, Refusal
 from tests.support.inprocess import configurations, run
-from tests.support.programs import Kind
-from tests.support.server import Server
-from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -27,23 +22,6 @@ if TYPE_CHECKING:
     from etcdpy.server.base.proposals import Result
 
 MODULE = (sys.executable, "-m", "etcdpy.commands.container")
-
-
-@pytest.mark.parametrize(
-    ("environment", "password", "remaining"),
-    [
-        ({}, "", {}),
-        ({"ETCD_ROOT_PASSWORD": "secret", "ETCD_NAME": "a"}, "secret", {"ETCD_NAME": "a"}),
-        ({"ALLOW_NONE_AUTHENTICATION": "yes"}, "", {}),
-        ({"ALLOW_NONE_AUTHENTICATION": "YES", "ETCD_ROOT_PASSWORD": "x"}, "x", {}),
-        ({"ALLOW_NONE_AUTHENTICATION": "no", "ETCD_ROOT_PASSWORD": "x"}, "x", {}),
-    ],
-)
-def test_variables_of_other_images_are_converted(
-    environment: dict[str, str], password: str, remaining: dict[str, str]
-) -> None:
-    assert container.take_root_password(environment) == password
-    assert environment == remaining
 
 
 def test_defaults_are_not_set_beside_a_flag_or_a_variable() -> None:
@@ -55,102 +33,61 @@ def test_defaults_are_not_set_beside_a_flag_or_a_variable() -> None:
     }
 
 
-@pytest.mark.parametrize(
-    ("environment", "warned"),
-    [
-        ({}, []),
-        ({"ETCD_ROOT_PASSWORD": ""}, ["ETCD_ROOT_PASSWORD"]),
-        ({"\ufeffETCD_ROOT_PASSWORD": "\r"}, ["ETCD_ROOT_PASSWORD"]),
-        ({"ETCD_ROOT_PASSWORD_FILE": '""'}, ["ETCD_ROOT_PASSWORD_FILE"]),
-        ({"ALLOW_NONE_AUTHENTICATION": ""}, ["ALLOW_NONE_AUTHENTICATION"]),
-        ({"ETCD_ROOT_PASSWORD": "", "ALLOW_NONE_AUTHENTICATION": "yes"}, []),
-        ({"ETCD_ROOT_PASSWORD": "", "ETCD_ROOT_PASSWORD_FILE": "file"}, []),
-        ({"ETCD_LISTEN_CLIENT_URLS": "", "ETCD_DATA_DIR": ""}, ["ETCD_LISTEN_CLIENT_URLS"]),
-    ],
-)
-def test_empty_variables_cause_warnings(environment: dict[str, str], warned: list[str]) -> None:
-    warnings = container.find_empty_variables(["--data-dir=/data"], environment)
-    assert [warning.split()[0] for warning in warnings] == warned
-
-
-def test_empty_password_is_accepted_with_a_warning() -> None:
-    done = subprocess.run(
-        [*MODULE, "--version"], capture_output=True, text=True, check=True, env={"ETCD_ROOT_PASSWORD": ""}
-    )
-    assert "warning: ETCD_ROOT_PASSWORD is empty, so a new cluster has no authentication" in done.stderr
-
-
-def test_password_is_read_from_a_file(tmp_path: Path) -> None:
-    file = tmp_path / "password"
-    file.write_text("from a file\n")
-    assert container.take_root_password({"ETCD_ROOT_PASSWORD_FILE": str(file)}) == "from a file"
-    file.write_text("\n")
-    with pytest.raises(container.BadVariable, match="is empty"):
-        container.take_root_password({"ETCD_ROOT_PASSWORD_FILE": str(file)})
-
-
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
-def test_password_file_loses_its_byte_order_mark(tmp_path: Path, encoding: str) -> None:
-    file = tmp_path / "password"
-    file.write_bytes("grün \r\n".encode(encoding))
-    assert container.take_root_password({"ETCD_ROOT_PASSWORD_FILE": f"{file}\r"}) == "grün "
-    file.write_bytes("grün".encode("latin-1"))
-    with pytest.raises(container.BadVariable, match=f"{file} is not UTF-8; save it"):
-        container.take_root_password({"ETCD_ROOT_PASSWORD_FILE": str(file)})
-
-
-def test_environment_file_from_windows_sets_the_password() -> None:
-    environment = {"\ufeffETCD_ROOT_PASSWORD": "secret\r", "ALLOW_NONE_AUTHENTICATION": '"no"\r'}
-    assert container.take_root_password(environment) == "secret"
-    assert environment == {}
+def test_empty_variable_causes_a_warning() -> None:
+    environment = {"ETCD_LISTEN_CLIENT_URLS": "", "ETCD_DATA_DIR": ""}
+    (warning,) = container.find_empty_variables(["--data-dir=/data"], environment)
+    assert warning.startswith("ETCD_LISTEN_CLIENT_URLS is empty")
 
 
 @pytest.mark.parametrize(
-    ("environment", "text"),
+    ("environment", "arguments", "is_refused"),
     [
-        ({"ALLOW_NONE_AUTHENTICATION": "no"}, "set ETCD_ROOT_PASSWORD"),
-        ({"ETCD_ROOT_PASSWORD": "gr\udcfcn"}, "is not UTF-8"),
-        ({"ALLOW_NONE_AUTHENTICATION": "perhaps"}, "it must be yes or no"),
-        ({"ETCD_ROOT_PASSWORD": "a", "ETCD_ROOT_PASSWORD_FILE": "/b"}, "both set"),
-        ({"ETCD_ROOT_PASSWORD_FILE": "/nowhere"}, "No such file"),
+        ({}, [], True),
+        ({"ALLOW_NONE_AUTHENTICATION": "", "ETCD_LISTEN_CLIENT_URLS": ""}, [], True),
+        ({}, ["--advertise-client-urls=http://127.0.0.1:1"], True),
+        ({"ETCD_JOIN": "http://127.0.0.1:1", "ETCD_JOIN_PASSWORD": "x"}, [], True),
+        ({"ETCD_CLIENT_CERT_AUTH": "true"}, [], True),  # the image's own address has no TLS
+        ({"ETCDPY_PUBLISH_IP": "0.0.0.0"}, [], True),
+        ({"ETCDPY_PUBLISH_IP": "127.0.0.1"}, [], False),
+        ({"ALLOW_NONE_AUTHENTICATION": "yes"}, [], False),
+        ({"ETCD_ROOT_PASSWORD": "secret"}, [], False),
+        ({"ETCD_LISTEN_CLIENT_URLS": "http://0.0.0.0:2379"}, [], False),
+        ({}, ["--listen-client-urls", "http://127.0.0.1:1"], False),
     ],
 )
-def test_invalid_variables_are_refused(environment: dict[str, str], text: str) -> None:
-    with pytest.raises(container.BadVariable, match=text):
-        container.take_root_password(environment)
+def test_new_volume_is_open_only_on_request(tmp_path, monkeypatch, capfd, environment, arguments, is_refused):
+    monkeypatch.setattr(embed, "run", lambda *_: 0)
+    monkeypatch.setattr(cli.gc, "disable", lambda: None)
+    monkeypatch.setattr("etcdpy.server.process.exception_handler.capture_python_logs", lambda _: None)
+    for check in ([], ["--check-config"]):
+        monkeypatch.setattr(container.os, "environ", dict(environment))
+        assert container.main([f"--data-dir={tmp_path}", *arguments, *check]) == int(is_refused)
+        assert ("ALLOW_NONE_AUTHENTICATION=yes" in capfd.readouterr().err) == is_refused
+    assert not list(tmp_path.iterdir())
 
 
-@pytest.mark.cluster
-@pytest.mark.parametrize("program", [(*MODULE, "etcd"), (sys.executable, "-m", "etcdpy")])
-def test_root_password_enables_auth(tmp_path: Path, program: tuple[str, ...]) -> None:
-    command = ("env", "ETCD_ROOT_PASSWORD=secret", *program)
-    server = Server(Kind("container", command), tmp_path, ["--bcrypt-cost=4"])
-    with server:
-        for _ in range(2):
-            with Client(server.endpoint) as client:
-                refused = client.outcome(pb.PutRequest(key=b"a"))
-                assert isinstance(refused, Refusal)
-                assert "user name is empty" in refused.text
-                token = client.ask(
-                    pb.AuthenticateRequest(name="root", password="secret"), pb.AuthenticateResponse
-                )
-                assert token.token
-            server.restart()
-    assert "secret" not in server.log_path.read_text()
+def test_volume_with_data_needs_no_setting(tmp_path, monkeypatch):
+    (config,) = configurations(tmp_path, 1)
+
+    async def create_data():
+        await (await embed.start(config, Logger.silent())).stop()
+
+    run(create_data())
+    monkeypatch.setattr(container.os, "environ", {})
+    assert container.main([f"--data-dir={config.data_dir}", "--check-config"]) == 0
 
 
-def test_dotenv_yields_to_the_service_and_warns_of_what_is_unused() -> None:
+def test_dotenv_yields_to_a_password_file_and_warns_of_what_is_unused() -> None:
     given = {
-        "ETCDPY_DOTENV": " ETCD_ROOT_PASSWORD ",
         "ETCDPY_DOTENV_UNUSED": "ETCD_BACKUP_URL\n ETCD_WAL_DIR",
-        "ETCDPY_DOTENV_ETCD_ROOT_PASSWORD": "secret",
+        "ETCD_ROOT_PASSWORD": "secret",
         "ETCD_WAL_DIR": "/wal",
     }
-    for own, warned in (("", []), ("secret", []), ("other", ["ETCD_ROOT_PASSWORD"])):
-        environment = dict(given)
-        warnings = container.take_dotenv(environment, own)
+    for own, warned in (({}, []), ({"ETCD_ROOT_PASSWORD_FILE": "file"}, ["ETCD_ROOT_PASSWORD"])):
+        environment = given | own
+        warnings = container.take_dotenv(environment)
         assert [warning.split()[0] for warning in warnings] == ["ETCD_BACKUP_URL", *warned]
-        assert environment.get("ETCD_ROOT_PASSWORD") == (None if own else "secret")
+        assert ("ETCD_ROOT_PASSWORD" in environment) == (not own)
 
 
 @pytest.fixture
@@ -228,20 +165,6 @@ def test_other_commands_are_executed() -> None:
     assert forbidden.returncode == 1
 
 
-def test_members_of_a_new_cluster_create_one_root_user(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        configs = configurations(tmp_path, 3, bcrypt_cost=4)
-        starts = (embed.start(config, Logger.silent(), root_password="secret") for config in configs)
-        servers = list(await asyncio.gather(*starts))
-        try:
-            await wait_until(lambda: all(server.member.state.auth.is_enabled for server in servers))
-        finally:
-            for server in servers:
-                await server.stop()
-
-    run(scenario())
-
-
 def test_root_whose_stored_password_has_a_byte_order_mark_can_log_in(tmp_path: Path) -> None:
     async def scenario() -> None:
         (config,) = configurations(tmp_path, 1, bcrypt_cost=4)
@@ -254,29 +177,5 @@ def test_root_whose_stored_password_has_a_byte_order_mark_can_log_in(tmp_path: P
                 assert ((await result).error is None) == is_right
         finally:
             await server.stop()
-
-    run(scenario())
-
-
-def test_interrupted_setup_is_completed_but_disabled_auth_stays_disabled(tmp_path: Path) -> None:
-    async def scenario() -> None:
-        path = tmp_path / "log"
-        log = open_logger((str(path),), "warn")
-        (config,) = configurations(tmp_path, 1, bcrypt_cost=4)
-        server = await embed.start(config, Logger.silent())
-        # The state after a crash between the creation of the user and the enabling of auth.
-        await propose(server, "auth_user_add", pb.AuthUserAddRequest(name="root", hashedPassword="eA=="))
-        await propose(server, "auth_user_grant_role", pb.AuthUserGrantRoleRequest(user="root", role="root"))
-        await server.stop()
-        server = await embed.start(config, log, root_password="secret")
-        assert server.member.state.auth.is_enabled
-        assert "has no authentication" not in path.read_text()
-        await propose(server, "auth_disable", pb.AuthDisableRequest())
-        await server.stop()
-        server = await embed.start(config, log, root_password="secret")
-        assert not server.member.state.auth.is_enabled
-        await server.stop()
-        log.close()
-        assert "a root password is set, but the existing cluster has no authentication" in path.read_text()
 
     run(scenario())

@@ -4,25 +4,19 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
-from functools import partial
 from types import SimpleNamespace
-from unittest.mock import patch
 
 import pytest
 
 from etcdpy import embed
-from etcdpy.api.callbacks import result_of
-from etcdpy.api.v2.extension import encode_entry
 from etcdpy.commands import cli
 from etcdpy.config.logs.logger import Level, Logger
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.proto.etcdserver_pb2 import Request
 from etcdpy.state.cluster import Url
 from tests.commands.cli.proposing import propose
 from tests.support.inprocess import configurations, run
 from tests.support.pki import Authority
 
-OPEN = "a root password is set, but the existing cluster has no authentication"
 HTTPS = "--listen-client-urls=https://127.0.0.1:1 --advertise-client-urls=https://127.0.0.1:1"
 PEER_HTTPS = "--listen-peer-urls=https://127.0.0.1:2 --peer-auto-tls"
 
@@ -39,11 +33,11 @@ def check(tmp_path, monkeypatch, capsys):
     return findings
 
 
-async def start_once(config, **settings):
+async def start_once(config, root_password="", **settings):
     """Start and stop a member. Return whether it required a login, and its warnings."""
     lines = []
     log = Logger(Level.WARN, [SimpleNamespace(write=lines.append)])
-    server = await embed.start(replace(config, **settings), log)
+    server = await embed.start(replace(config, **settings), log, root_password=root_password)
     await server.stop()
     return server.member.state.auth.is_enabled, b"".join(lines).decode()
 
@@ -79,82 +73,21 @@ def test_obsolete_flag_causes_a_warning(check):
     assert "--config has no effect" in check("--config=etcd.yml")
 
 
-def test_check_covers_the_password_and_the_audit_file(check, monkeypatch):
-    monkeypatch.setenv("ALLOW_NONE_AUTHENTICATION", "no")
-    findings = check("--audit-log-path=.")
-    assert "error: ALLOW_NONE_AUTHENTICATION does not allow" in findings
-    assert "error: --audit-log-path" in findings
+def test_check_covers_the_audit_file(check):
+    assert "error: --audit-log-path" in check("--audit-log-path=.")
 
 
 def test_bitnami_debug_sets_the_default_level(monkeypatch):
     monkeypatch.setenv("BITNAMI_DEBUG", "true")
-    assert cli.load_settings([], []).log_level == "debug"
-    assert cli.load_settings(["--log-level=warn"], []).log_level == "warn"
+    assert cli.load_settings([], [])[0].log_level == "debug"
+    assert cli.load_settings(["--log-level=warn"], [])[0].log_level == "warn"
 
 
-def test_existing_cluster_only_warns(tmp_path):
-    async def scenario():
-        (config,) = configurations(tmp_path, 1, bcrypt_cost=4)
-        with pytest.raises(embed.ConfigError, match="no password"):
-            await start_once(config, root_password_error="no password")
-        _, warnings = await start_once(config, audit_log_level="all", force_new_cluster=True)
-        assert "--audit-log-level has no effect" in warnings
-        assert "--force-new-cluster has no effect" in warnings
-        _, warnings = await start_once(config, root_password_error="no password")
-        assert "no password" in warnings
-        needs_login, warnings = await start_once(config, initial_root_password="secret")
-        assert (needs_login, OPEN in warnings) == (False, True)
-
-    run(scenario())
-
-
-def test_interrupted_first_start_ends_with_authentication(tmp_path):
-    async def scenario():
-        (config,) = configurations(tmp_path, 1, bcrypt_cost=4)
-        with pytest.raises(embed.StartFailed):
-            await start_once(config, initial_root_password="too long for bcrypt" * 4)
-        with (
-            patch.object(embed.Server, "_create_root_user", side_effect=InterruptedError),
-            pytest.raises(InterruptedError),
-        ):
-            await start_once(config, initial_root_password="secret")
-        with pytest.raises(embed.ConfigError):
-            await start_once(config, root_password_error="no password")
-        needs_login, _ = await start_once(config, initial_root_password="secret")
-        assert needs_login
-        assert not list(tmp_path.rglob("root-user-pending"))
-
-    run(scenario())
-
-
-async def put_v2_key(server):
-    encode = partial(encode_entry, Request(Method="PUT", Path="/1/a", Val="b"))
-    assert (await result_of(partial(server.member.propose_entry, encode))).error is None
-
-
-@pytest.mark.parametrize(
-    "use",
-    [
-        pytest.param(lambda server: propose(server, "put", pb.PutRequest(key=b"a")), id="key"),
-        pytest.param(
-            lambda server: propose(server, "lease_grant", pb.LeaseGrantRequest(ID=1, TTL=600)), id="lease"
-        ),
-        pytest.param(put_v2_key, id="v2 key"),
-    ],
-)
-def test_late_founder_locks_nobody_out(tmp_path, use):
-    async def scenario():
-        *early, late = configurations(tmp_path, 3, bcrypt_cost=4)
-        servers = await asyncio.gather(*(embed.start(config, Logger.silent()) for config in early))
-        try:
-            await use(servers[0])
-            needs_login, warnings = await start_once(late, initial_root_password="secret")
-            assert (needs_login, OPEN in warnings) == (False, True)
-        finally:
-            for server in servers:
-                await server.stop()
-
-    run(scenario())
+def test_start_warns_too(tmp_path):
+    (config,) = configurations(tmp_path, 1)
+    _, warnings = asyncio.run(start_once(config, audit_log_level="all", force_new_cluster=True))
+    assert "--audit-log-level has no effect" in warnings
+    assert "--force-new-cluster has no effect" in warnings
 
 
 @pytest.mark.parametrize("no_password", [False, True])
@@ -187,7 +120,7 @@ def test_outdated_password_does_not_stop_a_join_with_a_certificate(tmp_path, no_
             )
             await propose(server, "auth_enable", pb.AuthEnableRequest())
             urls = tuple(map(Url, server.client_urls))
-            needs_login, warnings = await start_once(second, join=urls, initial_root_password="outdated")
+            needs_login, warnings = await start_once(second, join=urls, root_password="outdated")
             assert needs_login
             assert "refuses the root password" in warnings
         finally:

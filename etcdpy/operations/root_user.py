@@ -1,0 +1,115 @@
+"""Enables authentication with a member's root password, in any cluster that has never had authentication.
+
+A member does this after it has caught up and before its client port opens, so it never serves the open store.
+Several members may do it at once, and any of them may crash. So each step is chosen from the applied state,
+and a step that has failed is simply chosen again.
+
+Both etcd and etcdpy store the switch of authentication only once it has been turned on. A stored "off"
+therefore is a deliberate `auth disable`, which stays.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from typing import TYPE_CHECKING
+
+from etcdpy.api.callbacks import result_of
+from etcdpy.config.value_types import ConfigError
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.auth_pb2 import User
+from etcdpy.state.auth import AuthError, passwords
+from etcdpy.state.auth.store import ENABLED_KEY, ROOT
+from etcdpy.storage.backend import NAMES, BackendError, Bucket
+from etcdpy.storage.backend.buckets import TAILS_NAME
+from etcdpy.storage.backend.file_check import BadPages
+from etcdpy.storage.backend.read_only import open_tables
+from etcdpy.storage.backend.structure import TableCheck
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from google.protobuf.message import Message
+
+    from etcdpy.server.core.member import Member
+
+STAYS_DISABLED = "the root password has no effect, because `auth disable` has turned authentication off"
+HOW_TO_ENABLE = "run `etcdpyctl auth enable`"
+WILL_ENABLE = (
+    "the root password will enable authentication, unless `etcdpyctl auth status` shows it already; clients "
+    "without a login are then locked out, so first give them users"
+)
+RETRY_S = 0.1
+
+
+def check_password(password: str) -> None:
+    """Raise ConfigError if root could not have this password."""
+    if len(password.encode()) > passwords.PASSWORD_BYTES_MAX:
+        limit = passwords.PASSWORD_BYTES_MAX
+        raise ConfigError(f"the root password is longer than {limit} bytes; use a shorter one")
+
+
+def read_switch(database: Path) -> bool | None:
+    """Return whether a member's last flush has authentication on. None means that it is not stored.
+
+    The member may be running, so an unreadable file also gives None.
+    """
+    names = (NAMES[Bucket.AUTH], TAILS_NAME)
+    try:
+        with database.open("rb") as file:
+            with TableCheck(file.fileno()) as check:
+                if not all(name in check.tables for name in names):
+                    return None
+                check.check_table(NAMES[Bucket.AUTH])
+            with open_tables(database, file.fileno(), names, lambda _warning: None) as view:
+                stored = view.get(Bucket.AUTH, ENABLED_KEY)
+    except (OSError, BadPages, BackendError):
+        return None
+    return None if stored is None else stored == b"\x01"
+
+
+async def enable_authentication(member: Member, password: str) -> None:
+    """Return once authentication is enabled, or was disabled on purpose. This needs a quorum."""
+    if not _has_had_authentication(member):
+        await _set_up(member, password)
+        member.log.info("authentication is enabled", user=ROOT)
+    if not member.state.auth.is_enabled:
+        member.log.warn(STAYS_DISABLED, hint=HOW_TO_ENABLE)
+
+
+def _has_had_authentication(member: Member) -> bool:
+    return member.state.auth.is_enabled or member.state.backend.get(Bucket.AUTH, ENABLED_KEY) is not None
+
+
+async def _set_up(member: Member, password: str) -> None:
+    cost = member.state.auth.bcrypt_cost
+    hashed = await asyncio.to_thread(passwords.hash_password, password.encode(), cost)
+    # A root user of an open cluster may have another password or none, which would lock the operator out.
+    # Each member replaces it only once, so that members with different passwords come to an end.
+    found = _root_hash(member)
+    is_kept = found is None or await asyncio.to_thread(passwords.password_matches, password, found)
+    unwanted = None if is_kept else found
+    while not _has_had_authentication(member):
+        kind, request = _next_step(member, hashed, unwanted)
+        result = await result_of(partial(member.propose_internal, kind, request))
+        if result.error is not None:
+            if not isinstance(result.error, AuthError):  # otherwise another member was faster
+                member.log.warn("failed to enable authentication; retrying", error=result.error)
+            await asyncio.sleep(RETRY_S)
+
+
+def _next_step(member: Member, hashed: bytes, unwanted: bytes | None) -> tuple[str, Message]:
+    stored = _root_hash(member)
+    if stored is None:
+        return "auth_user_add", pb.AuthUserAddRequest(name=ROOT, hashedPassword=passwords.encode_hash(hashed))
+    if stored == unwanted:
+        return "auth_user_delete", pb.AuthUserDeleteRequest(name=ROOT)
+    if not member.state.auth.has_role(ROOT, ROOT):
+        return "auth_user_grant_role", pb.AuthUserGrantRoleRequest(user=ROOT, role=ROOT)
+    return "auth_enable", pb.AuthEnableRequest()
+
+
+def _root_hash(member: Member) -> bytes | None:
+    """Return the hash of root's password, which is empty if it has none. Return None if there is no root."""
+    row = member.state.backend.get(Bucket.AUTH_USERS, ROOT.encode())
+    return None if row is None else bytes(User.FromString(row).password)

@@ -1,0 +1,275 @@
+"""`ETCD_ROOT_PASSWORD` enables authentication in any cluster that has never had it."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from contextlib import AsyncExitStack
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from etcdpy import embed
+from etcdpy.api.rpc.port.listeners import Listeners
+from etcdpy.commands import cli
+from etcdpy.config.image_variables import read_root_password, take_auth_variables
+from etcdpy.config.logs.logger import Level, Logger
+from etcdpy.config.value_types import ConfigError
+from etcdpy.operations.root_user import STAYS_DISABLED, WILL_ENABLE
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.server.base.errors import LeaderChanged
+from etcdpy.server.base.proposals import Result
+from etcdpy.server.core.member import Member
+from etcdpy.state.auth import passwords
+from etcdpy.state.cluster import Url
+from tests.commands.cli.proposing import propose
+from tests.support.client import Client, Refusal
+from tests.support.inprocess import configurations, run
+from tests.support.programs import Kind
+from tests.support.server import Server
+
+PUT = ("put", pb.PutRequest(key=b"a"))
+OTHER_HASH = passwords.encode_hash(passwords.hash_password(b"other", 4))
+ADD_ROOT = ("auth_user_add", pb.AuthUserAddRequest(name="root", hashedPassword=OTHER_HASH))
+GRANT_ROOT = ("auth_user_grant_role", pb.AuthUserGrantRoleRequest(user="root", role="root"))
+ENABLED = [ADD_ROOT, GRANT_ROOT, ("auth_enable", pb.AuthEnableRequest())]
+DISABLED = [*ENABLED, ("auth_disable", pb.AuthDisableRequest())]
+
+
+def password_of(environment):
+    return read_root_password(take_auth_variables(environment))
+
+
+async def use(config, requests):
+    """Give a member data, without a root password."""
+    server = await embed.start(config, Logger.silent())
+    for kind, request in requests:
+        await propose(server, kind, request)
+    await server.stop()
+
+
+async def start_together(stack, configs, root_passwords):
+    starts = (
+        embed.start(config, Logger.silent(), root_password=password)
+        for config, password in zip(configs, root_passwords, strict=True)
+    )
+    servers = await asyncio.gather(*starts)
+    for server in servers:
+        stack.push_async_callback(server.stop)
+    return servers
+
+
+def is_root_password(server, password):
+    """Raises AuthNotEnabled if the member serves without a login."""
+    return passwords.password_matches(password, server.member.state.auth.password_hash_of("root"))
+
+
+@pytest.fixture
+def config(tmp_path):
+    return configurations(tmp_path, 1, bcrypt_cost=4)[0]
+
+
+@pytest.fixture
+def served_open(monkeypatch):
+    """Record, for each client port that opens, whether its member lacks authentication at that moment."""
+    seen = []
+    start = Listeners.start
+    serve = embed.Server.serve
+    servers = {}
+
+    async def note_server(server):
+        servers[asyncio.current_task()] = server
+        await serve(server)
+
+    async def note_port(listeners):
+        seen.append(not servers[asyncio.current_task()].member.state.auth.is_enabled)
+        await start(listeners)
+
+    monkeypatch.setattr(embed.Server, "serve", note_server)
+    monkeypatch.setattr(Listeners, "start", note_port)
+    return seen
+
+
+@pytest.mark.parametrize(
+    ("environment", "password"),
+    [
+        ({}, ""),
+        ({"ALLOW_NONE_AUTHENTICATION": "yes"}, ""),
+        ({"ALLOW_NONE_AUTHENTICATION": "YES", "ETCD_ROOT_PASSWORD": "x"}, "x"),
+        ({"\ufeffETCD_ROOT_PASSWORD": "x\r", "ALLOW_NONE_AUTHENTICATION": '"no"\r'}, "x"),
+    ],
+)
+def test_variables_are_read_and_removed(environment, password):
+    environment["ETCD_NAME"] = "a"
+    assert password_of(environment) == password
+    assert environment == {"ETCD_NAME": "a"}
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+def test_password_file_loses_its_byte_order_mark(tmp_path, encoding):
+    file = tmp_path / "password"
+    file.write_bytes("grün \r\n".encode(encoding))
+    assert password_of({"ETCD_ROOT_PASSWORD_FILE": f"{file}\r", "ETCD_ROOT_PASSWORD": ""}) == "grün "
+    for content, text in (("grün".encode("latin-1"), "is not UTF-8; save it"), (b"\n", "is empty")):
+        file.write_bytes(content)
+        with pytest.raises(ConfigError, match=f"{file} {text}"):
+            password_of({"ETCD_ROOT_PASSWORD_FILE": str(file)})
+
+
+@pytest.mark.parametrize(
+    ("environment", "text"),
+    [
+        ({"ETCD_ROOT_PASSWORD": ""}, "ETCD_ROOT_PASSWORD is empty"),
+        ({"ETCD_ROOT_PASSWORD": '""'}, "ETCD_ROOT_PASSWORD is empty"),
+        ({"\ufeffETCD_ROOT_PASSWORD": "\r"}, "ETCD_ROOT_PASSWORD is empty"),
+        ({"ETCD_ROOT_PASSWORD": "", "ALLOW_NONE_AUTHENTICATION": "yes"}, "ETCD_ROOT_PASSWORD is empty"),
+        ({"ETCD_ROOT_PASSWORD_FILE": ""}, "ETCD_ROOT_PASSWORD_FILE is empty"),
+        ({"ALLOW_NONE_AUTHENTICATION": "no"}, "set ETCD_ROOT_PASSWORD"),
+        ({"ETCD_ROOT_PASSWORD": "gr\udcfcn"}, "is not UTF-8"),
+        ({"ETCD_ROOT_PASSWORD": "x" * 73}, "longer than 72 bytes"),
+        ({"ALLOW_NONE_AUTHENTICATION": "perhaps"}, "it must be yes or no"),
+        ({"ETCD_ROOT_PASSWORD": "a", "ETCD_ROOT_PASSWORD_FILE": "/b"}, "both set"),
+        ({"ETCD_ROOT_PASSWORD_FILE": "/nowhere"}, "No such file"),
+    ],
+)
+def test_invalid_variables_are_errors_also_with_data(config, monkeypatch, capsys, environment, text):
+    run(use(config, [PUT]))
+    for name, value in environment.items():
+        monkeypatch.setenv(name, value)
+    assert cli.main(["--check-config", f"--data-dir={config.data_dir}"]) == 1
+    assert text in capsys.readouterr().err.partition("error: ")[2]
+
+
+@pytest.mark.parametrize(
+    "requests",
+    [
+        pytest.param([PUT], id="keys"),
+        pytest.param([ADD_ROOT, GRANT_ROOT], id="root with another password"),
+        pytest.param(
+            [("auth_user_add", pb.AuthUserAddRequest(name="root", options={"no_password": True}))],
+            id="root without a password",
+        ),
+        pytest.param([("auth_role_add", pb.AuthRoleAddRequest(name=name)) for name in "abc"], id="roles"),
+    ],
+)
+def test_existing_data_gets_authentication(config, requests):
+    async def scenario():
+        await use(config, requests)
+        async with AsyncExitStack() as stack:
+            (server,) = await start_together(stack, [config], ["secret"])
+            assert is_root_password(server, "secret")
+
+    run(scenario())
+
+
+def test_cluster_with_authentication_keeps_its_password(config):
+    async def scenario():
+        await use(config, ENABLED)
+        async with AsyncExitStack() as stack:
+            (server,) = await start_together(stack, [config], ["secret"])
+            assert is_root_password(server, "other")
+
+    run(scenario())
+
+
+def test_disabled_authentication_stays_disabled(config):
+    lines = []
+
+    async def scenario():
+        await use(config, DISABLED)
+        log = Logger(Level.WARN, [SimpleNamespace(write=lines.append)])
+        server = await embed.start(config, log, root_password="secret")
+        await server.stop()
+        assert not server.member.state.auth.is_enabled
+
+    run(scenario())
+    assert STAYS_DISABLED.encode() in b"".join(lines)
+
+
+@pytest.mark.parametrize("given", [["a", "a", "a"], ["a", "b", "c"]])
+def test_members_that_start_together_agree_before_they_serve(tmp_path, served_open, given):
+    async def scenario():
+        async with AsyncExitStack() as stack:
+            servers = await start_together(stack, configurations(tmp_path, 3, bcrypt_cost=4), given)
+            assert any(all(is_root_password(server, one) for server in servers) for one in given)
+
+    run(scenario())
+    assert served_open == [False] * 3
+
+
+def test_members_that_join_an_open_cluster_together_enable_authentication(tmp_path, served_open):
+    async def scenario():
+        first, *others = (
+            replace(config, initial_cluster=f"{config.name}={config.listen_peer_urls[0]}")
+            for config in configurations(tmp_path, 3, bcrypt_cost=4, strict_reconfig_check=False)
+        )
+        async with AsyncExitStack() as stack:
+            (server,) = await start_together(stack, [first], [""])
+            await propose(server, *PUT)
+            urls = tuple(map(Url, server.client_urls))
+            await start_together(stack, [replace(config, join=urls) for config in others], ["secret"] * 2)
+            assert is_root_password(server, "secret")
+
+    run(scenario())
+    assert served_open == [True, False, False]
+
+
+@pytest.mark.patches
+def test_lost_proposals_are_repeated(config, monkeypatch):
+    propose_internal = Member.propose_internal
+    lost = set()
+
+    def lose_each_kind_once(member, kind, message, *done):
+        if kind.startswith("auth_") and kind not in lost:
+            lost.add(kind)
+            done[0](Result(error=LeaderChanged()))
+        else:
+            propose_internal(member, kind, message, *done)
+
+    async def scenario():
+        async with AsyncExitStack() as stack:
+            (server,) = await start_together(stack, [config], ["secret"])
+            assert is_root_password(server, "secret")
+
+    monkeypatch.setattr(Member, "propose_internal", lose_each_kind_once)
+    run(scenario())
+    assert len(lost) == 3
+
+
+@pytest.mark.parametrize(
+    ("requests", "flags", "expected"),
+    [
+        (None, [], []),
+        (None, ["--join=http://127.0.0.1:1"], [WILL_ENABLE]),
+        ([PUT], [], [WILL_ENABLE]),
+        (ENABLED, [], []),
+        (DISABLED, [], [STAYS_DISABLED]),
+    ],
+)
+def test_check_says_what_the_password_will_do(config, monkeypatch, capsys, requests, flags, expected):
+    if requests is not None:
+        run(use(config, requests))
+    monkeypatch.setenv("ETCD_ROOT_PASSWORD", "secret")
+    assert cli.main(["--check-config", f"--data-dir={config.data_dir}", *flags]) == 0
+    printed = capsys.readouterr().err
+    assert [text for text in (WILL_ENABLE, STAYS_DISABLED) if text in printed] == expected
+
+
+@pytest.mark.cluster
+@pytest.mark.parametrize("module", ["etcdpy.commands.container", "etcdpy"])
+def test_variable_closes_the_store_of_a_process(tmp_path, monkeypatch, capsys, module):
+    program = (sys.executable, "-m", module)
+    with Server(Kind("open", program), tmp_path) as server, Client(server.endpoint) as client:
+        client.ask(pb.PutRequest(key=b"a"), pb.PutResponse)
+        monkeypatch.setenv("ETCD_ROOT_PASSWORD", "secret")  # for a check beside the running member
+        assert cli.main(["--check-config", f"--data-dir={server.data_directory}"]) == 0
+        assert WILL_ENABLE in capsys.readouterr().err
+    kind = Kind("closed", ("env", "ETCD_ROOT_PASSWORD=secret", *program))
+    with Server(kind, tmp_path, ["--bcrypt-cost=4"]) as server, Client(server.endpoint) as client:
+        refused = client.outcome(pb.RangeRequest(key=b"a"))
+        assert isinstance(refused, Refusal)
+        assert "user name is empty" in refused.text
+        login = client.ask(pb.AuthenticateRequest(name="root", password="secret"), pb.AuthenticateResponse)
+        assert login.header.revision == 2
+    assert "secret" not in server.log_path.read_text()
