@@ -43,6 +43,7 @@ SEGMENT_BYTES_MAX: Final = 1 << 30
 CLOCK_SKEW_NS_MAX: Final = 1_000_000_000
 PERIODS_MAX: Final = 16
 OFFSET_MAX: Final = 1 << 43  # every file system can seek this far
+ENCRYPTED_TEXT: Final = b"Members without --backup-recipient add nothing to this archive.\n"
 TOO_LONG: Final = "is damaged: it is longer than it was written"
 # Entries encoded at a time. Encoding holds the GIL, which the event loop also needs.
 PIECE_ENTRIES: Final = 512
@@ -63,6 +64,18 @@ class Archive:
         self.store = store
         self.recipients = recipients or Recipients()
         self.identities = identities or Identities()
+
+    def mark_encrypted(self) -> None:
+        """Record that a member encrypts this archive."""
+        if not self.is_marked_encrypted():
+            self.store.create(names.ENCRYPTED, ENCRYPTED_TEXT)
+
+    def is_marked_encrypted(self) -> bool:
+        try:
+            self.store.read(names.ENCRYPTED, 0, 1)
+        except MissingError:
+            return False
+        return True
 
     # ---- timelines
 

@@ -6,6 +6,7 @@ import hashlib
 import re
 from typing import Final
 
+ENCRYPTED: Final = "encrypted"
 TIMELINE_ID: Final = re.compile(r"[0-9a-f]{16}")
 # Patterns for file names without their folder. The first group is the index.
 SEGMENT: Final = re.compile(r"([01][0-9]{19})")

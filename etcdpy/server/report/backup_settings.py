@@ -29,8 +29,8 @@ _SETTINGS: Final = Struct(">?d")
 WARNINGS: Final = {
     "backup-url": "no backup is made, although this member's data or settings had one; "
     "set --backup-url, or --backup-url=none to confirm",
-    "backup-recipient": "the backup is not encrypted, although it was or should be; "
-    "set --backup-recipient, or --backup-recipient=none to confirm",
+    "backup-recipient": "--backup-recipient is no longer set or is empty, which pauses an encrypted or new "
+    "backup; set the flag, or --backup-recipient=none to store plain text",
     "backup-retention": "--backup-retention is no longer set or is empty, so its earlier value stays in use, "
     "or else the default; set the flag",
 }

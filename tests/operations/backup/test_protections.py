@@ -17,6 +17,7 @@ from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.cluster
 PRIVATE, PUBLIC = generate_identity()
+PAUSED = "the backup is paused"
 ENCRYPTED = f"--backup-recipient={PUBLIC}"
 
 
@@ -30,11 +31,18 @@ def lost_flags(server):
     return [dict(labels)["flag"] for (name, labels), lost in values if "protection_lost" in name and lost]
 
 
+def has_tried_to_upload(server):
+    metrics = scrape(server.endpoint)
+    return any(
+        metrics.value(f"etcdpy_backup_{name}") for name in ("last_check_timestamp_seconds", "upload_failing")
+    )
+
+
 def run(kind, directory, *flags):
-    """Run a member until it has archived its start. Return its lost flags and its log."""
+    """Run a member until it has archived its start, or failed to. Return its lost flags and its log."""
     with Server(kind, directory, ("--backup-interval=100ms", *flags)) as server:
         if any("file:" in flag for flag in flags):
-            eventually(lambda: scrape(server.endpoint).value("etcdpy_backup_last_check_timestamp_seconds"))
+            eventually(lambda: has_tried_to_upload(server))
         lost = lost_flags(server)
         server.stop()
         return lost, server.log_path.read_text()
@@ -48,6 +56,7 @@ def test_forgotten_flags_are_reported_until_they_are_confirmed(candidate, tmp_pa
     assert run(candidate, tmp_path, "--backup-url=none")[0] == []
     for _ in range(2):
         assert run(candidate, tmp_path, elsewhere)[0] == ["backup-recipient", "backup-retention"]
+    assert not (tmp_path / "archive2").exists()
     assert run(candidate, tmp_path, elsewhere, "--backup-recipient=none", "--backup-retention=7d")[0] == []
 
 
@@ -57,14 +66,19 @@ def test_a_restored_member_knows_its_parent_its_encryption_and_its_retention(can
     restore = ("restore", url, f"--identity={tmp_path}/key", f"--data-dir={tmp_path}/new/data")
     assert ENCRYPTED in drill.run_utl("backup", *restore).output
     lost, log = run(candidate, tmp_path / "new", f"--backup-url={url}2")
-    assert (lost, "the backup is not encrypted" in log) == (["backup-recipient", "backup-retention"], True)
+    assert (lost, PAUSED in log) == (["backup-recipient", "backup-retention"], True)
+    assert not (tmp_path / "archive2").exists()
+    assert run(candidate, tmp_path / "new", f"--backup-url={url}2", ENCRYPTED)[0] == ["backup-retention"]
     (old,), (new,) = (drill.backup_json("list", one)["timelines"] for one in (url, f"{url}2"))
     assert (new["parent"], new["reason"]) == (old["id"], "a restore")
 
     # This data has no notes, as after `snapshot restore`. The archive shows that flags are missing.
-    lost, log = run(candidate, tmp_path / "other", f"--backup-url={url}")
-    assert lost == ["backup-recipient", "backup-retention"]
-    assert "the archive has encrypted files" in log
+    other = (candidate, tmp_path / "other", f"--backup-url={url}", "--refuse-empty-bootstrap=false")
+    lost, log = run(*other)
+    assert (lost, PAUSED in log) == (["backup-recipient"], True)
+    assert len(drill.backup_json("list", url)["timelines"]) == 1
+    lost, log = run(*other, "--backup-recipient=none")
+    assert lost == ["backup-retention"]
     assert "the archive's longer retention stays in use" in log
 
 
@@ -72,7 +86,7 @@ def test_a_restored_member_knows_its_parent_its_encryption_and_its_retention(can
     ("variable", "warning"),
     [
         ("URL", "no backup is made"),
-        ("RECIPIENT", "the backup is not encrypted"),
+        ("RECIPIENT", "--backup-recipient is no longer set or is empty"),
         ("RETENTION", "--backup-retention is no longer set or is empty"),
     ],
 )
@@ -87,7 +101,8 @@ def test_doctor_reports_a_lost_archive_and_a_lost_flag(candidate, tmp_path, url,
     run(candidate, tmp_path, f"--backup-url={url}", ENCRYPTED)
     (tmp_path / "archive").rename(tmp_path / "unmounted")
     with Server(candidate, tmp_path, (f"--backup-url={url}",)) as server:
-        eventually(lambda: scrape(server.endpoint).value("etcdpy_backup_last_check_timestamp_seconds"))
+        eventually(lambda: has_tried_to_upload(server))
+        assert PAUSED in ctl("backup", "now", f"--endpoints={server.endpoint}", *PATIENT)[2]
         _, output, _ = ctl("doctor", f"--endpoints={server.endpoint}", *PATIENT, "-w", "json")
     assert {"backup-lost-files", "backup-protection-lost"} <= {
         one["code"] for one in json.loads(output)["findings"]

@@ -8,6 +8,7 @@
     upkeep       decides when to make a base and when to prune; `bases` uploads a base
     audit        schedules checks of the archive and tracks damage; `checks` reads the files
     report       log lines and metrics
+    plain_text   pauses a member that has lost its --backup-recipient
     environment  the dependencies and limits of all of these
     service      connects the archiver to a real member, its threads and its shutdown; `rpc` is MakeBase
 

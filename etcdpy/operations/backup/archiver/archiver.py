@@ -26,6 +26,7 @@ from etcdpy.operations.backup.archiver.entries import last_account_change, witho
 from etcdpy.operations.backup.archiver.freshness import UNCONFIRMED_S_MAX, Freshness
 from etcdpy.operations.backup.archiver.lifecycle import Lifecycle, Phase
 from etcdpy.operations.backup.archiver.notes import Place
+from etcdpy.operations.backup.archiver.plain_text import PlainTextGuard
 from etcdpy.operations.backup.archiver.report import UPLOAD, Reporter
 from etcdpy.operations.backup.archiver.survey import End, Survey, look
 from etcdpy.operations.backup.archiver.timelines import ClaimPending, Timelines
@@ -77,12 +78,14 @@ class Archiver:
         self._member = member
         self.backlog = Backlog(environment)
         self.report = Reporter(environment)
-        self._timelines = Timelines(environment, self.backlog, self.report)
+        notes = self.backlog.notes
+        self._plain_text = PlainTextGuard(environment, was_encrypted=notes.settings.is_encrypted)
+        self._timelines = Timelines(environment, self.backlog, self.report, self._plain_text)
         self._bases = Bases(environment, self.backlog)
         lifecycle = Lifecycle(self._give_up)
         self._lifecycle = lifecycle
         self._upkeep = Upkeep(
-            environment, self._bases, self.backlog.notes, self.report, lifecycle, self._base_made
+            environment, self._bases, notes, self._plain_text, self.report, lifecycle, self._base_made
         )
         self._audit = Audit(environment, self.report, lifecycle)
         self._wall_clock = WallClock(environment.platform)
@@ -158,12 +161,8 @@ class Archiver:
 
     @property
     def lacks_recipient(self) -> bool:
-        """Whether the archive is encrypted, but this member has no `--backup-recipient` to encrypt for."""
-        if self._environment.archive.recipients:
-            return False
-        is_declined = "backup-recipient" in self._member.config.declined
-        is_refused = self.survey is not None and self.survey.is_encrypted
-        return is_refused or (self._timelines.has_seen_encryption and not is_declined)
+        """Whether the backup is paused, because this member has no `--backup-recipient` to encrypt for."""
+        return self._plain_text.is_paused
 
     @property
     def lacks_retention(self) -> bool:
@@ -352,9 +351,9 @@ class Archiver:
         self._freshness.is_new_leader &= not is_due
         if is_due or (survey.base is None and is_late):
             self._lifecycle.advance("upload is due")
-        if self.is_uploader and survey.is_encrypted and not self._environment.archive.recipients:
+        if self.is_uploader and self._plain_text.is_paused:
             self._lifecycle.advance("cannot encrypt")
-            self._environment.check_encryption(survey)
+            self._plain_text.check()
         await self._timelines.probe()
         damage = self._audit.replaceable
         if self.is_uploader and survey.base is None:
@@ -389,6 +388,8 @@ class Archiver:
             found = await self._timelines.find(self.survey, self._bases.copied_end)
             lists = True
             self._search_at = now + environment.limits.check_s
+        elif lists:
+            await self._plain_text.read_mark()
         if self.survey is not None and self.survey is not before and self.survey.timeline == found.timeline:
             # This member has made a base while the thread was reading, and `found` may predate it.
             found = replace(found, base=self.survey.base)
@@ -441,6 +442,7 @@ class Archiver:
             self._upkeep.segment_added(found.end.header)
             self.report.compare_clocks(found.end.header)
         self.report.compare_recipients(found)
+        self._plain_text.inspect_timeline(found)
         self.survey = found
         self._audit.base_found(found)
         if found.base is not None:

@@ -9,13 +9,11 @@ from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, TypeVar, cast
 
 from etcdpy import __version__
 from etcdpy.foundation.memory import scale_to_memory
-from etcdpy.operations.backup.errors import BackupError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from etcdpy.operations.backup.archive import Archive
-    from etcdpy.operations.backup.archiver.survey import Survey
     from etcdpy.operations.backup.format import BaseManifest, SegmentHeader
     from etcdpy.raft.messages import Snapshot
     from etcdpy.server.background.publishing import Publishing
@@ -121,11 +119,6 @@ class Environment:
     async def in_thread(self, job: Callable[P, T], *arguments: P.args, **options: P.kwargs) -> T:
         """Run a blocking job in `worker`, and `wait` for its result."""
         return await self.wait(partial(self.worker.run, partial(job, *arguments, **options)))
-
-    def check_encryption(self, survey: Survey) -> None:
-        """Raise BackupError if this member would add unencrypted files to an encrypted timeline."""
-        if survey.is_encrypted and not self.archive.recipients:
-            raise BackupError("the archive is encrypted: set --backup-recipient, or use another --backup-url")
 
     def has_settings_of(self, file: SegmentHeader | BaseManifest) -> bool:
         """Return whether a file was written with this member's release, minimum lease TTL and recipients."""

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.foundation.advice import SEE_RECOVERY
 from etcdpy.foundation.durations import duration_text
+from etcdpy.operations.backup.archiver.plain_text import PAUSED
 from etcdpy.operations.backup.archiver.timelines import LOST
 from etcdpy.operations.backup.errors import BackupError
 from etcdpy.server.report.metric_names import single
@@ -50,7 +51,7 @@ class Reporter:
 
     def tick(self, age_s: float, *, lacks_recipient: bool) -> None:
         if lacks_recipient and not self._lacked_recipient:
-            self._log.warn("the archive has encrypted files, but this member has no --backup-recipient")
+            self._log.error(PAUSED)
         self._lacked_recipient = lacks_recipient
         limit_s = max(WARNING_S, 3 * self._environment.interval_s)
         if age_s > limit_s and self._clock() - self._behind_at >= WARNING_S:

@@ -82,6 +82,11 @@ class Backup:
         """Create the archiver for a member that has not started yet."""
         member = runtime.member
         self._member = member
+        worker = DaemonWorker(platform.loop)
+        if self._archive.recipients:
+            # A peer without a recipient may begin to upload as soon as a new cluster has a quorum, so mark
+            # the archive before that. The archiver repeats this, and reports a failure.
+            worker.run(self._archive.mark_encrypted, lambda _result, _error: None)
         archiver = Archiver(
             Environment(
                 member=member,
@@ -90,7 +95,7 @@ class Backup:
                 storage=runtime.storage,
                 platform=platform,
                 archive=self._archive,
-                worker=DaemonWorker(platform.loop),
+                worker=worker,
                 open_snapshot=partial(runtime.snapshots.open, needs_extension=True),
                 check_room=partial(_check_room, member.config, directory_of(member.config)),
             )

@@ -22,7 +22,6 @@ from etcdpy.operations.backup.archiver.survey import (
     Survey,
     find_data_after,
     find_timelines,
-    has_encrypted_base,
     look,
 )
 from etcdpy.operations.backup.errors import BackupError
@@ -35,6 +34,7 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.archive import Archive
     from etcdpy.operations.backup.archiver.backlog import Backlog
     from etcdpy.operations.backup.archiver.environment import Environment
+    from etcdpy.operations.backup.archiver.plain_text import PlainTextGuard
     from etcdpy.operations.backup.archiver.report import Reporter
     from etcdpy.operations.backup.archiver.survey import TimelineListing
 
@@ -63,18 +63,19 @@ class Timelines:
 
     Attributes:
         created: the last timeline that this member has tried to create.
-        has_seen_encryption: the member has no recipient, but the archive has an encrypted timeline.
         release_at: when `release_claims` is due.
     """
 
-    def __init__(self, environment: Environment, backlog: Backlog, report: Reporter) -> None:
+    def __init__(
+        self, environment: Environment, backlog: Backlog, report: Reporter, plain_text: PlainTextGuard
+    ) -> None:
         self._environment = environment
         member = environment.member
         self._member = member
         self._backlog = backlog
         self._report = report
+        self._plain_text = plain_text
         self.created: Timeline | None = None
-        self.has_seen_encryption = False
         self.release_at = math.inf
         self._claim: Timeline | None = None  # the claim that this member has tried to create
         self._claims: list[Timeline] = []  # the claims in the last listing
@@ -154,8 +155,7 @@ class Timelines:
         self._claims = listing.claims
         if place is not None and not any(map(place.is_in, listing.own)):
             self._report_lost(place.timeline_id)
-        if not archive.recipients:
-            self.has_seen_encryption = await environment.in_thread(has_encrypted_base, archive, listing.all)
+        await self._plain_text.inspect_archive(listing)
         return listing
 
     async def _look_for_missed_data(self, own: Timeline, listing: TimelineListing) -> None:
@@ -283,6 +283,7 @@ class Timelines:
         """Create the timeline if this member holds the claim or has no peers. Otherwise create the claim."""
         environment = self._environment
         member = self._member
+        self._plain_text.check()
         await self.probe()
         # A request that failed may still take effect, so a retry uses the same timeline.
         if self.created is None or not self._is_creating:

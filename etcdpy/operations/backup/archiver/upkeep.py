@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from etcdpy.operations.backup.archiver.environment import Environment
     from etcdpy.operations.backup.archiver.lifecycle import Lifecycle
     from etcdpy.operations.backup.archiver.notes import Notes
+    from etcdpy.operations.backup.archiver.plain_text import PlainTextGuard
     from etcdpy.operations.backup.archiver.report import Reporter
     from etcdpy.operations.backup.archiver.survey import Survey
     from etcdpy.operations.backup.format import BaseManifest, Damage, Gap, SegmentHeader, Timeline
@@ -50,6 +51,7 @@ class Upkeep:
         environment: Environment,
         bases: Bases,
         notes: Notes,
+        plain_text: PlainTextGuard,
         report: Reporter,
         lifecycle: Lifecycle,
         on_base: Callable[[Timeline, BaseManifest, Gap | None], None],
@@ -59,6 +61,7 @@ class Upkeep:
         self._member = member
         self._bases = bases
         self._notes = notes
+        self._plain_text = plain_text
         self._requests: list[BaseCallback] = []
         self._report = report
         self._on_base = on_base
@@ -182,7 +185,7 @@ class Upkeep:
         started_at = clock()
         is_fresh = damage is not None or bool(requests) or self._needs_new_index
         try:
-            self._environment.check_encryption(survey)
+            self._plain_text.check()
             if is_fresh and self._member.state.alarms.is_active(CORRUPT):
                 raise BackupError("no base is made during the alarm CORRUPT: this member's data may be wrong")
             base = await self._bases.make(survey, gap, damage, is_fresh=is_fresh)

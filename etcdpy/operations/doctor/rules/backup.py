@@ -32,8 +32,8 @@ _UP_TO_DATE: Final = (MemberState.WORKS, MemberState.UNREACHABLE)
 LOST_FLAGS: Final = {
     "backup-url": ("it makes no backup", "--backup-url=none"),
     "backup-recipient": (
-        "it writes no encrypted backup: a new timeline has all values and password hashes in plain text",
-        "--backup-recipient=none with a new --backup-url",
+        "its backup is paused, unless that has always been plain text",
+        "--backup-recipient=none",
     ),
     "backup-retention": ("it uses its earlier value, or else the default", "the shorter retention"),
 }
