@@ -79,6 +79,7 @@ def run_restore(kind: Kind, snapshot: Path, directory: Path, name: str, peer_url
     cluster = ",".join(f"{member}={url}" for member, url in peer_urls.items())
     flags = [f"--data-dir={directory}", f"--name={name}", f"--initial-cluster={cluster}"]
     flags.append(f"--initial-advertise-peer-urls={peer_urls[name]}")
+    flags.append("--bump-revision=0")  # both servers keep the history
     run_tool(own_tool(kind, "utl"), "snapshot", "restore", str(snapshot), *flags)
 
 

@@ -47,14 +47,14 @@ def wait_for(views, revision):
 
 
 def restore(cluster, backup, *, is_etcd):
-    """Start the only member again from a backup, with the same ids and without `--bump-revision`."""
+    """Start the only member again from a backup, with the same ids and the backup's revision."""
     (member,) = cluster.members
     directory = cluster.directory / member.name
     cluster.kill(member)
     shutil.rmtree(directory)
     arguments = ["snapshot", "restore", str(backup), f"--data-dir={directory}", f"--name={member.name}"]
     arguments += [f"--initial-cluster={member.name}={member.peer_url}"]
-    arguments += [f"--initial-advertise-peer-urls={member.peer_url}"]
+    arguments += [f"--initial-advertise-peer-urls={member.peer_url}", "--bump-revision=0"]
     if is_etcd:
         subprocess.run([reference_program("etcdutl"), *arguments], check=True, capture_output=True)
     else:

@@ -15,5 +15,6 @@ def move_data(members, source, target):
 def restore(cluster, member, file, *more):
     names = ("--name=", "--data-dir=", "--initial-cluster=", "--initial-advertise-peer-urls=")
     flags = [flag for flag in cluster._arguments(member) if flag.startswith(names)]
+    flags.append("--bump-revision=0")  # `more` overrides it
     command = [Path(sys.executable).with_name("etcdpyutl"), "snapshot", "restore", str(file), *flags, *more]
     subprocess.run(command, check=True, capture_output=True, timeout=60)

@@ -394,9 +394,8 @@ class Restore(Scenario):
         self._seen = asyncio.run(restart_and_read(self._place / "reference"))
 
     def _restore(self, directory: Path) -> None:
-        status = utl.main(
-            ["snapshot", "restore", str(self._file), f"--data-dir={directory}", "--skip-hash-check"]
-        )
+        flags = (f"--data-dir={directory}", "--skip-hash-check", "--bump-revision=0")
+        status = utl.main(["snapshot", "restore", str(self._file), *flags])
         assert status == 0, status
 
     def run(self, directory: Path, acknowledge: Callable[[int], None]) -> None:

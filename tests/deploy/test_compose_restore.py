@@ -300,18 +300,18 @@ def test_snapshot_exceeds_the_revisions_of_the_archive(is_encrypted, own_stage, 
     flags = [f"--backup-recipient={generate_identity()[1]}"] if is_encrypted else []
     write_archive_beyond_snapshot(own_stage, project, *flags)
 
-    assert restore_without_volumes()[0] == 1_000_000_003
+    bump = "--bump-revision=1000000000"
+    assert restore_without_volumes(bump)[0] == 1_000_000_003
     revision, warnings = restore_without_volumes("--without=archive")
-    assert revision == 1_000_000_002
+    assert revision > 1_000_000_003
     assert "the archive is left out" in warnings
     for path in list(project.glob("m1/archive/*/*/[0-9]*")):
         path.unlink()
-    assert restore_without_volumes()[0] == 1_000_000_002
+    assert restore_without_volumes(bump)[0] == 1_000_000_002
     shutil.rmtree(project / "m1/archive")
     assert "archive is empty" in restore_without_volumes()[1]
     refused = restore(project, source=SNAPSHOT, ETCD_BACKUP_URL="unreadable://archive")
     assert "pass --without=archive" in refused.stderr
-    assert "such as 10000000000" in refused.stderr
     assert "pass --without=archive" in restore(project, source="--recover").stderr
 
 

@@ -60,6 +60,7 @@ def test_data_directory_opens_after_a_kill(recorded: dict[str, Any], tmp_path: P
 @pytest.mark.cluster
 def test_snapshot_is_restored(recorded: dict[str, Any], tmp_path: Path) -> None:
     snapshot, restored = tmp_path / "snapshot.db", tmp_path / "restored"
-    assert etcdpyutl(["snapshot", "restore", str(snapshot), f"--data-dir={restored / 'data'}"]) == 0
+    flags = (f"--data-dir={restored / 'data'}", "--bump-revision=0")
+    assert etcdpyutl(["snapshot", "restore", str(snapshot), *flags]) == 0
     with stored_data.server(restored) as etcd:
         assert stored_data.read_store(etcd) == recorded["snapshot"]

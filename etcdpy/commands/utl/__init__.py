@@ -10,6 +10,7 @@ salvage/            `salvage`, which builds a new member from a damaged data dir
 defrag, hashkv, migrate, link, verify   the commands of the same names
 backup_file         opens a snapshot or a database copy, with `unpacking` and `file_kind`
 snapshot_keys       reads keys from such a file, for `etcdpyctl kube undelete`
+revision_bump       chooses the revision at which a restored member begins
 database            reads bbolt files and converts them to LMDB
 stopped_member      reads a member's Raft log and snapshots
 data_directory      creates a data directory atomically

@@ -34,12 +34,18 @@ if TYPE_CHECKING:
 
 @contextmanager
 def open_backup(
-    path: Path, *, needs_digest: bool = False, directory: Path | None = None, releases_pages: bool = False
+    path: Path,
+    *,
+    needs_digest: bool = False,
+    checks_digest: bool = False,
+    directory: Path | None = None,
+    releases_pages: bool = False,
 ) -> Iterator[Contents]:
     """Check the pages of a backup and yield its contents. Records are checked when they are read.
 
     Args:
         needs_digest: whether the file must end with a valid SHA-256 checksum, which only snapshots have.
+        checks_digest: whether anything after the last page must be such a checksum.
         directory: where to create temporary files; defaults to the system's temporary directory.
         releases_pages: see `BoltFile`.
 
@@ -55,18 +61,22 @@ def open_backup(
         raise CommandError(f"invalid database{hint}")
     with open_unpacked(path, directory) as (file, name):
         is_ours = has_lmdb_magic(posix_files.pread(file.fileno(), HEAD_BYTES, 0))
-        opener = _open_lmdb if is_ours else partial(_open_bbolt, releases_pages=releases_pages)
+        open_bbolt = partial(_open_bbolt, checks_digest=checks_digest, releases_pages=releases_pages)
+        opener = _open_lmdb if is_ours else open_bbolt
         with opener(file, name, needs_digest) as contents:
             yield contents
 
 
 @contextmanager
 def _open_bbolt(
-    file: IO[bytes], name: str, needs_digest: bool, *, releases_pages: bool
+    file: IO[bytes], name: str, needs_digest: bool, *, checks_digest: bool, releases_pages: bool
 ) -> Iterator[Contents]:
     size = os.fstat(file.fileno()).st_size
     with map_bbolt(file, name) as reader:
         reader.releases_pages = releases_pages
+        # A plain database copy consists of whole pages.
+        has_trailer = size % reader.meta.page_bytes != 0
+        needs_digest |= checks_digest and has_trailer
         if needs_digest and reader.size_bytes < size < reader.size_bytes + bolt.DIGEST_BYTES:
             raise truncated(name, "it ends inside its hash; --skip-hash-check restores it without the check")
         if needs_digest and bolt.has_digest(size):
@@ -74,13 +84,10 @@ def _open_bbolt(
         if NAMES[Bucket.KEY] not in reader.buckets():
             raise foreign(name, "it is a bbolt database of another program")
         if needs_digest and not bolt.has_digest(size):
-            # A plain database copy consists of whole pages, so mention any trailing bytes.
-            rest = (
-                f": {name} ends with bytes that are neither a page nor a hash"
-                if size % reader.meta.page_bytes
-                else ""
-            )
+            rest = f": {name} ends with bytes that are neither a page nor a hash" if has_trailer else ""
             raise CommandError(bolt.MISSING_DIGEST + rest)
+        if checks_digest and not has_trailer:
+            log_warning("the file has no hash to verify, so a restore needs --skip-hash-check", path=name)
         yield read_contents(reader)
 
 

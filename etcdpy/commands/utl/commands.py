@@ -104,7 +104,13 @@ RESTORE_FLAGS = (
         "Accepted for compatibility with etcdutl; has no effect",
         unsigned=True,
     ),
-    Flag("bump-revision", 0, "How much to increase the latest revision after restore", unsigned=True),
+    Flag(
+        "bump-revision",
+        0,
+        "How much to increase the latest revision after restore; 0 keeps it and the history. Required for "
+        "several members (default for one: above earlier restores, and marked as compacted)",
+        unsigned=True,
+    ),
     Flag(
         "mark-compacted",
         False,

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
+from etcdpy.commands.commandline.version import etcd_program_name
 from etcdpy.commands.utl.backup_file import open_backup
 from etcdpy.commands.utl.data_directory import (
     create_data_directory,
@@ -24,7 +25,8 @@ from etcdpy.commands.utl.database import Position, require_exists, write_databas
 from etcdpy.commands.utl.file_kind import damaged
 from etcdpy.commands.utl.live_keys import LiveKeys
 from etcdpy.commands.utl.lock import lock_database
-from etcdpy.commands.utl.output import ResultValue, check_format, log_info, print_result
+from etcdpy.commands.utl.output import ResultValue, check_format, log_info, log_warning, print_result
+from etcdpy.commands.utl.revision_bump import NO_BUMP, REVISION_MARGIN, Bump
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import ConfState, Entry, EntryType, HardState, Snapshot
@@ -68,7 +70,7 @@ def status(arguments: Sequence[str], options: Options) -> None:
 def _read_status(path: Path) -> bolt.Status:
     """Return a file's status. An etcdpy database has the same status as its snapshot, except for the size."""
     try:
-        with open_backup(path) as contents, closing(LiveKeys()) as keys:
+        with open_backup(path, checks_digest=True) as contents, closing(LiveKeys()) as keys:
             return bolt.summarize(contents.buckets, contents.size_bytes, keys)
     except bolt.CorruptFile as error:
         raise CommandError(f"snapshot file integrity check failed. 1 errors found.\n{error}") from error
@@ -78,10 +80,10 @@ def restore(arguments: Sequence[str], options: Options) -> None:
     """Create the data directory of a new member from a snapshot or a copy of a member's database."""
     check_argument_count(arguments, 1, "snapshot restore requires exactly one argument")
     file = Path(arguments[0])
-    bump = options.number("bump-revision")
-    if options.is_set("mark-compacted") != (bump > 0):
+    if options.is_set("mark-compacted") != (options.number("bump-revision") > 0):
         raise CommandError("--mark-compacted required if --revision-bump > 0", EXIT_BAD_ARGUMENTS)
     cluster, layout = read_member_flags(options)
+    bump = _choose_bump(options, cluster)
     needs_digest = not options.is_set("skip-hash-check")
     paths = {
         "path": file,
@@ -109,6 +111,32 @@ def restore(arguments: Sequence[str], options: Options) -> None:
     log_info("restored snapshot", **paths)
 
 
+def _choose_bump(options: Options, cluster: Cluster) -> Bump:
+    """Return the bump of `--bump-revision`, or the default for a cluster of this size.
+
+    Members that begin at different revisions serve different data. Each is restored by its own command,
+    perhaps by etcdutl, which does not bump. So only the flag can bump a cluster of several members.
+    """
+    if "bump-revision" in options.given:
+        return Bump(options.number("bump-revision"))
+    if len(cluster.members) == 1:
+        return Bump.by_clock()
+    danger = "running watchers would miss writes, because the revision goes back"
+    remedy = (
+        f"give every member the same --bump-revision=N --mark-compacted. N={REVISION_MARGIN} is enough, "
+        "unless a restore since this snapshot has raised the revision: then add the highest one that a "
+        "client has seen"
+    )
+    if not etcd_program_name():
+        raise CommandError(
+            f"a cluster of several members needs --bump-revision. Without it, {danger}. To prevent that, "
+            f"{remedy}. --bump-revision=0 keeps the revision and the history, as etcdutl does",
+            EXIT_BAD_ARGUMENTS,
+        )
+    log_warning(danger, remedy=remedy)
+    return NO_BUMP
+
+
 def read_member_flags(options: Options) -> tuple[Cluster, Layout]:
     """Return the new cluster and the member's directories, as specified by the restore flags."""
     advertised = parse_urls(options.text("initial-advertise-peer-urls").split(","))
@@ -130,7 +158,7 @@ def write_member(
     contents: Contents,
     staging: Layout,
     cluster: Cluster,
-    bump: int,
+    bump: Bump,
     v2_rows: Iterable[tuple[bytes, bytes]] = (),
     identity_rows: Iterable[tuple[bytes, bytes]] = (),
     *,

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from etcdpy.commands.utl import revision_bump
 from etcdpy.commands.utl.main import main
 from etcdpy.proto import auth_pb2
 from etcdpy.proto import rpc_pb2 as pb
@@ -120,6 +121,12 @@ def our_environment() -> dict[str, str]:
 @pytest.fixture
 def utl(tmp_path: Path) -> Utl:
     return Utl(tmp_path)
+
+
+@pytest.fixture
+def fixed_bump(monkeypatch):
+    """Make a recovery from a snapshot add only the margin. The clock would hide the other sources' effect."""
+    monkeypatch.setattr(revision_bump, "clock_revision", lambda: 0)
 
 
 @dataclass

@@ -28,7 +28,7 @@ from tests.support.groups import installed_program, sized
 
 from .conftest import Utl
 
-RESTORE = ("snapshot", "restore", "--data-dir=outer/new")
+RESTORE = ("snapshot", "restore", "--data-dir=outer/new", "--bump-revision=0")
 SKIP = "--skip-hash-check"
 FAULTS = ("is empty", "is truncated", "is a foreign file", "is damaged")
 
@@ -302,3 +302,28 @@ def check_decoder(sample, utl, data):
     (utl.directory / "file").write_bytes(data)
     utl.run_ok(*RESTORE, "file")
     assert restored_rows(utl) == sample["rows"]
+
+
+SPOILERS = {
+    "a value": lambda data: flip(data, data.index(b"value 299 ")),
+    "the hash": lambda data: flip(data, len(data) - 1),
+    "a part of the hash": lambda data: data[:-1],
+    "a line after the hash": lambda data: data + b"\n",
+}
+
+
+def flip(data, position):
+    return data[:position] + bytes([data[position] ^ 1]) + data[position + 1 :]
+
+
+@pytest.mark.parametrize("packer", ["plain", "tar.gz"])
+@pytest.mark.parametrize("spoiler", SPOILERS)
+def test_status_rejects_what_the_hash_makes_a_restore_reject(sample, utl, spoiler, packer):
+    data = PACKERS[packer](SPOILERS[spoiler](sample["snapshot"]))
+    assert refusal(utl, data, "snapshot", "status") == refusal(utl, data, *RESTORE)
+
+
+def test_status_says_that_a_database_has_no_hash(sample, utl):
+    (utl.directory / "file").write_bytes(sample["snapshot"][:-32])
+    done = utl.run("snapshot", "status", "file")
+    assert (done.code, "has no hash" in done.errors) == (0, True)

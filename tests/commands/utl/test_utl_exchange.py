@@ -35,6 +35,8 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.cluster
 
+KEEP_HISTORY = "--bump-revision=0"
+
 
 def restore_flags(server: Server) -> list[str]:
     peer = f"http://127.0.0.1:{server.peer_port}"
@@ -82,7 +84,7 @@ def test_etcdpy_starts_on_snapshot_of_etcd(
     etcd_server: StoppedServer, candidate: Kind, utl: Utl, tmp_path: Path
 ) -> None:
     server = Server(candidate, tmp_path)
-    utl.run_ok("snapshot", "restore", etcd_server.snapshot, *restore_flags(server))
+    utl.run_ok("snapshot", "restore", etcd_server.snapshot, *restore_flags(server), KEEP_HISTORY)
     written = check_server_works(server, etcd_server.read_content)
     assert written.cluster_id != etcd_server.cluster_id
 
@@ -100,14 +102,14 @@ def test_etcdpy_starts_on_its_own_snapshot(
     etcdpy_server: StoppedServer, candidate: Kind, utl: Utl, tmp_path: Path
 ) -> None:
     server = Server(candidate, tmp_path)
-    utl.run_ok("snapshot", "restore", etcdpy_server.snapshot, *restore_flags(server))
+    utl.run_ok("snapshot", "restore", etcdpy_server.snapshot, *restore_flags(server), KEEP_HISTORY)
     check_server_works(server, etcdpy_server.read_content)
 
 
 def test_etcdpy_starts_on_a_copy_of_its_own_database(etcdpy_server, candidate, utl, tmp_path):
     shutil.copy(etcdpy_server.server.data_directory / "member/snap/db", tmp_path / "copy")
     server = Server(candidate, tmp_path)
-    utl.run_ok("snapshot", "restore", "copy", "--skip-hash-check", *restore_flags(server))
+    utl.run_ok("snapshot", "restore", "copy", "--skip-hash-check", *restore_flags(server), KEEP_HISTORY)
     with server, Client(server.endpoint) as client:
         assert read_content(client) == etcdpy_server.read_content
 
@@ -116,7 +118,7 @@ def test_etcdpy_starts_on_a_compressed_copy_of_etcds_database(etcd_server, candi
     data = (etcd_server.server.data_directory / "member/snap/db").read_bytes()
     (tmp_path / "copy").write_bytes(gzip.compress(data, 1))
     server = Server(candidate, tmp_path)
-    utl.run_ok("snapshot", "restore", "copy", "--skip-hash-check", *restore_flags(server))
+    utl.run_ok("snapshot", "restore", "copy", "--skip-hash-check", *restore_flags(server), KEEP_HISTORY)
     check_server_works(server, etcd_server.read_content)
 
 
@@ -127,7 +129,7 @@ def test_restored_members_have_the_same_ids_as_with_etcdutl(
     for kind, run in ((reference, utl.run_etcdutl), (candidate, utl.run)):
         server = Server(kind, tmp_path / kind.name)
         server.peer_port = etcd_server.server.peer_port
-        done = run("snapshot", "restore", etcd_server.snapshot, *restore_flags(server))
+        done = run("snapshot", "restore", etcd_server.snapshot, *restore_flags(server), KEEP_HISTORY)
         assert done.code == 0, done.errors
         with server, Client(server.endpoint) as client:
             header = client.ask(pb.StatusRequest(), pb.StatusResponse).header
@@ -308,7 +310,7 @@ def test_large_snapshots_are_restored_in_both_directions(
     """300,000 keys with leases, users and an alarm, in both directions."""
     theirs = fill_and_stop(reference, tmp_path / "go", keys=MANY)
     server = Server(candidate, tmp_path / "theirs")
-    utl.run_ok("snapshot", "restore", theirs.snapshot, *restore_flags(server))
+    utl.run_ok("snapshot", "restore", theirs.snapshot, *restore_flags(server), KEEP_HISTORY)
     check_server_works(server, theirs.read_content)
     ours = fill_and_stop(candidate, tmp_path / "ours", keys=MANY)
     server = Server(reference, tmp_path / "back")

@@ -17,7 +17,7 @@ def interrupt_at_every_step(utl, *signals):
     """Yield the data directory of each run that has no result. Check that the others are complete."""
     (utl.directory / "file").write_bytes(gzip.compress(sample_snapshot()))
     (utl.directory / "runs").mkdir()
-    command = ("snapshot", "restore", "file", "--data-dir=runs/RUN/data")
+    command = ("snapshot", "restore", "file", "--data-dir=runs/RUN/data", "--bump-revision=0")
     done = utl.run_script(SCRIPT, json.dumps(signals), sized(5, 1), *command)
     assert done.code == 0, done.errors
     assert done.error_text == ""

@@ -4,6 +4,7 @@ import pytest
 
 from etcdpy.commands.utl.data_directory import create_data_directory, resolve_layout
 from etcdpy.commands.utl.database import Contents
+from etcdpy.commands.utl.revision_bump import Bump
 from etcdpy.commands.utl.snapshot import write_member
 from etcdpy.proto.auth_pb2 import Permission, Role, User, UserAddOptions
 from etcdpy.proto.kv_pb2 import KeyValue
@@ -47,7 +48,7 @@ def origin(directory, *, name="m1", bump=0, wal_dir="", **changes):
     cluster = new_cluster(parse_initial_cluster("m1=http://127.0.0.1:1,m2=http://127.0.0.1:2"), "t", name)
     layout = resolve_layout(str(directory), wal_dir)
     with create_data_directory(layout) as staging:
-        write_member(Contents(buckets, len(rows["key"]), 0), staging, cluster, bump)
+        write_member(Contents(buckets, len(rows["key"]), 0), staging, cluster, Bump(bump))
     return (layout.wal_dir / ORIGIN_NAME).read_bytes()
 
 
@@ -107,7 +108,7 @@ def test_snapshots_of_etcd_and_etcdpy_have_one_origin(reference, candidate, utl,
             assert cluster.ctl("get", "big", members=[member])  # waits until the member has applied all
             file, data_dir = tmp_path / f"{member.name}.db", tmp_path / f"{member.name}.restored"
             assert cluster.ctl("snapshot", "save", str(file), members=[member])
-            utl.run_ok("snapshot", "restore", file, f"--data-dir={data_dir}")
+            utl.run_ok("snapshot", "restore", file, f"--data-dir={data_dir}", "--bump-revision=0")
             origins.add((data_dir / "member" / "wal" / ORIGIN_NAME).read_bytes())
     assert len(origins) == 1
 

@@ -42,7 +42,6 @@ snapshot status -w table {good}
 snap st {good}
 --timeout 1s snapshot status {good}
 snapshot status {undigested}
-snapshot status {damaged}
 snapshot status {good} -w protobuf
 snapshot status {good} -w nonsense
 snapshot status

@@ -31,7 +31,10 @@ def visible(received):
 def test_commands_on_files(utl, tmp_path):
     (tmp_path / "file").write_bytes(sample_snapshot())
     for command, shown in (
-        ("snapshot restore file --data-dir=restored", r"Writing the database 100% \[#+\] 0:"),
+        (
+            "snapshot restore file --data-dir=restored --bump-revision=0",
+            r"Writing the database 100% \[#+\] 0:",
+        ),
         ("defrag --data-dir=restored", r"Rewriting +\d+% "),
         ("export --from=restored --data-dir=exported", r"Writing the database +[1-9]\d+% "),
         ("defrag --data-dir=exported", r"Rewriting [\d.]+ kB"),

@@ -123,7 +123,7 @@ def test_dry_run_prints_the_same_line_beside_any_other_source(scene, utl):
     assert not list(utl.directory.iterdir())
 
 
-def test_printed_commands_stay_above_every_source(scene, utl):
+def test_printed_commands_stay_above_every_source(scene, utl, fixed_bump):
     fields = recover(utl, scene.lagging, scene.new_snapshot).fields
     assert fields["code"] == "snapshot"
     cluster_ids = {fields["sources"][0]["cluster_id"]}
@@ -306,7 +306,7 @@ def test_signal_at_any_step_leaves_all_or_nothing_that_starts(scene, utl):
         shutil.rmtree(data)
 
 
-def test_packed_snapshot_alone_is_restored(utl):
+def test_packed_snapshot_alone_is_restored(utl, fixed_bump):
     (utl.directory / "file").write_bytes(gzip.compress(sample_snapshot()))
     fields = recover(utl, "file", "--initial-cluster=one=http://127.0.0.1:1").fields
     assert (fields["name"], fields["new_revision"]) == ("one", BILLION + 301)

@@ -65,7 +65,7 @@ def snapshot(utl):
 
 @pytest.fixture
 def restored(utl, snapshot):
-    utl.run_ok("snapshot", "restore", snapshot, "--data-dir=restored")
+    utl.run_ok("snapshot", "restore", snapshot, "--data-dir=restored", "--bump-revision=0")
     shrink_log(utl.directory / "restored")
     return utl.directory / "restored"
 

@@ -78,7 +78,14 @@ def restored(founded: Original, tmp_path_factory: pytest.TempPathFactory) -> Ori
     """A member whose log has only the latest writes. The last of them are not applied or committed."""
     utl = Utl(tmp_path_factory.mktemp("restored"))
     path = utl.directory / "data"
-    utl.run_ok("snapshot", "restore", founded.path / DATABASE, "--skip-hash-check", f"--data-dir={path}")
+    utl.run_ok(
+        "snapshot",
+        "restore",
+        founded.path / DATABASE,
+        "--skip-hash-check",
+        f"--data-dir={path}",
+        "--bump-revision=0",
+    )
     serve(path)
     recent = [put(b"recent/%02d" % n, b"recent value %02d" % n) for n in range(60)]
     apply(path, [put_v2("/dir/a", "first v2 value"), *recent], snapshot_count=50)

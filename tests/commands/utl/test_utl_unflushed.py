@@ -22,7 +22,7 @@ def test_the_database_of_a_killed_member_gets_a_warning_until_a_start_has_comple
     path = server.data_directory / "member/snap/db"
 
     def warnings(target):
-        restore = ("snapshot", "restore", "--skip-hash-check", f"--data-dir={target}")
+        restore = ("snapshot", "restore", "--skip-hash-check", "--bump-revision=0", f"--data-dir={target}")
         results = [utl.run(*command, path) for command in (("hashkv",), ("snapshot", "status"), restore)]
         assert [result.code for result in results] == [0, 0, 0]
         return [result.errors.count(UNFLUSHED) for result in results]

@@ -227,7 +227,7 @@ def restored_beside_old_members(stage, *, alone):
     shutil.rmtree(directory)
     peers = ",".join(f"{one.name}={one.peer_url}" for one in ([restored] if alone else cluster.members))
     flags = (f"--data-dir={directory}", f"--name={restored.name}", f"--initial-cluster={peers}")
-    flags += (f"--initial-advertise-peer-urls={restored.peer_url}",)
+    flags += (f"--initial-advertise-peer-urls={restored.peer_url}", "--bump-revision=0")
     flags += () if alone else ("--initial-cluster-token=restored",)
     tool = Path(stage.kind.command[0]).with_name("etcdpyutl" if is_etcdpy(stage) else "etcdutl")
     subprocess.run([tool, "snapshot", "restore", snapshot, *flags], check=True, capture_output=True)

@@ -133,6 +133,7 @@ def test_survivor_that_has_done_nothing_yet_is_no_founder(cluster, survivor_is, 
             "restore",
             tmp_path / "backup",
             "--name=m1",
+            "--bump-revision=0",
         ]
         restore += [f"--data-dir={tmp_path / 'm1'}", f"--initial-advertise-peer-urls={survivor.peer_url}"]
         subprocess.run([*restore, cluster.initial(survivor, *empty)], check=True, capture_output=True)

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.utl.new_member import alarm_warnings, data_of
+from etcdpy.commands.utl.revision_bump import REVISION_MARGIN
 from etcdpy.operations.backup.catalog import time_text
 from etcdpy.operations.backup.comparison import Accounts, account_changes
 from etcdpy.operations.backup.errors import BackupError, StoreError
@@ -21,11 +22,6 @@ if TYPE_CHECKING:
     from etcdpy.commands.utl.database import Contents
     from etcdpy.operations.backup.catalog import Catalog
     from etcdpy.operations.backup.replay import Replay
-
-
-# Safety margin for revisions that clients saw but that were never archived, for example during an outage of
-# the backup store.
-REVISION_MARGIN: Final = 1_000_000_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +84,7 @@ def describe_replay(catalog: Catalog, replay: Replay, extra_warnings: list[str])
     remarks += [f"Warning: {warning}" for warning in warnings]
     if recipients := ",".join(recipients_of(replay)):
         remarks.append(
-            f"The archive is encrypted. To keep encrypting, give each member --backup-recipient={recipients}"
+            f"The archive is encrypted. Its backup stays paused without --backup-recipient={recipients}"
         )
     moment = f"revision {replay.revision} of timeline {replay.timeline.id} (index {replay.index}, {when})"
     return Outcome(fields, moment, remarks)

@@ -17,15 +17,11 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.utl.backup.flags import open_catalog, read_moment, read_timeline_id, write_result
-from etcdpy.commands.utl.backup.outcome import (
-    REVISION_MARGIN,
-    describe_replay,
-    recipients_of,
-    safe_revision,
-)
+from etcdpy.commands.utl.backup.outcome import describe_replay, recipients_of, safe_revision
 from etcdpy.commands.utl.data_directory import create_data_directory
 from etcdpy.commands.utl.database import REVISION_MAX
 from etcdpy.commands.utl.new_member import data_of, write_new_member
+from etcdpy.commands.utl.revision_bump import REVISION_MARGIN
 from etcdpy.commands.utl.snapshot import read_member_flags
 from etcdpy.operations.backup.catalog import time_text
 from etcdpy.operations.backup.format import recorded_retention_s

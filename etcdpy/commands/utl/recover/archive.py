@@ -9,7 +9,7 @@ from typing import IO, TYPE_CHECKING
 
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.utl.backup.flags import read_moment, read_timeline_id
-from etcdpy.commands.utl.backup.outcome import REVISION_MARGIN, describe_replay
+from etcdpy.commands.utl.backup.outcome import describe_replay
 from etcdpy.commands.utl.backup.restore import backup_notes
 from etcdpy.commands.utl.new_member import data_of
 from etcdpy.commands.utl.recover.decision import are_related, covers
@@ -18,6 +18,7 @@ from etcdpy.commands.utl.recover.losses import describe_losses, describe_unknown
 from etcdpy.commands.utl.recover.old_members import OldMembers
 from etcdpy.commands.utl.recover.source import Loaded, MemberSource, Source
 from etcdpy.commands.utl.recover.timeline_facts import TimelineChoice, add_members
+from etcdpy.commands.utl.revision_bump import REVISION_MARGIN
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.backup.errors import BackupError, DamagedError, NotRestorableError, WrongKeyError
 from etcdpy.operations.backup.moments import Moment, choose_files

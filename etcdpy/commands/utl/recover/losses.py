@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from etcdpy.commands.utl.backup.outcome import REVISION_MARGIN
 from etcdpy.commands.utl.recover.decision import Code, belong_together, covers, is_superseded, shared_index
 from etcdpy.commands.utl.recover.facts import Kind
+from etcdpy.commands.utl.revision_bump import REVISION_MARGIN
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence

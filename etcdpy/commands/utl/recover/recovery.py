@@ -21,7 +21,6 @@ from typing import IO, TYPE_CHECKING
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.utl.backup.flags import open_catalog
-from etcdpy.commands.utl.backup.outcome import REVISION_MARGIN
 from etcdpy.commands.utl.database import REVISION_MAX
 from etcdpy.commands.utl.new_member import MemberData, write_new_member
 from etcdpy.commands.utl.recover import arguments
@@ -39,6 +38,7 @@ from etcdpy.commands.utl.recover.describing import describe_source
 from etcdpy.commands.utl.recover.description import DescriptionSource, is_description
 from etcdpy.commands.utl.recover.directory import DirectorySource
 from etcdpy.commands.utl.recover.exchange import find_own_data
+from etcdpy.commands.utl.recover.facts import Kind
 from etcdpy.commands.utl.recover.losses import Result, count_left_out, describe_left_out, describe_losses
 from etcdpy.commands.utl.recover.old_members import check_stopped
 from etcdpy.commands.utl.recover.replaced import OldData, Replaced, read_copy, summarize
@@ -47,6 +47,7 @@ from etcdpy.commands.utl.recover.scope import Scope
 from etcdpy.commands.utl.recover.snapshot import SnapshotSource
 from etcdpy.commands.utl.recover.source import MemberSource
 from etcdpy.commands.utl.recover.way_back import find_rejected
+from etcdpy.commands.utl.revision_bump import REVISION_MARGIN, Bump, clock_revision
 from etcdpy.commands.utl.salvage.accounts import with_root_password
 from etcdpy.commands.utl.salvage.command import check_source, read_root_password
 from etcdpy.commands.utl.verify import is_bbolt
@@ -476,7 +477,7 @@ class Recovery:
                 raise CommandError(
                     f"{problem}. Start that cluster and join it, or add its data or its --backup-url as a "
                     "source. If it is lost for good, pass a --bump-revision above every revision that "
-                    f"clients have seen, such as {10 * REVISION_MARGIN}"
+                    f"clients have seen, such as {clock_revision()}"
                 )
             self._report.warnings.append(problem)
 
@@ -563,6 +564,9 @@ class Recovery:
             kept = [source for source in (*self._members_data, *self._unlisted) if not source.in_use]
             highest = max([highest, *(source.facts.revision_max + REVISION_MARGIN for source in kept)])
         revision = highest + self._options.number("bump-revision")
+        if chosen.facts.kind is Kind.SNAPSHOT and "bump-revision" not in self._options.given:
+            # A snapshot does not show whether it has been restored before.
+            revision = Bump.by_clock().apply_to(highest)
         if revision > REVISION_MAX // 2:
             raise CommandError(f"revision {revision} would leave too few revisions", EXIT_BAD_ARGUMENTS)
         return revision
