@@ -7,9 +7,6 @@ spec:
     env:
     - name: ETCD_BACKUP_URL
       value: file:///mnt/etcd-backup/archive
-    # Otherwise a member that has lost its data would start an empty cluster.
-    - name: ETCD_REFUSE_EMPTY_BOOTSTRAP
-      value: "true"
     volumeMounts:
     - name: etcd-backup
       mountPath: /mnt/etcd-backup

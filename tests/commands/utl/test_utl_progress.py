@@ -32,7 +32,7 @@ def test_commands_on_files(utl, tmp_path):
     (tmp_path / "file").write_bytes(sample_snapshot())
     for command, shown in (
         (
-            "snapshot restore file --data-dir=restored --bump-revision=0",
+            "snapshot restore file --bump-revision=0 --data-dir=restored",
             r"Writing the database 100% \[#+\] 0:",
         ),
         ("defrag --data-dir=restored", r"Rewriting +\d+% "),
