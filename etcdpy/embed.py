@@ -430,6 +430,7 @@ async def start(
         OSError: an address cannot be bound.
     """
     check_system(config)
+    _check_own_chains(config)
     log = log or Logger.from_config(config)
     if config.enable_distributed_tracing:
         await _open_tracing(config).close()  # a wrong setting must fail before a member is created
@@ -658,6 +659,14 @@ async def _run(
     if not signalled.done():
         on_failure(error_text(server.failed.result()))
     return signalled.result() if signalled.done() else _exit_status(server.failed.result())
+
+
+def _check_own_chains(config: Config) -> None:
+    if config.cert_file or config.client_cert_file or config.has_peer_tls:
+        from etcdpy.net.tls.member_files import check_own_chains  # imports `cryptography`
+        from etcdpy.net.tls.verifier import now
+
+        check_own_chains(config, now())
 
 
 def _peer_tls(config: Config, log: Logger) -> PeerTls | None:

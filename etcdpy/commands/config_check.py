@@ -24,11 +24,12 @@ from etcdpy.net.http1.listening import is_wildcard
 from etcdpy.net.tls.certificates import BadCertificate
 from etcdpy.net.tls.chains import Usage, find_path
 from etcdpy.net.tls.contexts import ReloadingContext
-from etcdpy.net.tls.files import read_authorities, read_certificates, read_key_pair, refuse_flaw
+from etcdpy.net.tls.files import read_authorities, read_certificates, read_key_pair
 from etcdpy.net.tls.identity import has_name
-from etcdpy.net.tls.member_files import find_file_problems
+from etcdpy.net.tls.member_files import check_own_chains, find_file_problems
 from etcdpy.net.tls.private_file import has_files_in_memory
 from etcdpy.net.tls.setups import client_port_setup, peer_setups
+from etcdpy.net.tls.verifier import check_allowed
 from etcdpy.server.report import backup_settings
 from etcdpy.server.startup import bootstrap, peer_url
 from etcdpy.state.cluster.bootstrap import (
@@ -238,13 +239,13 @@ def _check_tls(config: Config, found: Findings) -> None:
     errors, warnings = find_file_problems(config, now)
     found.errors += errors
     found.warnings += warnings
-    on_flaw = refuse_flaw if config.strict_certificates else found.warnings.append
     if config.discovery_cacert:
-        read_authorities(config.discovery_cacert, on_flaw)
+        read_authorities(config.discovery_cacert, found.warnings.append)
     if config.discovery_cert:
-        read_key_pair(config.discovery_cert, config.discovery_key, on_flaw)
+        read_key_pair(config.discovery_cert, config.discovery_key, found.warnings.append)
     if errors:
         return
+    check_own_chains(config, now)
     # Build the TLS contexts, because OpenSSL may reject a key or a cipher suite. Skip this step if it would
     # write to disk. That happens when a certificate has to be generated, or when the system has no in-memory
     # files to hold a copy of the key.
@@ -270,7 +271,7 @@ def _check_names(cert: str, advertised: Sequence[Url], found: Findings) -> None:
 
 
 def _check_peer_trust(config: Config, now: datetime.datetime, found: Findings) -> None:
-    """Warn if peers that use the same CA file would reject this member's certificate."""
+    """Warn if peers that use the same CA file and allowed names would reject this member's certificate."""
     if not config.peer_trusted_ca_file:
         return
     trusted = read_authorities(config.peer_trusted_ca_file)
@@ -284,6 +285,12 @@ def _check_peer_trust(config: Config, now: datetime.datetime, found: Findings) -
             remedy = f"issue it for serverAuth and clientAuth with a CA of {config.peer_trusted_ca_file}"
             found.warnings.append(f"other members may refuse certificate file {cert}: {error}; {remedy}")
             return
+    try:
+        check_allowed(
+            read_certificates(outgoing)[0], config.peer_cert_allowed_cn, config.peer_cert_allowed_hostname
+        )
+    except BadCertificate as error:
+        found.warnings.append(f"other members may refuse certificate file {outgoing}: {error}")
 
 
 def _error_line(error: ConfigError) -> str:

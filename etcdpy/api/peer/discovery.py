@@ -245,8 +245,6 @@ def _open_tunnel(config: Config, address: str, log: Logger) -> Tunnel:
         key=config.discovery_key or None,
         ca=config.discovery_cacert or None,
         verifies=not config.discovery_insecure_skip_tls_verify,
-        is_strict=config.strict_certificates,
-        has_strict_files=config.strict_certificates,
         protocols=["h2"],
     )
     observer = LoggingObserver(log, "TLS files of the discovery")

@@ -52,10 +52,9 @@ class TunneledTls(Tls):
     """TLS settings for a server's outgoing RPCs, which use a tunnel because grpcio is too permissive.
 
     Attributes:
-        is_strict: reject flawed certificates, instead of only reporting them to `observer`.
+        observer: receives the tunnel's reloads and flawed files.
     """
 
-    is_strict: bool = True
     observer: Observer | None = None
 
 
@@ -176,17 +175,8 @@ class Routes:
         ca, cert, key = (None if file == b"" else file for file in self._files)
         if ca is None and not any(map(os.environ.get, ("SSL_CERT_FILE", "SSL_CERT_DIR"))):
             ca = os.environ.get("GRPC_DEFAULT_SSL_ROOTS_FILE_PATH") or None  # trust the same roots as grpcio
-        is_strict = tls.is_strict if isinstance(tls, TunneledTls) else True
         observer = tls.observer if isinstance(tls, TunneledTls) else None
-        setup = Setup(
-            is_server=False,
-            cert=cert,
-            key=key,
-            ca=ca,
-            verifies=tls.verify,
-            is_strict=is_strict,
-            protocols=["h2"],
-        )
+        setup = Setup(is_server=False, cert=cert, key=key, ca=ca, verifies=tls.verify, protocols=["h2"])
         address = endpoint.path if endpoint.is_unix else (endpoint.host, endpoint.port)
         name = tls.server_name or endpoint.host or "localhost"
         try:

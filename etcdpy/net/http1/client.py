@@ -466,4 +466,4 @@ def _default_context() -> ssl.SSLContext:
     from etcdpy.net.tls.contexts import ReloadingContext  # `cryptography` is slow to import
     from etcdpy.net.tls.settings import Setup
 
-    return ReloadingContext(Setup(is_server=False, is_strict=True))
+    return ReloadingContext(Setup(is_server=False))

@@ -27,6 +27,10 @@ class BadCertificate(Exception):
     """A certificate cannot be created, read or accepted, or a revocation list is malformed."""
 
 
+class FlawedChain(BadCertificate):
+    """A chain has a flaw that OpenSSL accepts but etcd rejects, so `openssl verify` does not reveal it."""
+
+
 def make_self_signed(directory: Path, hosts: Iterable[str], validity_years: int) -> tuple[Path, Path]:
     """Return the paths of the certificate and the key in `directory`, creating the files if needed.
 

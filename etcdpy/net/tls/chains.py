@@ -2,7 +2,7 @@
 
 Go's rules differ from OpenSSL's. Go tries every CA with the issuer's name, regardless of key identifiers. It
 ignores the leaf's key usage and the Netscape certificate type, and anyExtendedKeyUsage allows all purposes.
-The `flaws` module lists our only deviations from Go. A rejected chain raises `BadCertificate`.
+A rejected chain raises `BadCertificate`.
 
 This module does no I/O and does not read the clock.
 """
@@ -13,11 +13,11 @@ from enum import Enum
 from typing import TYPE_CHECKING
 
 from etcdpy.net.tls import der
-from etcdpy.net.tls.certificates import BadCertificate
-from etcdpy.net.tls.flaws import find_flaws, is_unmarked_root
+from etcdpy.net.tls.certificates import BadCertificate, FlawedChain
 from etcdpy.net.tls.identity import name_key
 from etcdpy.net.tls.name_constraints import check_name_constraints
-from etcdpy.net.tls.signatures import check_signature, check_strength, public_key
+from etcdpy.net.tls.policies import lacks_required_policy
+from etcdpy.net.tls.signatures import check_signature, public_key
 from etcdpy.net.tls.syntax import check_critical_extensions, check_syntax
 
 if TYPE_CHECKING:
@@ -41,17 +41,7 @@ class Usage(Enum):
 def find_path(
     sent: Sequence[der.Certificate], trusted: Sequence[der.Certificate], usage: Usage, now: datetime.datetime
 ) -> CertificatePath:
-    """Return a path from the leaf, `sent[0]`, to a trusted certificate. Paths with flaws are rejected."""
-    path, flaws = find_tolerable_path(sent, trusted, usage, now)
-    if flaws:
-        raise BadCertificate(flaws[0])
-    return path
-
-
-def find_tolerable_path(
-    sent: Sequence[der.Certificate], trusted: Sequence[der.Certificate], usage: Usage, now: datetime.datetime
-) -> tuple[CertificatePath, tuple[str, ...]]:
-    """Return a path to a trusted certificate, and its flaws. A path without flaws is preferred."""
+    """Return a path from the leaf, `sent[0]`, to a trusted certificate."""
     leaf = sent[0]
     for certificate in sent:
         check_syntax(certificate)
@@ -59,21 +49,15 @@ def find_tolerable_path(
     public_key(leaf)
     check_validity([leaf], now)
     search = _Search(sent[1:], trusted)
-    flawed = None
     for path in [(leaf,)] if leaf in trusted else search.extend((leaf,)):
         try:
             _check_restrictions(path, usage, now)
-            flaws = tuple(find_flaws(path, sent))
-            if not flaws:
-                return path, ()
-            check_strength(path)
-            flawed = flawed or (path, flaws)
         except BadCertificate as error:
-            search.refusal = str(error)
-    if flawed is not None:
-        return flawed
+            search.refuse(error)
+        else:
+            return path
     issuer = der.name_text(sent[-1].issuer)
-    raise BadCertificate(
+    raise search.refusal_type(
         search.refusal
         or f'certificate {leaf} is signed by an unknown authority: "{issuer}" is not among the trusted CAs'
     )
@@ -95,7 +79,7 @@ def complete_chain(
 
 
 def _check_restrictions(path: Sequence[der.Certificate], usage: Usage, now: datetime.datetime) -> None:
-    """Check validity periods, extended key usages and name constraints. Violations are never tolerated."""
+    """Check validity periods, extended key usages, name constraints and policies."""
     check_validity(path, now)
     try:
         for certificate in path:
@@ -106,6 +90,10 @@ def _check_restrictions(path: Sequence[der.Certificate], usage: Usage, now: date
         check_name_constraints(path)
     except ValueError as error:
         raise BadCertificate(f"the chain of certificate {path[0]} is malformed: {error}") from error
+    if lacks_required_policy(path):
+        raise FlawedChain(
+            f"the chain of certificate {path[0]} requires a policy, but its certificates share none"
+        )
 
 
 def check_validity(certificates: Iterable[der.Certificate], now: datetime.datetime) -> None:
@@ -130,10 +118,15 @@ class _Search:
     """A depth-first search for certificate paths with valid signatures and CA flags."""
 
     def __init__(self, intermediates: Sequence[der.Certificate], trusted: Sequence[der.Certificate]) -> None:
-        self._trusted = trusted
         self._pools = ((trusted, True), (intermediates, False))
         self._candidates_left = CANDIDATES_MAX
         self.refusal = ""
+        self.refusal_type = BadCertificate
+
+    def refuse(self, error: BadCertificate) -> None:
+        """Record why a path is unusable. Storing the error itself would make a reference cycle."""
+        self.refusal = str(error)
+        self.refusal_type = type(error)
 
     def extend(self, path: CertificatePath) -> Iterator[CertificatePath]:
         wanted = name_key(path[-1].issuer)
@@ -150,18 +143,20 @@ class _Search:
         try:
             check_signature(path[-1], issuer)
         except BadCertificate as error:
-            self.refusal = self.refusal or str(error)  # keep an earlier, more specific error
+            if not self.refusal:  # keep an earlier, more specific error
+                self.refuse(error)
             return False
         try:
             check_syntax(issuer)
             check_critical_extensions(issuer)
+            _check_issuer_name(path[-1], issuer)
             # Certificates before X.509 v3 have no extensions, so being in the CA file makes them a CA.
-            is_root = is_trusted and (issuer.version < 3 or is_unmarked_root(issuer, self._trusted))
+            is_root = is_trusted and issuer.version < 3
             _check_authority(issuer, len(path) - 1, is_root)
         except BadCertificate as error:
-            self.refusal = str(error)
+            self.refuse(error)
         except ValueError as error:
-            self.refusal = f"certificate {issuer} is malformed: {error}"
+            self.refuse(BadCertificate(f"certificate {issuer} is malformed: {error}"))
         else:
             return True
         return False
@@ -176,10 +171,19 @@ def _is_in(certificate: der.Certificate, path: CertificatePath) -> bool:
     )
 
 
+def _check_issuer_name(certificate: der.Certificate, issuer: der.Certificate) -> None:
+    """Compare the names byte by byte, as Go does. The search is looser, so that it can name this cause."""
+    if certificate.raw_issuer != issuer.raw_subject:
+        raise FlawedChain(
+            f"certificate {certificate} writes the name of its CA {issuer} "
+            "in another case, spacing or encoding"
+        )
+
+
 def _check_authority(issuer: der.Certificate, intermediates_below: int, is_root: bool) -> None:
     constraints = issuer.sequence(der.BASIC_CONSTRAINTS)
     if constraints[:1] != [(der.BOOLEAN, b"\xff")] and not is_root:
-        raise BadCertificate(f"certificate {issuer} is used as an issuer, but lacks CA:TRUE")
+        raise FlawedChain(f"certificate {issuer} is used as an issuer, but lacks CA:TRUE")
     usage = issuer.flags(der.KEY_USAGE)
     if usage is not None and not usage & der.CERTIFICATE_SIGNING:
         raise BadCertificate(f"the CA {issuer} lacks the key usage keyCertSign")

@@ -24,7 +24,7 @@ from etcdpy.net.tls.alerts import explain
 from etcdpy.net.tls.anchors import anchor_pem, choose_anchor
 from etcdpy.net.tls.certificates import BadCertificate
 from etcdpy.net.tls.chains import complete_chain
-from etcdpy.net.tls.files import READ_BYTES_MAX, read_authorities, read_key_pair, refuse_flaw
+from etcdpy.net.tls.files import READ_BYTES_MAX, read_authorities, read_key_pair
 from etcdpy.net.tls.identity import RevocationLists
 from etcdpy.net.tls.sessions import SessionLimit, peek_session_id
 from etcdpy.net.tls.settings import BadTls, configure_protocol
@@ -58,7 +58,7 @@ class Observer:
         """Called when a reload fails, unless the previous attempt failed with the same error."""
 
     def tolerated(self, flaw: str) -> None:
-        """Called once for each tolerated flaw of a file or certificate."""
+        """Called once for each flaw in the way that a file is saved, such as a byte order mark."""
 
     def failed(self, remote: str, error: str) -> None:
         """Called when a handshake fails, regardless of which side rejected it."""
@@ -175,18 +175,15 @@ class _Generation:
         warn: Callable[[str], None],
     ) -> None:
         self._setup = setup
-        on_flaw = refuse_flaw if setup.has_strict_files else warn
-        self._pair = (
-            None if setup.cert is None else read_key_pair(setup.cert, setup.key or setup.cert, on_flaw)
-        )
+        self._pair = None if setup.cert is None else read_key_pair(setup.cert, setup.key or setup.cert, warn)
         self._anchors: dict[tuple[der.Certificate, bool], ssl.SSLContext] = {}
         self.verifier: Verifier | None = None
         self.first = self._create()
         self.last = self.first
         if setup.verifies:
             use = der.CLIENT_AUTH if setup.is_server else der.SERVER_AUTH
-            trusted = system_cas if setup.ca is None else read_authorities(setup.ca, on_flaw, use)
-            self.verifier = Verifier(setup, trusted, revocations, warn)
+            trusted = system_cas if setup.ca is None else read_authorities(setup.ca, warn, use)
+            self.verifier = Verifier(setup, trusted, revocations)
             self._start_handshakes_with(trusted)
         self.sessions = SessionLimit(self.first)
 
@@ -246,7 +243,6 @@ class Connection(ssl.SSLObject):
         # Unlike the dialed name, `server_hostname` is ASCII and has no trailing dot.
         self._host = (self.server_hostname or "") + ("." if host.endswith(".") else "")
         self._chain: Chain = ()
-        self._flaws: tuple[str, ...] = ()
         self._chain_refusal = ""
         self._identity_refusal = ""
         self._failure: ssl.SSLError | None = None
@@ -307,7 +303,7 @@ class Connection(ssl.SSLObject):
             self._chain_refusal = str(error)
             return
         try:
-            self._flaws = generation.verifier.check_identity(verified, self._host)
+            generation.verifier.check_identity(verified, self._host)
         except BadCertificate as error:
             self._identity_refusal = str(error)
         else:
@@ -327,8 +323,7 @@ class Connection(ssl.SSLObject):
         if self.context is generation.first:
             self.context = generation.last
         if self._chain[:1] != (self.getpeercert(binary_form=True),):
-            self._flaws = verifier.check_identity(verifier.verify(openssl.received_chain(self)), self._host)
-        verifier.report(self._flaws)
+            verifier.check_identity(verifier.verify(openssl.received_chain(self)), self._host)
 
 
 def _on_message(

@@ -42,7 +42,6 @@ NETSCAPE_TYPE = bytes.fromhex("6086480186f8420101")
 # Key usages.
 DIGITAL_SIGNATURE = 0x80
 CERTIFICATE_SIGNING = 0x04
-LIST_SIGNING = 0x02
 # Extended key usages.
 SERVER_AUTH, CLIENT_AUTH, ANY_USAGE = map(bytes.fromhex, ("2b06010505070301", "2b06010505070302", "551d2500"))
 ATTRIBUTE_NAMES = {b"\x55\x04\x03": "CN", b"\x55\x04\x0a": "O", b"\x55\x04\x0b": "OU"}

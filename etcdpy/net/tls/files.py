@@ -64,11 +64,6 @@ class KeyPair:
     key_pem: bytes = field(repr=False)
 
 
-def refuse_flaw(flaw: str) -> None:
-    """Raise `BadTls` for a flaw in a file. Used as the `warn` callback under `--strict-certificates`."""
-    raise BadTls(f"{flaw} (--strict-certificates is set)")
-
-
 def read_certificates(source: Source, warn: Warn = lambda text: None) -> tuple[der.Certificate, ...]:
     """Return the certificates in a file, which must have at least one. Call `warn` for tolerated flaws."""
     return _certificates(_PemFile(source, "certificate", warn))

@@ -45,16 +45,6 @@ def common_name(certificate: bytes) -> str:
         raise BadCertificate(f"malformed common name: {error}") from error
 
 
-def common_names_for_host(certificate: bytes, host: str) -> list[str]:
-    """Return the common names that match `host`, provided the certificate has no DNS alternative names."""
-    if is_address(host) or alternative_names(certificate)[0]:
-        return []
-    subject = decode(certificate).subject
-    names = [der.decode_text(value, "replace") for oid, value in subject if oid == COMMON_NAME_OID]
-    # A wildcard must be followed by at least two labels.
-    return [name for name in names if matches_host(name, host) and not re.fullmatch(r"\*\.[^.]*", name)]
-
-
 def alternative_names(certificate: bytes) -> tuple[list[str], list[str]]:
     """Return the DNS names and the IP addresses among a DER certificate's subject alternative names."""
     names = decode(certificate).alternative_names

@@ -1,8 +1,7 @@
 """Checks the subject alternative names of certificates against the name constraints of their CAs.
 
 The rules follow Go's interpretation of RFC 5280, section 4.2.1.10, and cover DNS names, IP addresses, email
-addresses and URIs. The common name is checked only when we accept it as a host name, which Go never does.
-Malformed constraints and names raise `ValueError`.
+addresses and URIs. Malformed constraints and names raise `ValueError`.
 """
 
 from __future__ import annotations
@@ -27,17 +26,12 @@ _USER = re.compile(rb"[\w!#$%&'*+/=?^`{|}~-]+(\.[\w!#$%&'*+/=?^`{|}~-]+)*")
 _DOMAIN = re.compile(rb"[!-\-/-~]+(\.[!-\-/-~]+)*")
 
 
-def check_name_constraints(path: Sequence[der.Certificate], hosts: Sequence[str] = ()) -> None:
-    """Raise `BadCertificate` if a certificate in `path` violates the name constraints of a CA above it.
-
-    Args:
-        hosts: additional host names to check for the leaf.
-    """
-    further = tuple((der.DNS_NAME, host.encode()) for host in hosts)
+def check_name_constraints(path: Sequence[der.Certificate]) -> None:
+    """Raise `BadCertificate` if a certificate in `path` violates the name constraints of a CA above it."""
     for position, authority in enumerate(path):
         permitted, excluded = read_constraints(authority)
         for certificate in path[:position] if permitted or excluded else ():
-            for kind, name in certificate.alternative_names + (further if certificate is path[0] else ()):
+            for kind, name in certificate.alternative_names:
                 if kind in KINDS and not _is_allowed(kind, name, permitted, excluded):
                     shown = str(ipaddress.ip_address(name)) if kind == der.IP_ADDRESS else name.decode()
                     raise BadCertificate(

@@ -73,8 +73,6 @@ def _listener(config: Config, cert: str, key: str, protocols: Sequence[str]) -> 
         is_server=True,
         cert=cert or None,
         key=key or None,
-        is_strict=config.strict_certificates,
-        has_strict_files=config.strict_certificates,
         protocols=protocols,
         min_version=config.tls_min_version,
         max_version=config.tls_max_version,
@@ -94,7 +92,7 @@ def _self_signed(config: Config, port: str, urls: Iterable[Url]) -> tuple[str, s
 
 
 class LoggingObserver(Observer):
-    """Logs certificate reloads and tolerated flaws. `files` is the name used for the files in the log."""
+    """Logs certificate reloads and flawed files. `files` is the name used for the files in the log."""
 
     def __init__(self, log: Logger, files: str) -> None:
         self._log = log
@@ -109,5 +107,5 @@ class LoggingObserver(Observer):
         self._log.error(f"failed to reload {self._files}; the previous ones stay in use", error=error)
 
     def tolerated(self, flaw: str) -> None:
-        """Log a warning about a tolerated flaw."""
-        self._log.warn("accepted a certificate or file with a flaw; etcd may refuse it", flaw=flaw)
+        """Log a warning about a flawed file."""
+        self._log.warn("accepted a file with a flaw; etcd may refuse it", flaw=flaw)

@@ -1,4 +1,4 @@
-"""Verifies certificate signatures. Accepts the same algorithms and key sizes as Go, plus SHA-224."""
+"""Verifies certificate signatures. Accepts the same algorithms and key sizes as Go."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 
 from etcdpy.net.tls import der
-from etcdpy.net.tls.certificates import BadCertificate
+from etcdpy.net.tls.certificates import BadCertificate, FlawedChain
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -21,8 +21,6 @@ RSA_EXPONENT_MAX = 2**31 - 1
 CURVES = ("secp256r1", "secp384r1", "secp521r1")
 # Go supports P-224 in certificate signatures, but not in handshakes.
 CA_CURVES = ("secp224r1", *CURVES)
-# Minimum RSA key size for a chain that has a tolerated flaw. It provides 112-bit security.
-RSA_BITS_STRONG = 2048
 _PKCS1, _X962, _SHA2 = map(bytes.fromhex, ("2a864886f70d0101", "2a8648ce3d", "6086480165030402"))
 _RSA, _MGF1, _RSA_PSS = (_PKCS1 + bytes([last]) for last in (1, 8, 10))
 _EC = _X962 + b"\x02\x01"
@@ -82,40 +80,25 @@ def check_key_encoding(certificate: der.Certificate) -> None:
 def check_signature(certificate: der.Certificate, issuer: der.Certificate) -> None:
     """Raise `BadCertificate` unless the certificate was signed with the issuer's key."""
     key = public_key(issuer, CA_CURVES)
-    if signature_hash(certificate) in ("", "sha1"):
-        raise BadCertificate(
-            f"certificate {certificate} is signed with an insecure or unknown algorithm, such as SHA-1"
-        )
+    check_hash(certificate)
     if not _has_signed(key, certificate):
         raise BadCertificate(
             f"certificate {certificate} is signed by an unknown authority: the CA {issuer} has another key"
         )
 
 
-def is_self_signed(certificate: der.Certificate) -> bool:
-    """Return whether a certificate is self-signed. SHA-1 is accepted here because old roots use it."""
-    return certificate.subject == certificate.issuer and _has_signed(
-        public_key(certificate, CA_CURVES), certificate
-    )
-
-
-def signature_hash(certificate: der.Certificate) -> str:
-    """Return the name of the hash that a certificate's signature uses, or "" if it is unknown."""
+def check_hash(certificate: der.Certificate) -> None:
+    """Raise `BadCertificate` unless Go accepts the hash of the certificate's signature."""
     try:
-        return _read_algorithm(certificate)[1].name
+        name = _read_algorithm(certificate)[1].name
     except ValueError:
-        return ""
-
-
-def check_strength(path: Sequence[der.Certificate]) -> None:
-    """Raise `BadCertificate` if a path has a short RSA key. Call this only for paths with flaws.
-
-    Go accepts short keys, but only in chains without flaws.
-    """
-    for certificate in path:
-        key = public_key(certificate, CA_CURVES)
-        if isinstance(key, rsa.RSAPublicKey) and key.key_size < RSA_BITS_STRONG:
-            raise BadCertificate(f"certificate {certificate} has a short key, and its chain has a flaw")
+        name = ""
+    if name == "sha224":
+        raise FlawedChain(f"certificate {certificate} is signed with SHA-224")
+    if name in ("", "sha1"):
+        raise BadCertificate(
+            f"certificate {certificate} is signed with an insecure or unknown algorithm, such as SHA-1"
+        )
 
 
 def _has_signed(key: PublicKey, certificate: der.Certificate) -> bool:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 
 from etcdpy.net.tls import der
-from etcdpy.net.tls.certificates import BadCertificate
+from etcdpy.net.tls.certificates import BadCertificate, FlawedChain
 from etcdpy.net.tls.name_constraints import KINDS, NAME_CONSTRAINTS_OID, read_constraints
 from etcdpy.net.tls.signatures import check_key_encoding
 
@@ -59,7 +59,9 @@ _URI_HOST = re.compile(r"(\[[^] ]*\]|[^ \\^`{|}:]*)(:[0-9]*)?")
 
 
 def check_syntax(certificate: der.Certificate) -> None:
-    """Raise `BadCertificate` if Go cannot parse the certificate. A negative serial number is allowed."""
+    """Raise `BadCertificate` if Go cannot parse the certificate."""
+    if certificate.serial < 0:
+        raise FlawedChain(f"certificate {certificate} is malformed: its serial number is negative")
     try:
         _check_encoding(certificate.data)
         if not 1 <= certificate.version <= 3:

@@ -8,18 +8,10 @@ from typing import TYPE_CHECKING
 
 from etcdpy.net.tls import chains, der
 from etcdpy.net.tls.certificates import BadCertificate
-from etcdpy.net.tls.identity import (
-    alternative_names,
-    common_name,
-    common_names_for_host,
-    decode,
-    has_name,
-    is_address,
-)
-from etcdpy.net.tls.name_constraints import check_name_constraints
+from etcdpy.net.tls.identity import alternative_names, common_name, decode, has_name
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Sequence
 
     from etcdpy.net.tls.chains import CertificatePath
     from etcdpy.net.tls.identity import RevocationLists
@@ -36,11 +28,10 @@ Chain = tuple[bytes, ...]
 
 @dataclass(frozen=True, slots=True)
 class Verified:
-    """An accepted certificate chain. `flaws` lists the reasons, if any, why etcd would reject it."""
+    """An accepted certificate chain."""
 
     sent: tuple[der.Certificate, ...]
     path: CertificatePath
-    flaws: tuple[str, ...]
 
 
 def now() -> datetime.datetime:
@@ -49,24 +40,15 @@ def now() -> datetime.datetime:
 
 
 class Verifier:
-    """Verifies certificate chains against one version of the CA file. Rejections raise `BadCertificate`.
-
-    Args:
-        warn: called for each flaw that we tolerate but etcd would reject.
-    """
+    """Verifies certificate chains against one version of the CA file. Rejections raise `BadCertificate`."""
 
     def __init__(
-        self,
-        setup: Setup,
-        trusted: tuple[der.Certificate, ...],
-        revocations: RevocationLists | None,
-        warn: Callable[[str], None],
+        self, setup: Setup, trusted: tuple[der.Certificate, ...], revocations: RevocationLists | None
     ) -> None:
         self.usage = chains.Usage.CLIENT if setup.is_server else chains.Usage.SERVER
         self._setup = setup
         self._trusted = trusted
         self._revocations = revocations
-        self._warn = warn
         self._verified: dict[Chain, Verified] = {}
 
     def verify(self, chain: Chain) -> Verified:
@@ -80,8 +62,7 @@ class Verifier:
         if len(chain) > CHAIN_LENGTH_MAX or sum(map(len, chain)) > CHAIN_BYTES_MAX:
             raise BadCertificate("the certificate chain is too long")
         sent = tuple(map(decode, chain))
-        verified = Verified(sent, *chains.find_tolerable_path(sent, self._trusted, self.usage, time))
-        self._refuse_if_strict(verified.flaws)
+        verified = Verified(sent, chains.find_path(sent, self._trusted, self.usage, time))
         # The sender is not authenticated yet. Do not cache padded chains, which could exhaust memory.
         is_padded = len(sent) > len(verified.path) + 1 or any(
             certificate not in verified.path and certificate not in self._trusted for certificate in sent
@@ -94,60 +75,27 @@ class Verifier:
         self._verified[chain] = verified
         return verified
 
-    def check_identity(self, verified: Verified, host: str) -> tuple[str, ...]:
-        """Check revocation and the allowed names, and that a server's certificate is valid for `host`.
-
-        Returns:
-            all flaws of the chain and its names, for `report`.
-        """
+    def check_identity(self, verified: Verified, host: str) -> None:
+        """Check revocation and the allowed names, and that a server's certificate is valid for `host`."""
         if self._revocations is not None:
             self._revocations.check(verified.sent, self._trusted)
-        flaws = (*verified.flaws, *self._check_host(verified, host), *self._check_allowed(verified.sent[0]))
-        self._refuse_if_strict(flaws)
-        return flaws
-
-    def report(self, flaws: Iterable[str]) -> None:
-        """Warn about the flaws of an accepted connection."""
-        for flaw in flaws:
-            self._warn(flaw)
-
-    def _check_allowed(self, leaf: der.Certificate) -> Iterator[str]:
-        """Check the leaf against the allowed common names and host names, and yield tolerated flaws."""
-        setup = self._setup
-        if setup.allowed_common_names and (name := common_name(leaf.data)) not in setup.allowed_common_names:
-            raise BadCertificate(
-                f"client certificate authentication failed: the common name {name!r} is not among "
-                f"the allowed ones ({', '.join(setup.allowed_common_names)})"
-            )
-        if not setup.allowed_hosts or any(has_name(leaf.data, host) for host in setup.allowed_hosts):
-            return
-        dotted = (
-            host for host in setup.allowed_hosts if not is_address(host) and has_name(leaf.data, host + ".")
-        )
-        host = next(dotted, None)
-        if host is None:
-            raise BadCertificate(
-                f"client certificate authentication failed: certificate {leaf} has none of "
-                f"the allowed host names ({', '.join(setup.allowed_hosts)})"
-            )
-        yield f"certificate {leaf} has the allowed host name {host} only with a trailing dot"
-
-    def _check_host(self, verified: Verified, host: str) -> Iterator[str]:
-        """Check that a server's certificate is valid for the dialed host, and yield tolerated flaws."""
         leaf = verified.sent[0]
-        if self._setup.is_server or has_name(leaf.data, host):
-            return
-        common_names = common_names_for_host(leaf.data, host)
-        if not common_names:
+        if not self._setup.is_server and not has_name(leaf.data, host):
             hosts, addresses = alternative_names(leaf.data)
             names = ", ".join([*hosts, *addresses]) or "no names"
             raise BadCertificate(f"certificate {leaf} is valid for {names}, not for {host}")
-        try:
-            check_name_constraints(verified.path, common_names)
-        except ValueError as error:
-            raise BadCertificate(f"the common name of certificate {leaf} is malformed: {error}") from error
-        yield f"certificate {leaf} has {host} only as its common name, not as an alternative name"
+        check_allowed(leaf, self._setup.allowed_common_names, self._setup.allowed_hosts)
 
-    def _refuse_if_strict(self, flaws: tuple[str, ...]) -> None:
-        if flaws and self._setup.is_strict:
-            raise BadCertificate(flaws[0])
+
+def check_allowed(leaf: der.Certificate, common_names: Sequence[str], hosts: Sequence[str]) -> None:
+    """Raise `BadCertificate` unless the certificate matches an entry of each list that is not empty."""
+    if common_names and (name := common_name(leaf.data)) not in common_names:
+        raise BadCertificate(
+            f"client certificate authentication failed: the common name {name!r} is not among "
+            f"the allowed ones ({', '.join(common_names)})"
+        )
+    if hosts and not any(has_name(leaf.data, host) for host in hosts):
+        raise BadCertificate(
+            f"client certificate authentication failed: certificate {leaf} has none of "
+            f"the allowed host names ({', '.join(hosts)})"
+        )

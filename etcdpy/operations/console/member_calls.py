@@ -131,5 +131,4 @@ def client_tls(config: Config) -> Tls:
         key=config.client_key_file or config.key_file or None,
         # --auto-tls certificates are self-signed and cannot be verified.
         verify=bool(config.cert_file) or not config.auto_tls,
-        is_strict=config.strict_certificates,
     )

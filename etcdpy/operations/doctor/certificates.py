@@ -6,7 +6,6 @@ import datetime
 import ssl
 from typing import TYPE_CHECKING
 
-from etcdpy.client.transport.routes import TunneledTls
 from etcdpy.net.tls import der, openssl
 from etcdpy.net.tls.certificates import BadCertificate
 from etcdpy.net.tls.chains import check_validity
@@ -37,8 +36,7 @@ def unverified_context(tls: Tls | None) -> ssl.SSLContext:
 def verify(connection: ssl.SSLSocket, tls: Tls, host: str) -> None:
     """Verify the server's certificate as a member would. Raises ConnectionFailed or BadTls."""
     trusted = openssl.system_authorities() if tls.ca is None else read_authorities(tls.ca)
-    is_strict = isinstance(tls, TunneledTls) and tls.is_strict
-    verifier = Verifier(Setup(is_server=False, is_strict=is_strict), trusted, None, lambda flaw: None)
+    verifier = Verifier(Setup(is_server=False), trusted, None)
     chain = _shown_chain(connection, trusted)
     try:
         verified = verifier.verify(openssl.received_chain(connection))

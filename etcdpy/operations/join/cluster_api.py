@@ -14,7 +14,7 @@ from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.systems.sockets import check_unix_sockets
 from etcdpy.foundation.text_input import read_password_file
 from etcdpy.net.http1.listening import is_wildcard
-from etcdpy.net.tls.files import read_authorities, read_key_pair, refuse_flaw
+from etcdpy.net.tls.files import read_authorities, read_key_pair
 from etcdpy.net.tls.setups import LoggingObserver
 from etcdpy.operations.join.addresses import find_flaw
 from etcdpy.operations.join.decision import DiskUse, MemberList
@@ -246,13 +246,12 @@ def _tls(config: Config, log: Logger | None) -> Tls:
     )
     cert, key = next((pair for pair in pairs if pair[0]), (None, None))
     ca = config.join_cacert or config.trusted_ca_file or None
-    on_flaw = refuse_flaw if config.strict_certificates else lambda flaw: None
     try:
         if ca:
-            read_authorities(ca, on_flaw)
+            read_authorities(ca)
         if cert and key:
-            read_key_pair(cert, key, on_flaw)
+            read_key_pair(cert, key)
     except OSError as error:
         raise ConfigError(f"--join cannot use its TLS files: {error}") from error
     observer = None if log is None else LoggingObserver(log, "TLS files of --join")
-    return TunneledTls(ca=ca, cert=cert, key=key, is_strict=config.strict_certificates, observer=observer)
+    return TunneledTls(ca=ca, cert=cert, key=key, observer=observer)

@@ -18,8 +18,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID as Use
 from etcdpy.net.tls.der import encode_element as element
 from etcdpy.net.tls.files import encode_pem
 
-# TOLERATED: etcd refuses it, and etcdpy accepts it with a warning.
-ACCEPTED, TOLERATED, REFUSED = "accepted", "tolerated", "refused"
+ACCEPTED, REFUSED = "accepted", "refused"
 UTF8, PRINTABLE = 0x0C, 0x13
 SIGN, ENCIPHER, DATA, CERT_SIGN, CRL_SIGN = 0x80, 0x20, 0x10, 0x04, 0x02
 BOTH = (Use.SERVER_AUTH, Use.CLIENT_AUTH)
@@ -147,7 +146,7 @@ class Cert:
 
 @dataclass(frozen=True)
 class Case:
-    """The content of the three files. `reason` is a part of the refusal or the warning."""
+    """The content of the three files. `reason` is a part of the refusal."""
 
     cert: bytes
     key: bytes
@@ -265,26 +264,27 @@ def bundles():
     }
 
 
-def tolerated():
+def flawed():
+    """Return the chains that OpenSSL accepts and etcd refuses."""
     printable = ca(subject=name("Printable CA", PRINTABLE))
     explicit_policy = extension(36, x509.PolicyConstraints(0, None), critical=True)
     return {
-        "negative serial": case(TOLERATED, "negative", serial=-5),
-        "SHA-224": case(TOLERATED, "SHA-224", by=ca(key=key("rsa of CA")), hash="sha224"),
-        "root without CA:TRUE": case(TOLERATED, "lacks CA:TRUE", by=ca(is_ca=None)),
+        "negative serial": case(REFUSED, "negative", serial=-5),
+        "SHA-224": case(REFUSED, "SHA-224", by=ca(key=key("rsa of CA")), hash="sha224"),
+        "root without CA:TRUE": case(REFUSED, "lacks CA:TRUE", by=ca(is_ca=None)),
         "issuer in another string type": case(
-            TOLERATED,
+            REFUSED,
             "another case",
             by=replace(printable, subject=name("Printable CA")),
             trusted=[printable],
         ),
         "issuer in another case": case(
-            TOLERATED,
+            REFUSED,
             "another case",
             by=replace(printable, subject=name("printable  ca")),
             trusted=[printable],
         ),
-        "a required policy is missing": case(TOLERATED, "policy", by=ca(ca(), more=(explicit_policy,))),
+        "a required policy is missing": case(REFUSED, "policy", by=ca(ca(), more=(explicit_policy,))),
     }
 
 
@@ -344,7 +344,6 @@ def refused():
         ),
         "SHA-1": case(REFUSED, "SHA-1", by=ca(key=key("rsa of CA")), hash="sha1"),
         "CA with a short key": case(REFUSED, "key", by=ca(root, key=ec.generate_private_key(ec.SECP192R1()))),
-        "RSA 1024 with a negative serial": case(REFUSED, "short key", key=key("rsa1024"), serial=-5),
         "unknown critical extension": case(
             REFUSED, "critical", more=(extension(b"\x2a\x03", b"\5\0", True),)
         ),
@@ -353,4 +352,4 @@ def refused():
 
 @functools.cache
 def cases():
-    return by_tools() | bundles() | tolerated() | refused()
+    return by_tools() | bundles() | flawed() | refused()

@@ -9,7 +9,7 @@ import pytest
 from etcdpy.client import Client, DeadlineExceeded, Tls, Unavailable
 from tests.net.tls import table
 from tests.net.tls.handshakes import presenting
-from tests.net.tls.table import ACCEPTED, REFUSED
+from tests.net.tls.table import ACCEPTED
 from tests.support.programs import clean_environment, reference_program
 from tests.support.proxies import GrpcProxy
 from tests.support.server import Server
@@ -83,13 +83,8 @@ def test_ports_and_proxy_accept_the_same_callers(request, tmp_path, maker):
         }
         server.stop()  # this flushes its log
         log = server.log
-    is_ours = maker == "candidate"
-    assert found == {
-        name: [case.verdict != REFUSED if is_ours else case.verdict == ACCEPTED] * 3
-        for name, case in table.cases().items()
-    }
-    if is_ours:
-        assert "its serial number is negative" in log
+    assert found == {name: [case.verdict == ACCEPTED] * 3 for name, case in table.cases().items()}
+    if maker == "candidate":
         assert '"rejected connection on peer endpoint","remote-addr":"127.0.0.1:' in log
 
 
@@ -150,7 +145,7 @@ def test_clients_accept_unusual_servers(etcd, candidate, tmp_path, name):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("maker", [table.by_tools, table.bundles, table.tolerated, table.refused])
+@pytest.mark.parametrize("maker", [table.by_tools, table.bundles, table.flawed, table.refused])
 def test_clients_accept_the_same_servers(etcd, candidate, tmp_path, maker):
     wrong = {}
     for number, name in enumerate(maker()):

@@ -10,6 +10,7 @@ import ssl
 import subprocess
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -133,8 +134,12 @@ def test_a_client_uses_its_renewed_certificate(server, tmp_path, blocking, kind)
 
 
 def test_a_renewal_interrupts_no_stream_and_waits_for_both_files(server, tmp_path, blocking):
-    tls, renewed = tls_of(issue(), tmp_path), issue(serial=-1)  # the server logs this one
-    with Client(server.endpoint, tls=tls) as client, client.watch("renewal") as watch:
+    tls, renewed = tls_of(issue(), tmp_path), issue(serial=-1)  # the server logs its refusal
+    with (
+        ThreadPoolExecutor(1) as pool,
+        Client(server.endpoint, tls=tls) as client,
+        client.watch("renewal") as watch,
+    ):
         client.put("renewal", "first")
         assert watch.next_batch(30).events[0].value == b"first"
         tls.cert.write_bytes(renewed.cert)
@@ -142,8 +147,10 @@ def test_a_renewal_interrupts_no_stream_and_waits_for_both_files(server, tmp_pat
         client.put("k", "v")
         client.at(f"localhost:{server.client_port}").get("k")  # opens another channel
         tls.key.write_bytes(renewed.key)
-        eventually(lambda: client.put("k", "v") and "serial number is negative" in server.log)
-        client.put("renewal", "second")
+        # A refused request retries until the client is closed.
+        eventually(lambda: pool.submit(client.put, "k", "v") and "serial number is negative" in server.log)
+        with Client(server.endpoint, tls=tls_of(issue(), tmp_path / "other")) as other:
+            other.put("renewal", "second")
         assert watch.next_batch(30).events[0].value == b"second"
 
 

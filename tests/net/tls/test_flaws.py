@@ -1,4 +1,4 @@
-"""Only the listed flaws are tolerated, none gives another's identity, and a strict setup refuses them all."""
+"""Chains that OpenSSL accepts and etcd refuses are refused, in a handshake and at the start of a member."""
 
 import codecs
 import datetime
@@ -7,16 +7,21 @@ from dataclasses import replace
 import pytest
 from cryptography import x509
 
+from etcdpy import embed
+from etcdpy.commands import cli
+from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
 from etcdpy.net.tls.contexts import ReloadingContext
 from etcdpy.net.tls.host_names import matches_host
-from etcdpy.net.tls.member_files import find_file_problems
+from etcdpy.net.tls.member_files import check_own_chains, find_file_problems
 from etcdpy.net.tls.settings import BadTls
 from etcdpy.net.tls.setups import client_port_setup, peer_setups
+from etcdpy.state.cluster.urls import Url
 from tests.net.tls import table, variants
 from tests.net.tls.handshakes import presenting
-from tests.net.tls.table import ACCEPTED, CERT_SIGN, CRL_SIGN, REFUSED, SIGN, TOLERATED, name
+from tests.net.tls.table import ACCEPTED, CERT_SIGN, CRL_SIGN, REFUSED, SIGN, name
 from tests.net.tls.verdicts import Recorder, outcome, verifying
+from tests.support.inprocess import run
 
 KELVIN = "\u212a"
 TEAM = [x509.DNSName("team.test")]
@@ -63,32 +68,10 @@ def test_a_pinned_certificate_signs_nobody(make):
         ({}, 0),
     ],
 )
-def test_a_root_without_basic_constraints_is_tolerated(fields, others):
+def test_a_root_without_basic_constraints_is_refused(fields, others):
     root = unmarked(**fields)
     found, text = verdict(table.case(by=root, trusted=[root, *[table.ca()] * others]))
-    assert (found, "lacks CA:TRUE" in text) == (TOLERATED, True)
-
-
-@pytest.mark.parametrize(
-    ("permitted", "excluded", "common_name", "host", "expected"),
-    [
-        (TEAM, None, "m2.team.test", "m2.team.test", TOLERATED),
-        (TEAM, None, "*.team.test", "m2.team.test", TOLERATED),
-        (TEAM, None, "m2.prod.test", "m2.prod.test", REFUSED),
-        (TEAM, None, "*.prod.test", "m2.prod.test", REFUSED),
-        (TEAM, None, "m2", "m2", REFUSED),
-        (None, TEAM, "M2.TEAM.test", "m2.team.test", REFUSED),
-        (None, TEAM, "m2.team.test.", "m2.team.test.", REFUSED),
-        (None, [x509.DNSName("m2.prod.test")], "*.prod.test", "m2.prod.test", REFUSED),
-        (None, [x509.DNSName("k.prod.test")], f"{KELVIN}.prod.test", "k.prod.test", REFUSED),
-    ],
-)
-def test_name_constraints_bind_a_common_name_that_stands_for_a_host(
-    permitted, excluded, common_name, host, expected
-):
-    issuing = table.constrained(permitted, excluded, table.ca())
-    for by in (issuing, table.ca(table.constrained(permitted, excluded))):
-        assert verdict(table.case(by=by, subject=name(common_name), names=None), host)[0] == expected
+    assert (found, "lacks CA:TRUE" in text) == (REFUSED, True)
 
 
 def test_name_constraints_do_not_bind_the_name_of_a_user():
@@ -114,20 +97,19 @@ def test_host_names_are_compared_as_ascii(pattern, host, matches):
 
 
 @pytest.mark.parametrize(
-    ("own", "allowed", "default", "strict"),
+    ("own", "allowed", "expected"),
     [
-        ("K.test", "k.test.", ACCEPTED, ACCEPTED),
-        ("k.test.", "k.test", TOLERATED, REFUSED),
-        (f"{KELVIN}.test", "k.test", REFUSED, REFUSED),
-        ("k.test", f"{KELVIN}.test", REFUSED, REFUSED),
+        ("K.test", "k.test.", ACCEPTED),
+        ("k.test.", "k.test", REFUSED),
+        (f"{KELVIN}.test", "k.test", REFUSED),
+        ("k.test", f"{KELVIN}.test", REFUSED),
     ],
 )
-def test_allowed_host_names(own, allowed, default, strict):
+def test_allowed_host_names(own, allowed, expected):
     case = table.case(
         names=None, more=(table.extension(17, table.sequence(table.element(0x82, own.encode()))),)
     )
-    found = [verdict(case, allowed_hosts=[allowed], is_strict=one)[0] for one in (False, True)]
-    assert found == [default, strict]
+    assert verdict(case, allowed_hosts=[allowed])[0] == expected
 
 
 @pytest.mark.parametrize(
@@ -143,47 +125,84 @@ def test_allowed_host_names(own, allowed, default, strict):
         ("unused", "extension 14 critical"),
     ],
 )
-def test_a_flaw_that_is_not_listed_is_refused(place, label):
+def test_an_encoding_or_key_that_go_lacks_is_refused(place, label):
     fields = dict([*variants.forms(), *variants.encodings(), *variants.extensions()])[label]
     assert verdict(variants.build(label, {place: fields}, 1).case())[0] == REFUSED
-
-
-def test_each_flaw_of_a_chain_has_its_warning():
-    case = table.case(by=table.ca(is_ca=None), sent=[table.ca(serial=-1)], hash="sha224", names=None)
-    ours = verifying(case.ca, is_server=False)
-    outcome(ours, presenting(case, is_server=True), "member")
-    words = ("negative", "SHA-224", "CA:TRUE", "common name")
-    assert all(word in flaw for word, flaw in zip(words, ours.observer.flaws, strict=True))
 
 
 def test_a_path_without_flaws_is_preferred():
     root = table.ca()
     case = table.case(by=root, trusted=[replace(root, is_ca=None), root])
-    assert verdict(case, is_strict=True) == (ACCEPTED, "")
+    assert verdict(case) == (ACCEPTED, "")
 
 
-def strict_config(directory, case):
-    cert, key, ca = map(str, case.write(directory))
-    files = {"cert_file": cert, "key_file": key, "trusted_ca_file": ca}
-    return Config(strict_certificates=True, **files, **{f"peer_{flag}": path for flag, path in files.items()})
+def files_of(directory, case, *ports):
+    """Return the settings that give these ports, "" or "peer_", the files of a case."""
+    files = dict(
+        zip(("cert_file", "key_file", "trusted_ca_file"), map(str, case.write(directory)), strict=True)
+    )
+    return {port + setting: path for port in ports for setting, path in files.items()}
 
 
-def test_the_strict_flag_refuses_every_flaw_on_both_ports_and_towards_members(tmp_path):
+def now():
+    return datetime.datetime.now(datetime.UTC)
+
+
+def test_every_flaw_is_refused_on_both_ports_and_towards_members(tmp_path):
     plain = table.case()
-    for case in (plain, *table.tolerated().values()):
-        config = strict_config(tmp_path, replace(plain, ca=case.ca))
+    for case in (plain, *table.flawed().values()):
+        config = Config(**files_of(tmp_path, replace(plain, ca=case.ca), "", "peer_"))
         for setup in (client_port_setup(config, ()), *peer_setups(config)):
             ours = ReloadingContext(setup, Recorder())
             found, text = outcome(ours, presenting(case, is_server=not setup.is_server))
             assert (found, case.reason in text) == (ACCEPTED if case is plain else REFUSED, True)
-    assert verdict(table.case(names=None), "member", is_strict=True)[0] == REFUSED
 
 
-def test_the_strict_flag_refuses_a_file_with_a_flaw(tmp_path):
+@pytest.mark.parametrize("port", ["", "peer_"])
+def test_a_flaw_in_its_own_chain_stops_a_member_before_it_writes(tmp_path, capsys, port):
+    https = (Url("https://127.0.0.1:0"),)
+    for case in table.flawed().values():
+        files = files_of(tmp_path, case, port)
+        config = replace(Config.for_test(tmp_path / "data"), listen_client_urls=https, auto_tls=True, **files)
+        with pytest.raises(BadTls, match=case.reason):
+            run(embed.start(config, Logger.silent()))
+        assert not config.data_dir.exists()
+        flags = [f"--{setting.replace('_', '-')}={path}" for setting, path in files.items()]
+        assert cli.main(["--check-config", f"--data-dir={config.data_dir}", *flags]) == 1
+        assert (
+            f"error: etcd and other members would reject certificate file {tmp_path}"
+            in capsys.readouterr().err
+        )
+
+
+@pytest.mark.parametrize("label", ["negative serial", "SHA-224"])
+def test_a_flaw_of_the_leaf_is_found_without_its_ca(tmp_path, label):
+    case = table.flawed()[label]
+    with pytest.raises(BadTls, match=case.reason):
+        check_own_chains(Config(cert_file=str(case.write(tmp_path)[0])), now())
+
+
+def test_a_peer_host_that_is_only_the_common_name_stops_a_member(tmp_path):
+    files = files_of(tmp_path, table.case(subject=name("m1.test")), "peer_")
+    check_own_chains(Config(initial_advertise_peer_urls=(Url("https://127.0.0.1:1"),), **files), now())
+    with pytest.raises(BadTls, match="only as its common name"):
+        check_own_chains(Config(initial_advertise_peer_urls=(Url("https://m1.test:1"),), **files), now())
+
+
+def test_no_other_chain_stops_a_member(tmp_path):
+    others = [table.case(days=(-9, -2)), replace(table.case(), ca=table.ca().pem)]
+    for case in (*table.by_tools().values(), *table.bundles().values(), *others):
+        config = Config(**files_of(tmp_path, case, "", "peer_"))
+        check_own_chains(config, now())
+        check_own_chains(replace(config, trusted_ca_file=""), now())
+
+
+def test_a_file_as_people_save_it_is_accepted_with_a_warning(tmp_path):
     plain = table.case()
     for case in (replace(plain, ca=plain.ca + plain.key), replace(plain, cert=codecs.BOM_UTF8 + plain.cert)):
-        config = strict_config(tmp_path, case)
-        with pytest.raises(BadTls, match="--strict-certificates"):
-            ReloadingContext(client_port_setup(config, ()))
-        (error,), _ = find_file_problems(config, datetime.datetime.now(datetime.UTC))
-        assert "--strict-certificates" in error
+        config = Config(**files_of(tmp_path, case, ""))
+        check_own_chains(config, now())
+        ours = ReloadingContext(client_port_setup(config, ()), Recorder())
+        assert outcome(ours, presenting(plain, is_server=False)) == (ACCEPTED, "")
+        errors, warnings = find_file_problems(config, now())
+        assert (errors, len(warnings)) == ([], 1)

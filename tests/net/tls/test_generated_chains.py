@@ -1,9 +1,8 @@
-"""Generated chains get the verdict of Go's `crypto/x509`, except for the listed flaws."""
+"""Generated chains get the verdict of Go's `crypto/x509`."""
 
 import base64
 import json
 import random
-import re
 import subprocess
 
 import pytest
@@ -15,10 +14,6 @@ from etcdpy.net.tls.settings import Setup
 from etcdpy.net.tls.verifier import Verifier
 from tests.net.tls import variants
 from tests.support.programs import GO_MODULES, installed_program
-
-LISTED = re.compile(
-    "negative|SHA-224|another case|root CA .* lacks CA:TRUE|requires a policy|its common name"
-)
 
 
 def encoded(certificates):
@@ -39,27 +34,24 @@ def refusals_of_go(jobs):
     ).stdout.splitlines()
 
 
-def our_flaws(chain, host, *, is_strict):
-    """Return the flaws of an accepted chain, None for a refused one."""
+def our_refusal(chain, host):
     try:
         trusted = tuple(map(decode, encoded(chain.trusted)))
-        verifier = Verifier(Setup(is_server=not host, is_strict=is_strict), trusted, None, print)
-        return verifier.check_identity(verifier.verify(encoded(chain.sent)), host)
-    except BadCertificate:
-        return None
+        verifier = Verifier(Setup(is_server=not host), trusted, None)
+        verifier.check_identity(verifier.verify(encoded(chain.sent)), host)
+    except BadCertificate as error:
+        return str(error)
+    return ""
 
 
 @pytest.mark.slow
 @pytest.mark.external
-def test_only_the_listed_flaws_differ_from_go():
+def test_the_verdicts_are_those_of_go():
     rng = random.Random(1)
     jobs = [(chain, rng.choice(("", variants.HOST))) for chain in variants.chains(rng, 400)]
-    wrong, tolerated = {}, 0
-    for (chain, host), refusal in zip(jobs, refusals_of_go(jobs), strict=True):
-        strict, default = (our_flaws(chain, host, is_strict=one) for one in (True, False))
-        is_listed = default is None or (default and all(map(LISTED.search, default)))
-        if not (strict is None and is_listed if refusal else strict == default == ()):
-            wrong[chain.label, host] = (refusal, strict, default)
-        tolerated += bool(default)
+    wrong = {}
+    for (chain, host), theirs in zip(jobs, refusals_of_go(jobs), strict=True):
+        ours = our_refusal(chain, host)
+        if bool(ours) != bool(theirs):
+            wrong[chain.label, host] = (theirs, ours)
     assert not wrong
-    assert tolerated

@@ -26,8 +26,8 @@ from tests.net.tls.handshakes import presenting
 LOCALHOST = (x509.DNSName("localhost"),)
 
 
-async def join(url, ca, is_strict, log):
-    config = Config(join=(Url.parse(url),), join_cacert=ca, strict_certificates=is_strict)
+async def join(url, ca, log):
+    config = Config(join=(Url.parse(url),), join_cacert=ca)
     api = ClusterApi(config, "", log)
     try:
         await api.list_members(config.join)
@@ -35,19 +35,17 @@ async def join(url, ca, is_strict, log):
         await api.close()
 
 
-async def discovery(url, ca, is_strict, log):
-    registry = Registry(
-        Config(discovery_endpoints=(url,), discovery_cacert=ca, strict_certificates=is_strict), log
-    )
+async def discovery(url, ca, log):
+    registry = Registry(Config(discovery_endpoints=(url,), discovery_cacert=ca), log)
     try:
         await registry.size()
     finally:
         await registry.close()
 
 
-async def console(url, ca, is_strict, log):
+async def console(url, ca, log):
     member = SimpleNamespace(member_list=lambda: [SimpleNamespace(ID=1, clientURLs=[url])])
-    calls = MemberCalls(Config(trusted_ca_file=ca, strict_certificates=is_strict), member)
+    calls = MemberCalls(Config(trusted_ca_file=ca), member)
     try:
         with contextlib.suppress(RpcError):
             await calls.forward("1", "maintenance/status", b"{}", None)
@@ -55,15 +53,15 @@ async def console(url, ca, is_strict, log):
         await calls.close()
 
 
-async def proxy(url, ca, is_strict, log):
-    _, options = parse_flags(grpc_proxy.FLAGS, [f"--cacert={ca}", f"--strict-certificates={is_strict}"])
+async def proxy(url, ca, log):
+    _, options = parse_flags(grpc_proxy.FLAGS, [f"--cacert={ca}", "--strict-certificates"])
     settings = grpc_proxy.read_settings(options, grpc_proxy.read_port(options), (url,))
     async with AsyncClient(settings=settings.cluster) as client:
         with contextlib.suppress(EtcdError):
             await client.get("k")
 
 
-async def peer_without_files(url, ca, is_strict, log):
+async def peer_without_files(url, ca, log):
     client = HttpClient()
     try:
         with contextlib.suppress(OSError):
@@ -72,7 +70,7 @@ async def peer_without_files(url, ca, is_strict, log):
         await client.close()
 
 
-def sends_data(call, case, directory, *, is_strict, log=None):
+def sends_data(call, case, directory):
     """Return whether a caller sends anything to a server with this certificate after the first handshake."""
     context = presenting(case, is_server=True)
     context.set_alpn_protocols(["h2", "http/1.1"])
@@ -92,7 +90,7 @@ def sends_data(call, case, directory, *, is_strict, log=None):
             listener.settimeout(30)
             first = asyncio.create_task(asyncio.to_thread(serve, listener))
             url = f"https://localhost:{listener.getsockname()[1]}"
-            task = asyncio.create_task(call(url, str(case.write(directory)[2]), is_strict, log or FakeLog()))
+            task = asyncio.create_task(call(url, str(case.write(directory)[2]), FakeLog()))
             await asyncio.wait([first, task], return_when=asyncio.FIRST_COMPLETED)
             task.cancel()
             with contextlib.suppress(asyncio.CancelledError):
@@ -110,22 +108,9 @@ def without_probe_and_short_timeouts(monkeypatch):
     monkeypatch.setattr("etcdpy.operations.console.member_calls.STATUS_S", 30)
 
 
-def named_by_common_name(by=None):
-    return table.case(by=by, subject=table.name("localhost"), names=None)
-
-
 @pytest.mark.parametrize("call", [join, discovery, console, proxy, peer_without_files])
-def test_a_strict_caller_refuses_a_flaw(call, tmp_path, monkeypatch):
+def test_a_caller_refuses_a_flaw(call, tmp_path, monkeypatch):
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
     monkeypatch.setenv("SSL_CERT_DIR", "")
-    assert sends_data(call, table.case(names=LOCALHOST), tmp_path, is_strict=True)
-    assert not sends_data(call, named_by_common_name(), tmp_path, is_strict=True)
-
-
-@pytest.mark.parametrize("call", [join, discovery, console])
-def test_a_common_name_is_tolerated_only_within_the_name_constraints(call, tmp_path):
-    log = FakeLog()
-    assert sends_data(call, named_by_common_name(), tmp_path, is_strict=False, log=log)
-    assert call is console or log.contains("only as its common name")
-    team = table.constrained([x509.DNSName("team.test")], issuer=table.ca())
-    assert not sends_data(call, named_by_common_name(team), tmp_path, is_strict=False)
+    assert sends_data(call, table.case(names=LOCALHOST), tmp_path)
+    assert not sends_data(call, table.case(subject=table.name("localhost"), names=None), tmp_path)

@@ -15,7 +15,7 @@ from etcdpy.net.tls.settings import Setup
 from etcdpy.net.tls.verifier import Verifier
 from tests.net.tls import table
 from tests.net.tls.handshakes import handshake, presenting
-from tests.net.tls.table import ACCEPTED, REFUSED, TOLERATED
+from tests.net.tls.table import ACCEPTED, REFUSED
 from tests.net.tls.verdicts import PLAIN, outcome, verifying
 from tests.support.groups import examples, sized
 
@@ -81,7 +81,7 @@ def test_a_certificate_for_the_other_side_is_refused(is_server):
         (["*"], "etcd", REFUSED),
         (["b.etcd"], "member", REFUSED),
         (["b.etcd"], "127.0.0.1", REFUSED),
-        ([], "member", TOLERATED),
+        ([], "member", REFUSED),
         ([], "other", REFUSED),
     ],
 )
@@ -90,30 +90,12 @@ def test_a_server_needs_the_name_that_was_dialed(names, host, verdict):
     assert outcome(verifying(case.ca, is_server=False), presenting(case, is_server=True), host)[0] == verdict
 
 
-@pytest.mark.parametrize(
-    ("common_names", "host", "verdict"),
-    [
-        (["a.etcd.test"], "a.etcd.test", TOLERATED),
-        (["a.etcd.test", "Operations"], "a.etcd.test", TOLERATED),
-        (["*.etcd.test"], "a.etcd.test", TOLERATED),
-        (["*.etcd"], "a.etcd", REFUSED),
-        (["127.0.0.1"], "127.0.0.1", REFUSED),
-        (["a.other.test"], "a.other.test", REFUSED),
-    ],
-)
-def test_a_common_name_stands_for_a_host_only_by_the_rules_of_openssl(common_names, host, verdict):
-    root = table.constrained([table.x509.DNSName("etcd.test"), table.x509.DNSName("etcd")])
-    subject = table.sequence(*(table.name(one)[2:] for one in common_names))
-    case = table.case(by=table.ca(root), subject=subject, names=None)
-    assert outcome(verifying(case.ca, is_server=False), presenting(case, is_server=True), host)[0] == verdict
-
-
 def test_an_address_of_ipv4_may_be_written_as_one_of_ipv6():
     case = table.case(names=(table.x509.IPAddress(table.ipaddress.ip_address("::ffff:127.0.0.1")),))
     assert outcome(verifying(case.ca, is_server=False), presenting(case, is_server=True)) == (ACCEPTED, "")
 
 
-@pytest.mark.parametrize("name", [PLAIN, "cfssl: any usage", "negative serial"])
+@pytest.mark.parametrize("name", [PLAIN, "cfssl: any usage"])
 def test_a_session_is_not_resumed_after_its_certificate_has_expired(name, monkeypatch):
     case = table.cases()[name]
     ours, client = verifying(case.ca, is_server=True), presenting(case, is_server=False)
@@ -192,7 +174,7 @@ def test_a_member_sends_the_intermediate_authorities_of_its_ca_file():
 
 @pytest.mark.parametrize(
     ("tag", "use", "verdict"),
-    [(0x30, "02", TOLERATED), (0x30, "01", REFUSED), (0xA0, "01", TOLERATED), (0xA0, "04", TOLERATED)],
+    [(0x30, "02", ACCEPTED), (0x30, "01", REFUSED), (0xA0, "01", ACCEPTED), (0xA0, "04", ACCEPTED)],
     ids=["for clients", "only for servers", "not for servers", "not for e-mail"],
 )
 def test_a_ca_is_trusted_only_for_the_uses_that_its_marks_allow(tag, use, verdict):
@@ -204,7 +186,7 @@ def test_a_ca_is_trusted_only_for_the_uses_that_its_marks_allow(tag, use, verdic
 
 
 def test_records_pass_no_callback():
-    for name in (PLAIN, "negative serial"):
+    for name in (PLAIN, "cfssl: any usage"):
         case = table.cases()[name]
         _, server = handshake(presenting(case, is_server=False), verifying(case.ca, is_server=True))
         assert server.context._msg_callback is None
@@ -215,7 +197,7 @@ def test_a_web_of_authorities_takes_a_bounded_number_of_checks(monkeypatch):
     sent = [replace(shared, key=table.key("p256")) for _ in range(15)]
     case = table.case(by=shared, sent=sent, trusted=[table.ca()])
     monkeypatch.setattr("etcdpy.net.tls.chains.check_signature", lambda *pair: checks.append(pair))
-    verifier = Verifier(Setup(is_server=True), read_authorities(case.ca), None, print)
+    verifier = Verifier(Setup(is_server=True), read_authorities(case.ca), None)
     with pytest.raises(BadCertificate):
         verifier.verify(tuple(one.data for one in read_certificates(case.cert)))
     assert len(checks) == 32
@@ -229,7 +211,7 @@ def test_a_changed_chain_is_refused(data):
     chain = [bytearray(one.data) for one in read_certificates(case.cert)]
     changed = data.draw(st.sampled_from(chain))
     changed[data.draw(st.integers(0, len(changed) - 1))] ^= data.draw(st.integers(1, 255))
-    verifier = Verifier(Setup(is_server=True), read_authorities(case.ca), None, print)
+    verifier = Verifier(Setup(is_server=True), read_authorities(case.ca), None)
     with pytest.raises(BadCertificate):
         verifier.verify(tuple(map(bytes, chain)))
 

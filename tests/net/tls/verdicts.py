@@ -1,4 +1,4 @@
-"""Runs a handshake, and tells whether our side has accepted, tolerated or refused the certificate."""
+"""Runs a handshake, and tells whether our side has accepted or refused the certificate."""
 
 import ssl
 
@@ -6,17 +6,14 @@ from etcdpy.net.tls.contexts import Observer, ReloadingContext
 from etcdpy.net.tls.settings import Setup
 from tests.net.tls import table
 from tests.net.tls.handshakes import handshake
-from tests.net.tls.table import ACCEPTED, REFUSED, TOLERATED
+from tests.net.tls.table import ACCEPTED, REFUSED
 
 PLAIN = "cfssl: ECDSA"
 
 
 class Recorder(Observer):
     def __init__(self):
-        self.flaws, self.failures = [], []
-
-    def tolerated(self, flaw):
-        self.flaws.append(flaw)
+        self.failures = []
 
     def failed(self, remote, error):
         self.failures.append(error)
@@ -28,9 +25,9 @@ def verifying(ca, *, is_server, **more):
 
 
 def outcome(ours, other, host="127.0.0.1"):
-    """Return the verdict of our side, and its refusal or warning."""
+    """Return the verdict of our side, and its refusal."""
     try:
         handshake(*((other, ours) if ours.setup.is_server else (ours, other)), host=host)
     except ssl.SSLError:
         return REFUSED, ours.observer.failures[-1]
-    return (TOLERATED, ours.observer.flaws[-1]) if ours.observer.flaws else (ACCEPTED, "")
+    return ACCEPTED, ""
