@@ -36,6 +36,7 @@ from etcdpy.api.v2.raft_statistics import Statistics
 from etcdpy.config import process
 from etcdpy.config.ineffective import find_ineffective
 from etcdpy.config.logs.logger import Logger, error_text
+from etcdpy.config.protections import check_ports
 from etcdpy.config.settings import Config
 from etcdpy.config.validation import check_system, missing_tracing_error
 from etcdpy.config.value_types import ConfigError
@@ -430,6 +431,7 @@ async def start(
         OSError: an address cannot be bound.
     """
     check_system(config)
+    check_ports(config)
     _check_own_chains(config)
     log = log or Logger.from_config(config)
     if config.enable_distributed_tracing:

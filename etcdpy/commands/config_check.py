@@ -91,8 +91,6 @@ def _check(config: Config, found: Findings, root_password: str) -> None:
 
 def _check_flags(config: Config, found: Findings) -> None:
     validation.check(config)
-    if config.client_cert_auth and not any(url.is_secure for url in config.listen_client_urls):
-        found.warnings.append("--client-cert-auth has no effect on http; use https in --listen-client-urls")
     warnings = validation.find_warnings(config)
     found.warnings += [_line(text, fields) for text, fields in warnings if text not in validation.ROUTINE]
     found.warnings += find_ineffective(config)

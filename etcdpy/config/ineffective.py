@@ -2,6 +2,7 @@
 
 Other modules warn about the remaining cases: the listeners about a certificate for a URL without TLS,
 `backup_settings` about a backup without a URL, and `removed_flags` about flags that etcd has removed.
+`protections` refuses the flags that would leave a port open.
 """
 
 from __future__ import annotations
@@ -75,11 +76,9 @@ def _bootstrap(config: Config) -> Cases:
 
 def _client_tls(config: Config) -> Cases:
     if not _serves_client_tls(config):
-        yield "auto-tls client-crl-file client-cert-allowed-hostname", "without TLS on the client port"
+        yield "auto-tls", "without TLS on the client port"
         if not any(url.is_secure for url in config.join):
-            yield "trusted-ca-file client-cert-file", "without TLS on the client port"
-    if not (config.client_cert_auth or config.trusted_ca_file):
-        yield "client-crl-file client-cert-allowed-hostname", "without --trusted-ca-file"
+            yield "client-cert-file", "without TLS on the client port"
     if config.cert_file:
         yield "auto-tls", "together with --cert-file"
 
@@ -90,7 +89,7 @@ def _peer_tls(config: Config) -> Cases:
         reason = "on incoming connections without https in --listen-peer-urls"
         yield f"{checks} peer-auto-tls peer-trusted-ca-file", reason
     if not (config.peer_client_cert_auth or config.peer_trusted_ca_file):
-        yield checks, "on incoming connections without --peer-trusted-ca-file"
+        yield "peer-skip-client-san-verification", "on incoming connections without --peer-trusted-ca-file"
     if config.peer_cert_file:
         yield "peer-auto-tls", "together with --peer-cert-file"
     if not config.has_peer_tls:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from etcdpy.config.flags import AUDIT_LEVELS, FLAGS, NAME_DEFAULT
+from etcdpy.config.protections import check_ports
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.installation import EXTRAS, install_command
@@ -113,6 +114,7 @@ def check(config: Config) -> None:
     _check_tls_versions(config)
     _check_tls_files(config)
     _check_start(config)
+    check_ports(config)
     if config.enable_console and not config.enable_grpc_gateway:
         raise ConfigError("--enable-console needs --enable-grpc-gateway")
 
