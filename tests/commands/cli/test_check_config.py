@@ -64,7 +64,7 @@ def test_valid_settings_create_nothing(check):
         ("--initial-cluster=b=http://localhost:2380", 'couldn\'t find local name "a"'),
         ("--initial-cluster=a=http://127.0.0.1:1", "missing from --initial-advertise-peer-urls"),
         ("--initial-cluster=a=localhost", "error setting up initial cluster"),
-        ("--trusted-ca-file=ca.pem", "CA file ca.pem does not exist"),
+        ("--peer-trusted-ca-file=ca.pem", "CA file ca.pem does not exist"),
         ("--discovery-cacert=file", "CA file file is empty"),
         ("--config-file=none.yml", "none.yml: open none.yml: no such file or directory; give"),
     ],
@@ -101,6 +101,8 @@ def test_certificates_that_others_would_refuse_are_reported(check, tmp_path):
     assert check(*flags, *good) == (0, [])
     code, (line,) = check(*flags, *authority.peer_flags(authority.member("other", ["a.example"])))
     assert (code, "is not valid for 127.0.0.1" in line) == (0, True)
+    code, (line,) = check(*flags, *good, "--peer-cert-allowed-cn=other")
+    assert (code, "is not among the allowed ones (other)" in line) == (0, True)
     code, (line,) = check(*flags, *authority.peer_flags(authority.server()))
     assert (code, "lacks the extended key usage clientAuth" in line) == (0, True)
     if has_files_in_memory():  # otherwise the check builds no TLS context
