@@ -113,6 +113,9 @@ def load(
     else:
         values = {**values, **from_environment(values.keys(), environment, messages)}
         values.pop(CONFIG_FILE, None)
+    if values.get("host-whitelist") == ():
+        # The empty value selects the default, `*`. If that counted as a choice, it would admit all web pages.
+        del values["host-whitelist"]
     explicit = frozenset(values)
     values, warnings = removed_flags.replace_removed(values)
     warnings += [

@@ -6,6 +6,7 @@ import base64
 import re
 import shutil
 import subprocess
+from types import SimpleNamespace
 from unittest.mock import ANY
 
 import pytest
@@ -14,6 +15,8 @@ from cryptography import x509
 
 import etcdpy
 from deploy.restore.recover import make_job
+from etcdpy.api.rpc.http.web_pages import WebPages
+from etcdpy.config.sources import load
 from tests.deploy.alert_rules import METRIC, alerts, promtool
 from tests.deploy.chart import (
     ALL_VALUES,
@@ -144,6 +147,23 @@ def test_no_variable_of_the_chart_can_be_set_again():
     reserved = re.findall(r'(?m)^  "([^"]+)" "', (CHART / "templates/_checks.tpl").read_text())
     for name in environment(container_of(render(ALL_VALUES)), "etcd-0"):
         assert not name.startswith("ETCD_") or re.fullmatch(f"ETCD_({'|'.join(reserved)})", name)
+
+
+@pytest.mark.parametrize("cors", [None, "https://console.example:443", "*"])
+@pytest.mark.parametrize("has_tls", [False, True])
+def test_websocket_clients_may_send_the_names_of_the_services_as_their_origin(has_tls, cors):
+    rendered = render(namespace="ns", tls={"client": has_tls}, settings={"ETCD_CORS": cors})
+    pages = WebPages(load([], environment(container_of(rendered), "etcd-1"), []))
+
+    def is_allowed(origin, host):
+        return pages.check(SimpleNamespace(headers={"origin": origin}, host=host, is_secure=has_tls)) is None
+
+    for name in ("etcd-client", "etcd", "etcd-1.etcd"):
+        for domain in ("", ".ns", ".ns.svc", ".ns.svc.cluster.local"):
+            host = f"{name}{domain}:2379"
+            assert is_allowed(f"{'https' if has_tls else 'http'}://{host}", host), host
+    assert is_allowed("https://console.example", "etcd-client:2379") is (cors is not None)
+    assert is_allowed("https://other.example", "etcd-client:2379") is (cors == "*")
 
 
 def test_values_stay_text():

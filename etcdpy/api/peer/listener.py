@@ -69,6 +69,7 @@ SMALL_BODY_BYTES_MAX = 64 * 1024
 # A snapshot upload is aborted if no data arrives for this long.
 SNAPSHOT_READ_TIMEOUT_S = 10.0
 ADDRESS_REFUSED = "the address from which you connect does not match the names in your peer certificate\n"
+BROWSER_REFUSED = "this is a peer port, which web pages may not use\n"
 
 
 class PeerListener:
@@ -112,6 +113,8 @@ class PeerListener:
         assert request.transport is not None, "a request without a connection"
         if self._tls is not None and not await self._tls.is_address_allowed(request.transport):
             return Response(401, ADDRESS_REFUSED)  # not 403, which means "member removed"
+        if request.is_from_browser:
+            return Response(401, BROWSER_REFUSED)
         path = request.path
         if path.startswith("/raft/stream/"):
             route: tuple[str, Handler] | None = ("GET", self._stream)

@@ -21,7 +21,7 @@ from etcdpy.config import process, validation
 from etcdpy.config.ineffective import find_ineffective
 from etcdpy.config.logs.logger import error_text, open_logger
 from etcdpy.config.settings import Config
-from etcdpy.config.value_types import ConfigError
+from etcdpy.config.value_types import BadValue, ConfigError, parse_origins
 from etcdpy.foundation.systems import limits
 from etcdpy.net.http1.client import HttpClient
 from etcdpy.net.tls.certificates import BadCertificate
@@ -30,7 +30,7 @@ from etcdpy.net.tls.files import read_certificates
 from etcdpy.net.tls.identity import common_name
 from etcdpy.net.tls.settings import Setup, path_or_none
 from etcdpy.server.process.exception_handler import ExceptionHandler
-from etcdpy.state.cluster.urls import BadUrl, Url
+from etcdpy.state.cluster.urls import BadUrl, Url, valid_urls
 
 if TYPE_CHECKING:
     import signal
@@ -93,6 +93,7 @@ FLAGS: Final = (
     Flag("auto-tls", False, "serve clients with a generated self-signed certificate"),
     Flag("self-signed-cert-validity", 1, "validity of the generated certificate in years", unsigned=True),
     Flag("data-dir", "default.proxy", "directory of the generated certificate"),
+    Flag("cors", "", "origins of other web pages that may use the proxy, separated by commas (* is all)"),
     Flag("enable-pprof", False, "serve profiles at /debug/pprof/"),
     Flag("debug", False, "log debug messages"),
     Flag(
@@ -171,6 +172,16 @@ def read_port(options: Options) -> Config:
         enable_pprof=options.is_set("enable-pprof"),
     )
     validation.check(config)
+    # These two settings decide which web pages may use the port.
+    advertised = options.text("advertise-client-url")
+    advertised = advertised if "://" in advertised else f"{scheme}://{advertised}"
+    config.advertise_client_urls = tuple(valid_urls([advertised]))
+    if origins := options.text("cors"):
+        try:
+            config.cors = parse_origins(origins)
+        except BadValue as error:
+            raise CommandError(f"invalid --cors: {error}") from error
+        config.explicit |= {"cors"}
     return config
 
 

@@ -262,6 +262,17 @@ class Request(ABC):
         return self.get_extra_info("sslcontext") is not None
 
     @property
+    def is_from_browser(self) -> bool:
+        """Whether a web page may have caused this request, and may be able to read the response.
+
+        A page's GET to its own origin has no Origin header. It does have Accept-Language, which a page cannot
+        remove. Node's `fetch` sends that too, but adds Sec-Fetch-Mode. Browsers add that header only over TLS
+        and for `localhost` or a loopback address, where the origin cannot be another site.
+        """
+        headers = self.headers
+        return "origin" in headers or ("accept-language" in headers and "sec-fetch-mode" not in headers)
+
+    @property
     def remote(self) -> str:
         """IP address of the client, empty for a unix socket."""
         peer = self.get_extra_info("peername")

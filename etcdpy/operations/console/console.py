@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.api.rpc.grpc.backpressure import UNLIMITED
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import check_read, token_of, user_info
-from etcdpy.api.rpc.http.access import HttpAccess
 from etcdpy.api.rpc.http.gateway import metadata_of, rpc_error_response
 from etcdpy.api.rpc.http.gateway_call import GatewayCall
 from etcdpy.api.rpc.http.multiplexed import client_of
+from etcdpy.api.rpc.http.web_pages import WebPages
 from etcdpy.net.http1.messages import Response
 from etcdpy.net.http1.responses import JSON, error_response, method_not_allowed, not_found, redirect
 from etcdpy.operations.console.activity import INTERVAL_S, Activity
@@ -66,7 +66,7 @@ class Console:
         self._findings = Findings(config, member, families)
         self._member = member
         self._member_calls = MemberCalls(config, member)
-        self._access = HttpAccess(config, member)
+        self._pages = WebPages(config)
         self._serves_other_machines = config.enable_console
         self._backpressure = UNLIMITED
         self._router: Router | None = None
@@ -103,9 +103,6 @@ class Console:
             return self._check_name(request) or find_page(name)
         if request.method != "POST":
             return method_not_allowed("GET, POST")
-        refusal = self._check_origin(request)
-        if refusal is not None:
-            return refusal
         body = await request.body.read(BODY_BYTES_MAX)
         client = client_of(request, self._backpressure)
         call = GatewayCall(request.path, metadata_of(request.headers), request.peer, None, client)
@@ -127,19 +124,11 @@ class Console:
         return self._serves_other_machines or not request.remote or is_loopback(request.remote)
 
     def _check_name(self, request: Request) -> Response | None:
-        """Reject a loopback request whose Host header names another site (DNS rebinding)."""
-        if not is_loopback(request.remote):
-            return None
-        return self._access.check_page(
-            request, f"{'https' if request.is_secure else 'http'}://{request.host}"
-        )
+        """Reject a loopback request whose Host header names another site (DNS rebinding).
 
-    def _check_origin(self, request: Request) -> Response | None:
-        """Reject cross-origin requests from other sites. Only browsers send an Origin header."""
-        origin = request.headers.get("origin")
-        if origin is None or origin.partition("://")[2] == request.host:
-            return None
-        return self._access.check_page(request, origin)
+        A reverse proxy on another machine may use any name. The files hold no data, and each call is checked.
+        """
+        return self._pages.check_name(request) if is_loopback(request.remote) else None
 
     async def _call(self, request: Request, call: GatewayCall, name: str, body: bytes) -> Response:
         """Run a console API call with the permissions of the request's token."""

@@ -8,46 +8,15 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
-from etcdpy.api.rpc.grpc.router import Kind
 from etcdpy.api.rpc.port.http2_requests import BUFFERED_BYTES
 from etcdpy.net.http1.messages import Response
-from etcdpy.net.http1.server import HttpServer
 from etcdpy.net.http2 import ErrorCode, Limits
-from tests.api.rpc.grpc_wire import MemoryClient, StreamResponse, router_of
 from tests.api.rpc.harness import run_async
+from tests.api.rpc.http2_client import HttpClient, run_handlers
 from tests.net.http2 import wire
 
 if TYPE_CHECKING:
-    from etcdpy.net.http1.messages import Handler, Request
-
-
-async def run_handlers() -> None:
-    """Run the event loop until the handlers wait for the client."""
-    for _ in range(10):
-        await asyncio.sleep(0)
-
-
-class HttpClient:
-    """A client that sends HTTP requests over HTTP/2 to a handler."""
-
-    def __init__(
-        self, handler: Handler, *, window: int = 2**31 - 1 - 65_535, limits: Limits | None = None
-    ) -> None:
-        self.faults: list[Exception] = []
-        self.http = HttpServer(handler, self.faults.append)
-        router = router_of(Kind.UNARY, lambda call, data: call.reply(b""))
-        self.grpc = MemoryClient(router, window=window, limits=limits, http1=self.http)
-        self.grpc.layer.serves_http = True
-
-    def send_request(
-        self, *fields: tuple[str, str], method: str = "GET", path: str = "/x", end: bool = True
-    ) -> int:
-        return self.grpc.open(*fields, path=path, method=method, content_type=None, end=end)
-
-    async def response(self, stream_id: int = 1) -> StreamResponse:
-        await run_handlers()
-        self.grpc.flush()
-        return self.grpc.response(stream_id)
+    from etcdpy.net.http1.messages import Request
 
 
 @run_async

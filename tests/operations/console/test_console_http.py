@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import pytest
 
 import etcdpy.operations.console
-from etcdpy.api.rpc.http.access import HttpAccess
 from etcdpy.config.sources import load
 from etcdpy.config.validation import check
 from etcdpy.config.value_types import ConfigError
@@ -216,7 +215,7 @@ def test_without_console(etcd: Etcd) -> None:
 # Web pages of other sites.
 
 
-def test_pages_of_other_sites_are_refused_on_loopback(server: Etcd) -> None:
+def test_pages_of_other_sites_are_refused(server: Etcd) -> None:
     for path in ("/v3/kv/range", "/console/activity", "/health"):
         for origin, flag in (
             ("https://evil.example", "https://evil.example:443"),
@@ -239,44 +238,12 @@ def test_cve_2018_1099_a_name_of_another_site_does_not_show_the_console(server: 
     assert send(server, "GET", "/console/", Host=f"localhost:{server.port}").status == 200
 
 
-def access(*flags: str) -> HttpAccess:
-    return HttpAccess(load(list(flags), {}, []), SimpleNamespace())  # type: ignore[arg-type]
-
-
 def request(**attributes: object) -> Any:
     """Return a request of a web page from `https://app.example` to a member on loopback."""
     headers = {"origin": "https://app.example"}
     defaults = {"remote": "127.0.0.1", "host": "127.0.0.1:2379", "is_secure": False, "headers": headers}
     defaults["peer"] = "127.0.0.1:50000"
     return SimpleNamespace(**defaults | attributes)
-
-
-@pytest.mark.parametrize(
-    ("flags", "allowed"),
-    [
-        ([], False),
-        (["--cors=*"], True),
-        (["--cors=http://app.example:80"], True),
-        (["--cors=http://app.example:8080"], False),
-        (["--host-whitelist=app.example"], True),
-        (["--host-whitelist=other.example"], False),
-    ],
-)
-def test_flags_that_allow_pages_of_other_sites(flags: list[str], allowed: bool) -> None:
-    error = access(*flags).check_page(request(), "http://app.example")
-    assert (error is None) is allowed
-
-
-@pytest.mark.parametrize(
-    "given",
-    [
-        request(remote="10.0.0.7"),  # as in etcd: --cors decides which responses a page can read
-        request(remote=""),  # a unix socket
-        request(host="app.example", is_secure=True),  # the certificate proves the name
-    ],
-)
-def test_requests_that_are_not_affected(given: Any) -> None:
-    assert access().check(given) is None
 
 
 async def status_of(given: Any, *flags: str) -> int:
@@ -300,7 +267,17 @@ def test_other_machines_get_the_console_only_with_the_flag(method: str, path: st
     assert asyncio.run(status_of(given(remote="10.0.0.8"), "--enable-console")) == status
 
 
-@pytest.mark.parametrize(("host", "status"), [("app.example", 200), ("etcd.example:2379", 403)])
-def test_the_console_refuses_calls_of_other_sites_from_everywhere(host: str, status: int) -> None:
-    given = request(remote="10.0.0.7", host=host, method="POST", path="/console/activity")
-    assert asyncio.run(status_of(given, "--enable-console")) == status
+@pytest.mark.etcd("--cors=https://console.example:8443")
+@pytest.mark.parametrize("host", ["console.example:8443", "console.example", "127.0.0.1:2379"])
+def test_the_console_works_behind_a_reverse_proxy_with_cors(etcd: Etcd, host: str) -> None:
+    """The proxy ends TLS, and sends the browser's host, that host without its port, or the member's."""
+    assert send(etcd, "GET", "/console/", Host=host).status == 200
+    for path in ("/console/activity", "/v3/kv/range"):
+        call = partial(send, etcd, "POST", path, {"key": "aw=="}, Host=host)
+        assert call(Origin="https://console.example:8443").status == 200
+        assert call(Origin="https://other.example:8443").status == 403
+
+
+def test_a_reverse_proxy_on_another_machine_gets_the_files_under_any_name() -> None:
+    given = request(remote="10.0.0.7", host="upstream.example", method="GET", path="/console/", headers={})
+    assert asyncio.run(status_of(given, "--enable-console")) == 200

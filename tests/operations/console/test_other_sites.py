@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.support.console import expect
+from tests.support.scrape import fetch
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -23,6 +24,11 @@ if TYPE_CHECKING:
 # Browsers send such a request without asking the server first.
 PUT_KEY = """async (url) => {
   await fetch(url + "/v3/kv/put", {method: "POST", mode: "no-cors", body: JSON.stringify({key: btoa("k")})});
+}"""
+READ_FROM_CACHE = """async (url) => {
+  await new Promise((resolve) => Object.assign(new Image(), {onerror: resolve, src: url}));
+  await fetch(url, {mode: "no-cors"});
+  return fetch(url, {cache: "force-cache"}).then((response) => response.text(), () => "blocked");
 }"""
 ADD_FRAME = """(src) => new Promise((resolve) => {
   document.body.append(Object.assign(document.createElement("iframe"), {src, onload: () => resolve()}));
@@ -77,6 +83,15 @@ def test_a_rebound_name_works_only_if_allowed(
     ).to_be_visible()
     page.evaluate(PUT_KEY, url)
     assert bool(etcd_client.get("k").kvs) is is_allowed
+
+
+@pytest.mark.etcd("--enable-v2")
+def test_another_site_cannot_read_v2_keys(page: Page, other_site: str, etcd: Etcd) -> None:
+    assert fetch(etcd.endpoint, "/v2/keys/k?value=hidden", "PUT").status == 201
+    page.goto(other_site)
+    assert page.evaluate(READ_FROM_CACHE, f"{etcd.url}/v2/keys/k") == "blocked"
+    page.goto(f"http://other.example:{etcd.port}/health")  # a rebound name
+    assert "may not use this server" in page.evaluate("fetch('/v2/keys/k').then((page) => page.text())")
 
 
 @pytest.mark.parametrize(

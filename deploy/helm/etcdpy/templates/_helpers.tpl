@@ -57,6 +57,20 @@ A hash keeps the names apart that have to be changed for that.
 {{ ternary "https" "http" .Values.tls.client }}://{{ include "etcdpy.clientHost" . }}:2379
 {{- end }}
 
+{{/* A JSON list of the plain HTTP origins of both Services and of the pod. A name without a dot needs no entry. */}}
+{{- define "etcdpy.origins" -}}
+{{- $name := include "etcdpy.name" . }}
+{{- $pod := printf "$(ETCD_NAME).%s" $name }}
+{{- $origins := list (printf "http://%s:2379" $pod) }}
+{{- range list (printf "%s-client" $name) $name $pod }}
+  {{- $host := printf "%s.%s" . $.Release.Namespace }}
+  {{- range list $host (printf "%s.svc" $host) (printf "%s.svc.%s" $host $.Values.clusterDomain) }}
+    {{- $origins = append $origins (printf "http://%s:2379" .) }}
+  {{- end }}
+{{- end }}
+{{- toJson $origins }}
+{{- end }}
+
 {{/* The names and addresses in the members' certificate, as fields of cert-manager's Certificate. */}}
 {{- define "etcdpy.hosts" -}}
 {{- $name := include "etcdpy.name" . }}

@@ -30,6 +30,14 @@
   {{- $_ := set $settings "ETCD_BACKUP_RECIPIENT" . }}
 {{- end }}
 
+{{- /* Some WebSocket clients send the name that they dial as their Origin. With TLS, the certificate vouches for it. */}}
+{{- $cors := include "etcdpy.text" ($settings.ETCD_CORS | default "") }}
+{{- $listsOrigins := and (not .Values.tls.client) (ne $cors "*") }}
+{{- $ownOrigins := list (replace "$" "$$" $cors) | compact }}
+{{- if $listsOrigins }}
+  {{- $_ := unset $settings "ETCD_CORS" }}
+{{- end }}
+
 {{- $needsTmp := true }}
 {{- range .Values.extraVolumeMounts }}
   {{- $needsTmp = and $needsTmp (ne (clean .mountPath) "/tmp") }}
@@ -202,6 +210,10 @@ spec:
         - name: {{ $variable }}
           value: {{ include "etcdpy.literal" $value }}
         {{- end }}
+        {{- end }}
+        {{- if $listsOrigins }}
+        - name: ETCD_CORS
+          value: {{ concat (include "etcdpy.origins" . | fromJsonArray) $ownOrigins | join "," | quote }}
         {{- end }}
         {{- if not $isRelease }}
         # Without compaction, the history fills the quota in the end (docs/operate/full-disk.md). This line keeps one hour:

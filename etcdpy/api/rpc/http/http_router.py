@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
     from etcdpy.api.rpc.http.access import HttpAccess
     from etcdpy.api.rpc.http.gateway import Gateway
+    from etcdpy.api.rpc.http.web_pages import WebPages
     from etcdpy.net.http1.messages import Handler, Request
 
 _BROKEN_ESCAPE: Final = re.compile("%(?![0-9A-Fa-f]{2})")
@@ -25,16 +26,19 @@ class HttpRouter:
 
     Args:
         routes: handlers by path. A path with a trailing slash, other than "/", also matches its subpaths.
+        pages: the web pages that may send requests.
         gateway: the JSON gateway, which serves `/v3/`.
-        access: checks applied to each request; None allows every request.
+        access: the further rules of a client port.
     """
 
     def __init__(
         self,
         routes: Mapping[str, Handler],
+        pages: WebPages,
         gateway: Gateway | None = None,
         access: HttpAccess | None = None,
     ) -> None:
+        self._pages = pages
         self._gateway = gateway
         self._access = access
         self._repeats = BrowserRepeats()
@@ -45,6 +49,8 @@ class HttpRouter:
         """Check the access rules and call the handler of the request's path."""
         if "%" in request.raw_path and _BROKEN_ESCAPE.search(request.raw_path):
             return Response(400, "400 Bad Request")
+        if (refusal := self._pages.check(request)) is not None:
+            return refusal
         if self._access is not None:
             error = self._access.check(request)
             if error is not None:

@@ -13,6 +13,7 @@ from etcdpy.api.rpc.http.health import HealthEndpoints
 from etcdpy.api.rpc.http.http_router import HttpRouter
 from etcdpy.api.rpc.http.metrics import MetricsEndpoint
 from etcdpy.api.rpc.http.version import version_route
+from etcdpy.api.rpc.http.web_pages import WebPages
 from etcdpy.api.rpc.port.listeners import DEBUG, EXTENSIVE, Listeners, port_limits
 from etcdpy.api.rpc.services import Health, make_router
 
@@ -72,6 +73,7 @@ def member_listeners(
     rest = dict([version_route(member), vars_route(raft_status)])
     if config.enable_pprof or config.log_level == DEBUG:
         rest |= dict([*pprof_routes(), log_level_route(log, set_up_request_log)])
-    site = HttpRouter(probes | rest | dict(routes or {}), gateway, HttpAccess(config, member))
-    listeners: Listeners = Listeners(config, log, router, site, HttpRouter(probes), limits)
+    pages = WebPages(config)
+    site = HttpRouter(probes | rest | dict(routes or {}), pages, gateway, HttpAccess(config, member))
+    listeners: Listeners = Listeners(config, log, router, site, HttpRouter(probes, pages), limits)
     return listeners

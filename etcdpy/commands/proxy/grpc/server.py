@@ -14,6 +14,7 @@ from etcdpy.api.rpc.http.debug import pprof_routes
 from etcdpy.api.rpc.http.gateway import Gateway
 from etcdpy.api.rpc.http.http_router import HttpRouter
 from etcdpy.api.rpc.http.metrics import MetricsEndpoint
+from etcdpy.api.rpc.http.web_pages import WebPages
 from etcdpy.api.rpc.port.listeners import Listeners, port_limits
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
@@ -128,8 +129,10 @@ class Proxy:
         limits = port_limits(port)
         probes = self._probes()
         routes = probes | (dict(pprof_routes()) if port.enable_pprof else {})
-        site = HttpRouter(routes, Gateway(self._router, limits.receive_bytes_max), HttpAccess(port, member))
-        self._listeners = Listeners(port, log, self._router, site, HttpRouter(probes), limits)
+        pages = WebPages(port)
+        gateway = Gateway(self._router, limits.receive_bytes_max)
+        site = HttpRouter(routes, pages, gateway, HttpAccess(port, member))
+        self._listeners = Listeners(port, log, self._router, site, HttpRouter(probes, pages), limits)
 
     @property
     def urls(self) -> list[str]:
