@@ -8,11 +8,12 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.backpressure import UNLIMITED
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error
-from etcdpy.api.rpc.grpc.permissions import check_read, token_of, user_info
+from etcdpy.api.rpc.grpc.permissions import token_of, user_info
 from etcdpy.api.rpc.http.gateway import metadata_of, rpc_error_response
 from etcdpy.api.rpc.http.gateway_call import GatewayCall
 from etcdpy.api.rpc.http.multiplexed import client_of
 from etcdpy.api.rpc.http.web_pages import WebPages
+from etcdpy.api.rpc.services.readable import readable_store
 from etcdpy.net.http1.messages import Response
 from etcdpy.net.http1.responses import JSON, error_response, method_not_allowed, not_found, redirect
 from etcdpy.operations.console.activity import INTERVAL_S, Activity
@@ -21,6 +22,7 @@ from etcdpy.operations.console.member_calls import MemberCalls
 from etcdpy.operations.console.pages import find_page
 from etcdpy.operations.console.usage import scan_usage
 from etcdpy.proto.rpc_pb2 import RangeRequest
+from etcdpy.proto.wire.kv_requests import DecodedRange
 from etcdpy.state.cluster.urls import is_loopback
 
 if TYPE_CHECKING:
@@ -173,10 +175,8 @@ class Console:
         Each version can be read at its `revision`, which after a compaction may be later than its
         `mod_revision`.
         """
-        if self._member.state.auth.is_enabled:
-            check_read(self._member, call, key)
-        self._member.guard.check_keys([(key, b"")])
-        versions = self._member.state.store.versions(key, before, VERSIONS_PER_PAGE)
+        from_the_start = DecodedRange(key, b"", RangeRequest(key=key, revision=1))
+        versions = readable_store(self._member, call, from_the_start).versions(key, before, VERSIONS_PER_PAGE)
         return {
             "versions": [
                 {

@@ -31,6 +31,8 @@ TARGET_FIELDS: Final[dict[int, str]] = {
 
 # A key and a `range_end`, as in a request.
 KeyRange = tuple[bytes, bytes]
+# A key, a `range_end`, and the revision at which they are read. That is 0 for the current one.
+KeyRead = tuple[bytes, bytes, int]
 
 
 class DecodedPut:
@@ -59,7 +61,7 @@ class DecodedDelete:
 
 
 class DecodedRange:
-    """A read in a Txn. `message` is its RangeRequest, or None in a `ShortTxn`, which reads only `key`."""
+    """A read. `message` is its RangeRequest, or None if it reads only the current value of `key`."""
 
     __slots__ = ("key", "message", "range_end")
 
@@ -101,6 +103,7 @@ class DecodedTxn:
 
 # None stands for an empty RequestOp. That is invalid, but the quota check runs before validation and sees it.
 Operation = DecodedPut | DecodedDelete | DecodedRange | DecodedTxn | None
+Read = DecodedRange | DecodedTxn
 
 
 class ShortTxn(DecodedTxn):
@@ -166,10 +169,10 @@ def nested_txns(request: DecodedTxn) -> list[DecodedTxn]:
     return found
 
 
-def ranges_read(request: Operation) -> tuple[list[KeyRange], list[KeyRange], list[KeyRange]]:
+def ranges_read(request: Operation) -> tuple[list[KeyRange], list[KeyRead], list[KeyRange]]:
     """Return the ranges whose values a request's compares and writes read, its other reads and its writes."""
     values: list[KeyRange] = []
-    others: list[KeyRange] = []
+    others: list[KeyRead] = []
     written: list[KeyRange] = []
     operations = [request]
     for operation in operations:  # The list grows during the loop.
@@ -182,14 +185,25 @@ def ranges_read(request: Operation) -> tuple[list[KeyRange], list[KeyRange], lis
             if operation.prev_kv:
                 values.append((operation.key, operation.range_end))
         elif isinstance(operation, DecodedRange):
-            others.append((operation.key, operation.range_end))
+            revision = 0 if operation.message is None else operation.message.revision
+            others.append((operation.key, operation.range_end, revision))
         elif operation is not None:
             for compare in operation.compares():
-                (values if compare.target == TARGET_VALUE else others).append(
-                    (compare.key, compare.range_end)
-                )
+                if compare.target == TARGET_VALUE:
+                    values.append((compare.key, compare.range_end))
+                else:
+                    others.append((compare.key, compare.range_end, 0))
             operations += operation.branch(True) + operation.branch(False)
     return values, others, written
+
+
+def keys_read(request: Operation, default_revision: int = 0) -> list[KeyRead]:
+    """Return all that a request may read. The ranges that name no revision get `default_revision`."""
+    values, others, _ = ranges_read(request)
+    return [(key, range_end, default_revision) for key, range_end in values] + [
+        (key, range_end, revision if revision > 0 else default_revision)
+        for key, range_end, revision in others
+    ]
 
 
 def convert_put(message: PutRequest) -> DecodedPut:

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.foundation.advice import SEE_RECOVERY
 from etcdpy.proto.wire.key_values import key_of
-from etcdpy.proto.wire.kv_requests import ranges_read
+from etcdpy.proto.wire.kv_requests import keys_read, ranges_read
 from etcdpy.server.base.damage import Phase
 from etcdpy.server.base.errors import Damaged, DataLoss, FlushStalled, Outvoted, UnreadableResponse
 from etcdpy.state.mvcc.errors import Finding
@@ -33,7 +33,7 @@ from etcdpy.storage.backend.budget import StepBudget
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
-    from etcdpy.proto.wire.kv_requests import KeyRange, Operation
+    from etcdpy.proto.wire.kv_requests import KeyRange, KeyRead, Operation
     from etcdpy.server.core.member import Member
     from etcdpy.state.mvcc import Store
     from etcdpy.storage.backend import Backend
@@ -83,7 +83,7 @@ class Guard:
         if self.refusal is not None:
             raise self.refusal
 
-    def check_keys(self, ranges: Iterable[KeyRange], revision: int = 0) -> None:
+    def check_keys(self, reads: Iterable[KeyRead]) -> None:
         """Raise the `refusal`, or DataLoss if a range has a key whose index entry is known to be damaged."""
 
     def check_request(self, request: Operation, is_permitted: Callable[[], bool], done: Checked) -> None:
@@ -153,17 +153,20 @@ class DamageGuard(Guard):
                 reason += f" (key {quoted(key)})" if key else ""
         return DataLoss(reason if cause is error else f"the request was applied, but {reason}")
 
-    def check_keys(self, ranges: Iterable[KeyRange], revision: int = 0) -> None:
+    def check_keys(self, reads: Iterable[KeyRead]) -> None:
         self.check_serving()
-        keys = self._damaged_keys(revision)
-        for start, range_end in ranges if keys else ():
+        readable_from = self._damaged_keys()
+        for start, range_end, revision in reads if readable_from else ():
             end = range_bound(start, range_end)
-            for key in keys:
-                if start <= key and (end is None or key < end):
+            for key, oldest in readable_from.items():
+                if start <= key and (end is None or key < end) and (oldest is None or 0 < revision < oldest):
                     raise DataLoss(f"the index entry of the key {quoted(key)} is damaged")
 
-    def _damaged_keys(self, revision: int) -> list[bytes]:
-        """Return the keys that cannot be read at `revision`. Reads notice damaged records themselves."""
+    def _damaged_keys(self) -> dict[bytes, int | None]:
+        """Return the keys with a damaged index entry. Reads notice damaged records themselves.
+
+        Each has the oldest revision at which it can be read, or None if no write has replaced the entry.
+        """
         state = self._member.state
         keys = [finding.key for finding in state.damage.findings if finding.key and not finding.is_record]
         current: dict[bytes, bytes | None] = {}
@@ -175,17 +178,16 @@ class DamageGuard(Guard):
                 state.backend.explain(error)  # allows more reads
                 unreadable.append(key)
         self._entries = {key: self._entries.get(key, entry) for key, entry in current.items()}
-        return unreadable + [
-            key
+        return dict.fromkeys(unreadable) | {
+            key: None if entry == self._entries[key] else main_of(entry or b"")
             for key, entry in current.items()
-            if entry == self._entries[key] or 0 < revision < main_of(entry or b"")
-        ]
+        }
 
     def check_request(self, request: Operation, is_permitted: Callable[[], bool], done: Checked) -> None:
         member = self._member
         damage = member.state.damage
         values, others, written = ranges_read(request)
-        for key, range_end in others:
+        for key, range_end, _ in others:
             if key and not range_end and member.state.store.has_bad_entry(key):
                 member.note_damage(Finding(BAD_ENTRY, key))
         # A request without permission reads nothing when it is applied, and must learn nothing here.
@@ -193,8 +195,8 @@ class DamageGuard(Guard):
             done(None)
             return
         if damage.is_found:
-            self.check_keys(values + others)
-        self.check_write(values, others + written, done)
+            self.check_keys(keys_read(request))
+        self.check_write(values, [read[:2] for read in others] + written, done)
 
     def check_write(self, values: list[KeyRange], keys: list[KeyRange], done: Checked) -> None:
         state = self._member.state

@@ -39,6 +39,7 @@ from etcdpy.storage.backend.reader import PIECE_ROWS_MIN
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from etcdpy.proto.wire.kv_requests import KeyRead
     from etcdpy.state.mvcc.compaction import HeldResponse
     from etcdpy.state.mvcc.store import Store
 
@@ -160,6 +161,11 @@ class RangeReader:
         """Whether the request asks for a specific revision."""
         revision: int = self._request.revision
         return revision > 0
+
+    @property
+    def key_read(self) -> "KeyRead":
+        """The range and the revision that are read."""
+        return self._start, self._request.range_end, self._hold.revision
 
     @property
     def rows_in_memory(self) -> int:

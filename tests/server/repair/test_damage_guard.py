@@ -222,6 +222,9 @@ async def test_a_key_with_a_damaged_index_entry_is_refused_until_it_is_overwritt
         await scene.put(b"c")
         assert await scene.keys(key=b"c") == b"c"
         assert await scene.expect_error(KV + "Range", pb.RangeRequest(key=b"c", revision=4)) == lost
+        old = {"request_range": {"key": b"c", "revision": 4}}
+        for operations in [old], [{"request_put": {"key": b"a"}}, old]:
+            assert await scene.expect_error(KV + "Txn", pb.TxnRequest(success=operations)) == lost
 
         scene.member.halt()
         assert (await scene.expect_error(KV + "Range", pb.RangeRequest(key=b"a")))[0] == Code.DATA_LOSS

@@ -26,9 +26,9 @@ def test_a_damaged_index_entry_blocks_its_key_but_a_damaged_record_does_not(memb
     member.state.damage.add(Finding("record", b"a", is_record=True))
     member.state.damage.add(Finding("index entry", b"b"))
     member.state.damage.move(Cause.NO_HEALTHY_PEER)
-    DamageGuard(member).check_keys([(b"a", b"b"), (b"c", b"\0")])
+    DamageGuard(member).check_keys([(b"a", b"b", 0), (b"c", b"\0", 0)])
     with pytest.raises(DataLoss, match="'b'"):
-        DamageGuard(member).check_keys([(b"b", b"\0")])
+        DamageGuard(member).check_keys([(b"b", b"\0", 0)])
 
 
 def test_a_large_write_is_checked_in_steps_and_gets_one_result(member):

@@ -15,7 +15,14 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.rpc_pb2 import DeleteRangeRequest, LeaseRevokeRequest
-from etcdpy.proto.wire.kv_requests import DecodedDelete, DecodedPut, DecodedTxn, MessageTxn, convert_delete
+from etcdpy.proto.wire.kv_requests import (
+    DecodedDelete,
+    DecodedPut,
+    DecodedRange,
+    DecodedTxn,
+    MessageTxn,
+    convert_delete,
+)
 from etcdpy.state.auth import NO_USER, AuthError, AuthInfo, AuthOldRevision, InvalidAuthToken, UserEmpty
 
 if TYPE_CHECKING:
@@ -23,7 +30,7 @@ if TYPE_CHECKING:
 
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.proto.wire.kv_requests import Operation
+    from etcdpy.proto.wire.kv_requests import Operation, Read
     from etcdpy.server.space.delete_size import DeletingRequest
     from etcdpy.state.auth.tokens import Session
 
@@ -115,17 +122,13 @@ def check_admin(member: MemberView, call: Call) -> None:
         member.state.auth.check_admin(auth_info(member, call))
 
 
-def check_read(member: MemberView, call: Call, key: bytes, range_end: bytes = b"") -> None:
-    """Raise an error unless the caller may read all keys of the range."""
+def check_read(member: MemberView, call: Call, read: Read) -> None:
+    """Raise an error unless the caller may read all keys of a range or of a read-only Txn."""
     info = auth_info(member, call)
-    member.state.auth.check_read(info, key, range_end)
-    _check_revision(member, info)
-
-
-def check_txn_read(member: MemberView, call: Call, request: DecodedTxn) -> None:
-    """Raise an error unless the caller may execute a read-only Txn."""
-    info = auth_info(member, call)
-    member.state.permissions.check_txn(info, request)
+    if isinstance(read, DecodedRange):
+        member.state.auth.check_read(info, read.key, read.range_end)
+    else:
+        member.state.permissions.check_txn(info, read)
     _check_revision(member, info)
 
 

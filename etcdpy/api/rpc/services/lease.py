@@ -24,7 +24,7 @@ from etcdpy.proto.rpc_pb2 import (
 )
 from etcdpy.proto.wire.responses import encode_renewal
 from etcdpy.server.base.errors import NoSpace, Stopped
-from etcdpy.server.base.proposals import Done, Result
+from etcdpy.server.base.proposals import Result
 from etcdpy.server.requests.lease_lists import Listings, list_leases
 from etcdpy.state.auth import AuthOldRevision
 from etcdpy.state.lease import LeaseNotFound
@@ -102,23 +102,23 @@ class Lease(Service):
         self, call: Call, data: bytes, request: LeaseTimeToLiveRequest, end: Callable[[], None]
     ) -> None:
         member = self._member
-        send: Done = partial(self.send_result, call)
+        auth_revision = None
         if member.state.auth.is_enabled:
             user_info(member, call)
             if self._awaits_leases(call, data, self.time_to_live):
                 end()
                 return
             check_lease_keys(member, call, [request.ID])
-            send = partial(self._send_keys, call, member.state.auth.revision)
+            auth_revision = member.state.auth.revision
 
         def done(result: Result) -> None:
-            send(result)
+            self._send_keys(call, auth_revision, result)
             end()
 
         member.lease_time_to_live(request, done)
 
-    def _send_keys(self, call: Call, auth_revision: int, result: Result) -> None:
-        """Send a lease's keys, or fail if the auth revision changed while we waited for the leader."""
+    def _send_keys(self, call: Call, auth_revision: int | None, result: Result) -> None:
+        """Send a lease's keys, or fail if auth was enabled or changed while we waited for the leader."""
         auth = self._member.state.auth
         if auth.is_enabled and auth.revision != auth_revision and result.error is None:
             result = Result(error=AuthOldRevision())

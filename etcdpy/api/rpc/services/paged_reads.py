@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.proto.rpc_pb2 import TxnResponse
+    from etcdpy.proto.wire.kv_requests import KeyRead
     from etcdpy.server.apply.large_txn_response import OpenRange
     from etcdpy.state.mvcc import RangeReader
 
@@ -233,11 +234,16 @@ class PagedRead:
         try:
             if self._member.state.store is not self._store:
                 raise Stopped  # a snapshot from the leader has replaced the store
+            if self._member.is_damaged:  # it may have been found since the readers were opened
+                self._member.guard.check_keys(self._reads())
             self._steps_done += 1
             step()
             self._reserve_readers()
         except FAULTS as error:
             self._fail(error)
+
+    def _reads(self) -> list[KeyRead]:
+        return [reader.key_read for reader in self._readers]
 
     def _finish(self) -> None:
         self._close()

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, SMALL_BYTES, TINY_BYTES, Need
 from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
-from etcdpy.api.rpc.grpc.permissions import check_read
 from etcdpy.api.rpc.services.long_range import LongRange
 from etcdpy.api.rpc.services.read_sizes import estimate_range, may_continue, shorten_first_step, wait_to_read
+from etcdpy.api.rpc.services.readable import readable_store
 from etcdpy.api.rpc.services.request_fetch import fetch_first
 from etcdpy.proto.wire.kv_requests import DecodedRange
 from etcdpy.proto.wire.parts import total_size
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from etcdpy.proto.rpc_pb2 import (
         RangeRequest,
     )
+    from etcdpy.state.mvcc import Store
     from etcdpy.state.mvcc.range_cache import CacheKey
 
 
@@ -55,8 +56,8 @@ class RangeCall:
         "_clock",
         "_is_admitted",
         "_is_fetched",
-        "_key",
         "_member",
+        "_read",
         "_request",
         "_service",
         "_size",
@@ -68,7 +69,7 @@ class RangeCall:
         self._service = service
         self._member = member
         self._call = call
-        self._key = key
+        self._read = DecodedRange(key, b"" if request is None else request.range_end, request)
         self._request = request
         self._is_admitted = False
         self._is_fetched = False
@@ -109,16 +110,11 @@ class RangeCall:
 
     def _read_key(self) -> None:
         call = self._call
-        state = self._member.state
-        if state.auth.is_enabled:
-            check_read(self._member, call, self._key)
-        if not state.damage.is_healthy:
-            self._member.guard.check_keys([(self._key, b"")])
-        if state.backend.is_cold and self._starts_fetch(self.run):
+        store = readable_store(self._member, call, self._read)
+        if store.backend.is_cold and self._starts_fetch(self.run):
             return
-        store = state.store
         header = self._service.header(store.revision)
-        kv = store.get(self._key)
+        kv = store.get(self._read.key)
         if kv is None:
             call.reply(header)
         elif len(kv) > TINY_BYTES and not self._may_send(len(kv), kv):
@@ -132,17 +128,12 @@ class RangeCall:
         self._record_read(True)
 
     def _read_range(self, request: RangeRequest) -> None:
-        member = self._member
-        if member.state.auth.is_enabled:
-            check_read(member, self._call, request.key, request.range_end)
-        if member.is_damaged:
-            member.guard.check_keys([(request.key, request.range_end)], request.revision)
-        store = member.state.store
+        store = readable_store(self._member, self._call, self._read)
         cache_key = _range_cache_key(request)
         cached = None if cache_key is None else store.range_cache.get(cache_key)
         if cached is None:
             if not (store.backend.is_cold and self._starts_fetch(self._run_in_turn)):
-                self._start_range(request, cache_key)
+                self._start_range(store, request, cache_key)
         elif isinstance(cached, EncodedList):
             self._send_shared(store.revision, cached)
         elif self._is_admitted or self._call.client.admits(Need.READ, READ_BYTES):
@@ -158,8 +149,7 @@ class RangeCall:
         if self._is_fetched:
             return False
         self._is_fetched = True
-        read = DecodedRange(self._key, b"", self._request)
-        return fetch_first(self._member, self._call, lookups_of(read), then)
+        return fetch_first(self._member, self._call, lookups_of(self._read), then)
 
     def _run_in_turn(self) -> None:
         self._member.work.run(self.run, self._call.client)
@@ -169,15 +159,19 @@ class RangeCall:
         client = self._call.client
 
         def respond() -> None:
+            store = readable_store(self._member, self._call, self._read)
+            if encoded is None:
+                self._start_range(store, request, None)
+            else:
+                self._send_shared(revision, encoded)
+
+        def on_turn() -> None:
             client.running_reads -= 1
             client.shared.wake()
             self._is_admitted = client.has_room(Need.MESSAGE, READ_BYTES)
-            if encoded is None:
-                run_read(self._call, partial(self._start_range, request, None))
-            else:
-                run_read(self._call, partial(self._send_shared, revision, encoded))
+            run_read(self._call, respond)
 
-        client.add_step(self._member.work, respond, self._size if encoded is None else encoded.size)
+        client.add_step(self._member.work, on_turn, self._size if encoded is None else encoded.size)
 
     def _send_shared(self, revision: int, encoded: EncodedList) -> None:
         self._member.state.store.metrics.ranges += 1
@@ -187,10 +181,9 @@ class RangeCall:
         else:
             self._wait(encoded.size)
 
-    def _start_range(self, request: RangeRequest, cache_key: CacheKey | None) -> None:
+    def _start_range(self, store: Store, request: RangeRequest, cache_key: CacheKey | None) -> None:
         """Run the first step of a range read, and respond if that completes it."""
         call = self._call
-        store = self._member.state.store
         client = call.client
         is_admitted = self._is_admitted or client.admits(Need.READ, READ_BYTES)
         reader = store.open_range(request)

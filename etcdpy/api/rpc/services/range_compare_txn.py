@@ -6,7 +6,9 @@ from contextlib import closing
 from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.services.paged_reads import PagedRead, send_txn_response
+from etcdpy.api.rpc.services.readable import readable_store
 from etcdpy.proto.rpc_pb2 import RangeRequest
+from etcdpy.proto.wire.kv_requests import keys_read
 from etcdpy.server.apply.compares import RangeCompares, key_compare_holds
 from etcdpy.server.apply.txn import read_branches
 from etcdpy.state.mvcc import Compacted
@@ -16,7 +18,7 @@ if TYPE_CHECKING:
 
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.proto.wire.kv_requests import DecodedTxn
+    from etcdpy.proto.wire.kv_requests import DecodedTxn, KeyRead
     from etcdpy.state.mvcc import KeyMeta, RangeReader, Store
 
 
@@ -51,6 +53,7 @@ class RangeCompareTxn(PagedRead):
     def __init__(
         self,
         member: MemberView,
+        store: Store,
         header: Callable[[int], bytes],
         call: Call,
         request: DecodedTxn,
@@ -60,17 +63,20 @@ class RangeCompareTxn(PagedRead):
         super().__init__(member, call, (), on_read, size=size)
         self._header = header
         self._request = request
-        self._begin()
+        self._begin(store)
 
-    def _begin(self) -> None:
+    def _begin(self, store: Store) -> None:
         compares = self._request.compares()
-        self._reader = StoreAt(self._store)
+        self._reader = StoreAt(store)
         self._compares = RangeCompares(compares)
         self._steps = self._compares.steps(self._reader)
         if all(key_compare_holds(self._reader, compare) for compare in compares if not compare.range_end):
             self._schedule(self._compare_next)
         else:
             self._respond(succeeded=False)
+
+    def _reads(self) -> list[KeyRead]:
+        return keys_read(self._request, self._reader.revision)
 
     def _close(self) -> None:
         super()._close()
@@ -87,7 +93,8 @@ class RangeCompareTxn(PagedRead):
         except Compacted:
             if self._reader.revision >= self._store.compact_revision:
                 raise
-            self._begin()  # compacted between two steps: start again at the current revision
+            # It was compacted between two steps, so start again at the current revision.
+            self._begin(readable_store(self._member, self._call, self._request))
 
     def _respond(self, *, succeeded: bool) -> None:
         self._steps.close()

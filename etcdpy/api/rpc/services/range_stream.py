@@ -5,9 +5,10 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.api.rpc.grpc.permissions import check_read
 from etcdpy.api.rpc.services.paged_reads import LEAN_CHUNK_BYTES, LEAN_ROWS, PagedRead
+from etcdpy.api.rpc.services.readable import readable_store
 from etcdpy.proto.rpc_pb2 import RangeRequest
+from etcdpy.proto.wire.kv_requests import DecodedRange
 from etcdpy.proto.wire.parts import total_size
 from etcdpy.proto.wire.responses import encode_stream_chunk, range_tail
 from etcdpy.state.mvcc import MvccError
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
 
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.state.mvcc import Store
 
 # The first chunk is small, so that the client gets a response quickly. Later chunks grow towards
 # --max-request-bytes.
@@ -34,9 +36,15 @@ class RangeStream(PagedRead):
     """
 
     def __init__(
-        self, member: MemberView, header: Callable[[int], bytes], call: Call, request: RangeRequest, size: int
+        self,
+        member: MemberView,
+        store: Store,
+        header: Callable[[int], bytes],
+        call: Call,
+        request: RangeRequest,
+        size: int,
     ) -> None:
-        store = member.state.store
+        self._range = DecodedRange(request.key, request.range_end, request)
         self._request = request
         self._head = header(store.revision)
         self._chunk_keys = FIRST_CHUNK_KEYS
@@ -57,9 +65,7 @@ class RangeStream(PagedRead):
         self._schedule(self._send)
 
     def _send(self) -> None:
-        if self._member.state.auth.is_enabled:
-            # Checked for each chunk, because the permission may have been revoked since the last one.
-            check_read(self._member, self._call, self._request.key, self._request.range_end)
+        readable_store(self._member, self._call, self._range)  # as in etcd, each chunk needs the permission
         kvs = self._read()
         reader = self._reader
         if reader.at_end:

@@ -8,9 +8,8 @@
 
 A *cold* database is larger than memory, so reading a page could block the event loop on the disk.
 
-Other requests are applied during each wait. They may revoke the caller's permission or replace the store, and
-damage may be found. So every stage that follows a turn or an admission checks the request again, and no stage
-keeps anything that it has read.
+Every stage that follows a turn or an admission checks the request again (see `readable`), and no stage keeps
+anything that it has read.
 """
 
 from __future__ import annotations
@@ -20,7 +19,6 @@ from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, Need
 from etcdpy.api.rpc.grpc.errors import FAULTS
-from etcdpy.api.rpc.grpc.permissions import check_read, check_txn_read
 from etcdpy.api.rpc.services.paged_reads import send_txn_response
 from etcdpy.api.rpc.services.range_call import is_small, run_read
 from etcdpy.api.rpc.services.range_compare_txn import RangeCompareTxn
@@ -32,8 +30,9 @@ from etcdpy.api.rpc.services.read_sizes import (
     may_continue,
     wait_to_read,
 )
+from etcdpy.api.rpc.services.readable import readable_store
 from etcdpy.api.rpc.services.request_fetch import fetch_first
-from etcdpy.proto.wire.kv_requests import DecodedRange, ranges_read
+from etcdpy.proto.wire.kv_requests import DecodedRange
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse
 from etcdpy.server.apply.lookups import lookups_of
 from etcdpy.server.apply.txn import read_txn
@@ -46,13 +45,14 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.api.rpc.services.base import Service
     from etcdpy.proto.rpc_pb2 import RangeRequest, TxnResponse
-    from etcdpy.proto.wire.kv_requests import MessageTxn, Operation
+    from etcdpy.proto.wire.kv_requests import MessageTxn, Read
+    from etcdpy.state.mvcc import Store
 
 
 class StagedRead:
-    """The stages of one read, in their order. A subclass supplies `_check` and `_read`."""
+    """The stages of one read, in their order. A subclass supplies `_read`."""
 
-    def __init__(self, service: Service, member: MemberView, call: Call, operation: Operation) -> None:
+    def __init__(self, service: Service, member: MemberView, call: Call, operation: Read) -> None:
         self._service = service
         self._member = member
         self._call = call
@@ -71,12 +71,11 @@ class StagedRead:
         self._run_in_turn(self._on_turn)
 
     def _on_turn(self) -> None:
-        member = self._member
-        self._check()  # before the fetch, so that a caller without permission cannot keep the disk busy
-        is_cold = member.state.backend.is_cold
-        if is_cold and fetch_first(member, self._call, lookups_of(self._operation), self._on_fetched):
+        store = self._check()  # first, so that a caller without permission cannot keep the disk busy
+        is_cold = store.backend.is_cold
+        if is_cold and fetch_first(self._member, self._call, lookups_of(self._operation), self._on_fetched):
             return
-        self._read()
+        self._read(store)
 
     def _on_fetched(self) -> None:
         self._run_in_turn(self._check_and_read)
@@ -90,8 +89,7 @@ class StagedRead:
         self._check_and_read()
 
     def _check_and_read(self) -> None:
-        self._check()
-        self._read()
+        self._read(self._check())
 
     def _run_in_turn(self, stage: Callable[[], None]) -> None:
         self._member.work.run(partial(run_read, self._call, stage), self._call.client)
@@ -100,11 +98,10 @@ class StagedRead:
         """Return whether a response of any size may be read now."""
         return self._has_waited or self._call.client.admits(Need.READ, READ_BYTES)
 
-    def _check(self) -> None:
-        """Raise if the caller may not read the keys, or if they are known to be damaged."""
-        raise NotImplementedError
+    def _check(self) -> Store:
+        return readable_store(self._member, self._call, self._operation)
 
-    def _read(self) -> None:
+    def _read(self, store: Store) -> None:
         """Begin the response, or call `_wait_for_admission`."""
         raise NotImplementedError
 
@@ -116,19 +113,11 @@ class RangeStreamStart(StagedRead):
         super().__init__(service, member, call, DecodedRange(request.key, request.range_end, request))
         self._request = request
 
-    def _check(self) -> None:
-        member = self._member
-        request = self._request
-        if member.state.auth.is_enabled:
-            check_read(member, self._call, request.key, request.range_end)
-        if member.is_damaged:
-            member.guard.check_keys([(request.key, request.range_end)], request.revision)
-
-    def _read(self) -> None:
+    def _read(self, store: Store) -> None:
         if self._is_admitted():
-            RangeStream(self._member, self._service.header, self._call, self._request, self._size)
+            RangeStream(self._member, store, self._service.header, self._call, self._request, self._size)
         else:
-            self._wait_for_admission(estimate_range(self._member.state.store, self._request))
+            self._wait_for_admission(estimate_range(store, self._request))
 
 
 class ReadOnlyTxn(StagedRead):
@@ -139,34 +128,28 @@ class ReadOnlyTxn(StagedRead):
         self._txn = txn
         self._began = 0.0  # when the last check began; the recorded duration leaves out earlier waits
 
-    def _check(self) -> None:
-        member = self._member
-        self._began = member.clock()
+    def _check(self) -> Store:
+        self._began = self._member.clock()
         try:
-            if member.state.auth.is_enabled:
-                check_txn_read(member, self._call, self._txn)
-            if member.is_damaged:
-                values, others, _ = ranges_read(self._txn)
-                member.guard.check_keys(values + others)
+            return super()._check()
         except FAULTS as fault:
             self._record_fault(fault)
             raise
 
-    def _read(self) -> None:
+    def _read(self, store: Store) -> None:
         if not any(compare.range_end for compare in self._txn.compares()):
-            self._read_branch()
+            self._read_branch(store)
         elif self._is_admitted():
-            self._compare_ranges()
+            self._compare_ranges(store)
         else:
-            self._wait_for_admission(estimate_txn(self._member.state.store, self._txn))
+            self._wait_for_admission(estimate_txn(store, self._txn))
 
-    def _read_branch(self) -> None:
+    def _read_branch(self, store: Store) -> None:
         """Run a Txn whose outermost compares have only single keys.
 
         Its size is unknown before it has run, and most are small. So it runs even without admission, and only
         a response that is too large is discarded.
         """
-        store = self._member.state.store
         is_admitted = self._is_admitted()
         ranges_before = store.metrics.ranges
         try:
@@ -186,11 +169,11 @@ class ReadOnlyTxn(StagedRead):
         store.metrics.ranges = ranges_before  # the second attempt will count them
         self._wait_for_admission(size)
 
-    def _compare_ranges(self) -> None:
+    def _compare_ranges(self, store: Store) -> None:
         """Start a Txn that compares a range of keys, which can take many steps."""
         header = self._service.header
         try:
-            RangeCompareTxn(self._member, header, self._call, self._txn, self._record, self._size)
+            RangeCompareTxn(self._member, store, header, self._call, self._txn, self._record, self._size)
         except FAULTS as fault:
             self._record_fault(fault)
             raise
