@@ -10,6 +10,7 @@ import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.client import Client, Refusal
+from tests.support.response_comparison import sort_ties
 from tests.support.server import pair
 
 if TYPE_CHECKING:
@@ -22,7 +23,6 @@ pytestmark = pytest.mark.cluster
 KEYS = 40
 REVISIONS = 60
 REQUESTS = 400
-FIRST_MESSAGE_KEYS = 10
 
 
 def random_request(rng: random.Random) -> pb.RangeRequest:
@@ -56,11 +56,12 @@ def test_random_requests(reference: Kind, candidate: Kind, tmp_path: Path, seed:
 def check(theirs: Client, ours: Client, request: pb.RangeRequest) -> None:
     expected, response = read(theirs, request), read(ours, request)
     if request.sort_target and isinstance(expected, pb.RangeResponse):
-        assert isinstance(response, pb.RangeResponse), request
-        if request.sort_target == pb.RangeRequest.VERSION or len(response.kvs) > FIRST_MESSAGE_KEYS:
-            return  # the order of equal versions is undefined, and etcd sorts only within each message
-        if response.more:
-            expected.count = response.count  # etcd counts from the last key, which is arbitrary after sorting
+        # etcd sorts only within each message, so its Range with the implied order has the right answer.
+        request.sort_order = request.ASCEND
+        expected = theirs.call(request)
+        expected.header.Clear()
+        sort_ties(request, expected)
+        sort_ties(request, response)
     assert response == expected, request
 
 

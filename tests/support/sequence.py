@@ -244,6 +244,8 @@ class Sequence:
         if self.one_in(2):
             request.sort_target = self._random.choice(SORT_TARGETS)
             request.sort_order = self._random.choice(SORT_ORDERS)
+            if request.sort_target and request.limit > 0 and not request.sort_order:
+                request.sort_order = request.ASCEND  # etcd would apply the limit before it sorts
             if self.one_in(40):
                 unknown = self._random.choice(("sort_target", "sort_order"))
                 setattr(request, unknown, 9)

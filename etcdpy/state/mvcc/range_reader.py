@@ -7,9 +7,8 @@ keeps compactions from removing them.
 Each write has its own revision (main and sub). A range inside a transaction therefore sees the writes before
 it but not those after it, even if it is read after the transaction has ended.
 
-Two quirks follow etcd, because clients can observe them. First, with sort order NONE and a target other than
-the key, the limit is applied in key order before the ascending sort: limit + 1 keys are read and sorted, and
-the last is dropped. Second, `count` is the number of keys in the range, regardless of filters and limit.
+As in etcd, `count` is the number of keys in the range, regardless of filters and limit, and a sort target
+without an order sorts ascending. etcd then sorts only the first limit + 1 keys, but we sort all.
 """
 
 from functools import partial
@@ -141,8 +140,7 @@ class RangeReader:
             if is_filtered or not is_key_order(request):
                 self._ranking = Ranking(request, values)
                 self._is_page = False
-                is_limited_first = self._limit > 0 and not is_filtered and not request.sort_order
-                self._scan_limit = self._limit + 1 if is_limited_first else 0
+                self._scan_limit = 0
             self._begin_scan()
         self._hold = store.compactor.hold(revision if revision > 0 else store.revision)
 

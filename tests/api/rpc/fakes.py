@@ -74,8 +74,6 @@ class ModelReader:
         if mod_min or mod_max or create_min or create_max:
             kvs = [kv for kv in kvs if mod_min <= kv.mod_revision <= (mod_max or kv.mod_revision)]
             kvs = [kv for kv in kvs if create_min <= kv.create_revision <= (create_max or kv.create_revision)]
-        elif request.limit > 0 and not request.sort_order:
-            kvs = kvs[: request.limit + 1]
         name = ["key", "version", "create_revision", "mod_revision", "value"][request.sort_target]
         kvs.sort(key=lambda kv: getattr(kv, name), reverse=request.sort_order == pb.RangeRequest.DESCEND)
         self.count = found.count

@@ -275,32 +275,23 @@ async def test_range_stream_rejects_sort_orders_and_filters() -> None:
 
 @pytest.mark.parametrize("disk", ["fast", "slow"])
 @run_async
-async def test_range_stream_with_sort_target_sorts_one_message_only(request, disk) -> None:
-    """A single message is sorted like a Range. Several messages are in the order of the keys."""
+async def test_a_sort_target_without_an_order_sorts_the_whole_range(request, disk) -> None:
     if disk == "slow":
         request.getfixturevalue("slow_disk")
     member = FakeMember()
-    for key, value in zip(b"abcdefghijk", b"75319864208", strict=True):
-        member.write(bytes([key]), bytes([value]))
-    target = pb.RangeRequest.VALUE
+    oldest_first = [b"k%02d" % number for number in reversed(range(30))]
+    for key in oldest_first:
+        member.write(key, b"v")
     async with serving_member(member) as client:
-
-        async def read_both(**options: Any) -> tuple[pb.RangeResponse, pb.RangeResponse]:
-            message = pb.RangeRequest(key=b"a", sort_target=target, **options)
-            pieces = await client.stream(RANGE_STREAM, message)
-            return merge(pieces), await client.send(RANGE, message, pb.RangeResponse)
-
-        for options in (
-            {"range_end": b"k"},
-            {"range_end": b"l", "limit": 10},
-            {"range_end": b"l", "limit": 3},
-        ):
-            streamed, whole = await read_both(**options)
-            assert streamed == whole
-            assert [kv.value for kv in whole.kvs] == sorted(kv.value for kv in whole.kvs)
-        streamed, whole = await read_both(range_end=b"l")
-        assert b"".join(kv.key for kv in streamed.kvs) == b"abcdefghijk"
-        assert (streamed.count, streamed.more) == (whole.count, whole.more)
+        for limit in (0, 1, 10, 11, 30):
+            message = all_keys(sort_target="CREATE", limit=limit)
+            whole = await client.send(RANGE, message, pb.RangeResponse)
+            assert [kv.key for kv in whole.kvs] == oldest_first[: limit or None]
+            assert (whole.count, whole.more) == (30, 0 < limit < 30)
+            assert merge(await client.stream(RANGE_STREAM, message)) == whole
+            txn = pb.TxnRequest(success=[{"request_range": message}])
+            response = await client.send("/etcdserverpb.KV/Txn", txn, pb.TxnResponse)
+            assert response.responses[0].response_range.kvs == whole.kvs
 
 
 def slow_stream(member: FakeMember) -> RecordingCall:

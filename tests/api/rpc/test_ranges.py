@@ -129,12 +129,6 @@ def test_limit_is_applied_after_sorting(store: ModelStore) -> None:
     assert (keys(response), response.more) == (b"be", True)
 
 
-def test_sort_target_without_order_sorts_after_the_limit(store: ModelStore) -> None:
-    # Three keys are read (limit + 1) and sorted by value (c < a < b). Then the last one is removed.
-    response = read(store, sort_target="VALUE", limit=2)
-    assert (keys(response), response.more, response.count) == (b"ca", True, 5)
-
-
 @pytest.mark.parametrize("target", ["KEY", "VALUE", "MOD"])
 def test_keys_only_returns_no_values_and_leases(store: ModelStore, target: str) -> None:
     response = read(store, keys_only=True, sort_target=target, sort_order="DESCEND")

@@ -78,8 +78,6 @@ def expected_response(model: StoreModel, request: RangeRequest) -> tuple[list[by
     if request.count_only:
         return [], count, False
     bounds = {name: bound for name in FILTERS if (bound := getattr(request, name))}
-    if not bounds and not request.sort_order:
-        del kvs[limit + 1 :]  # etcd then sorts only the first keys
     for name, bound in bounds.items():
         sign = 1 if name.startswith("min") else -1
         kvs = [kv for kv in kvs if sign * getattr(kv, name[4:]) >= sign * bound]

@@ -69,7 +69,7 @@ def test_the_estimate_of_a_short_list_is_exact_for_equal_values(disk: Disk) -> N
         ({"keys_only": True}, 40 * (len(b"k") + RETURNED)),
         ({"sort_order": "DESCEND", "limit": 5}, 40 * SORTED + 5 * row),
         ({"sort_order": "DESCEND", "range_end": KEYS[3]}, 3 * (SORTED + row)),
-        ({"sort_target": "MOD", "limit": 20}, 21 * SORTED + 20 * row),
+        ({"sort_target": "MOD", "limit": 20}, 40 * SORTED + 20 * row),
         ({"key": KEYS[0], "range_end": b""}, row),
         ({"key": b"k9"}, 0),
         ({"count_only": True}, 0),

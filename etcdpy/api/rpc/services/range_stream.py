@@ -30,9 +30,8 @@ CHUNK_KEYS_MAX: Final = 1024
 class RangeStream(PagedRead):
     """One RangeStream RPC. As in etcd, only the last message has the header, `count` and `more`.
 
-    If a request has a sort target but no sort order, etcd sorts each message separately, so a multi-message
-    response repeats some keys and skips others. We sort such a response only if it fits in the first chunk,
-    and otherwise send it in key order.
+    A sort target without an order applies to the whole range. etcd sorts each message separately, and so
+    repeats some keys and skips others.
     """
 
     def __init__(
@@ -50,17 +49,7 @@ class RangeStream(PagedRead):
         self._chunk_keys = FIRST_CHUNK_KEYS
         self._read_s = 0.0  # time spent so far on reading the next chunk
         self._reader = store.open_range(request)
-        self._sorted = self._reader
-        self._is_sorted = request.sort_target != RangeRequest.KEY
-        if self._is_sorted and not request.count_only and not 0 < request.limit <= FIRST_CHUNK_KEYS:
-            in_key_order = RangeRequest()
-            in_key_order.CopyFrom(request)
-            in_key_order.sort_target = RangeRequest.KEY
-            self._reader = store.open_range(in_key_order)
-            self._is_sorted = False
-        # The first keys in key order, held back until it is known whether the result is to be sorted.
-        self._held: list[bytes] | None = None if self._reader is self._sorted else []
-        super().__init__(member, call, [self._reader, self._sorted], size=size)
+        super().__init__(member, call, [self._reader], size=size)
         call.on_writable = partial(self._schedule_chunk, self._send)
         self._schedule(self._send)
 
@@ -88,10 +77,9 @@ class RangeStream(PagedRead):
         chunk_bytes = self._member.config.max_request_bytes
         started = clock()
         try:
-            if self._client.may_buffer or self._request.sort_target != RangeRequest.KEY:
+            if self._client.may_buffer:
                 # The byte limit leaves space for the first chunk's ten keys, however large they are.
-                keys_max = self._chunk_keys - len(self._held or [])
-                kvs = reader.read(keys_max, max(FIRST_CHUNK_KEYS * chunk_bytes, STEP_BYTES))
+                kvs = reader.read(self._chunk_keys, max(FIRST_CHUNK_KEYS * chunk_bytes, STEP_BYTES))
             else:
                 reader.rows_max = min(reader.rows_max, LEAN_ROWS)
                 kvs = reader.read(min(self._chunk_keys, LEAN_ROWS), LEAN_CHUNK_BYTES)
@@ -100,22 +88,11 @@ class RangeStream(PagedRead):
             raise
         self._read_s += clock() - started
         self._count_work(total_size(kvs), reader.rows)
-        if self._held is not None:
-            kvs = self._held + kvs
-            self._held = None
-            if not reader.at_end and len(kvs) < FIRST_CHUNK_KEYS:
-                self._held = kvs
-                return []
-            if reader.at_end and reader.count <= FIRST_CHUNK_KEYS:
-                self._reader = self._sorted
-                self._activate(self._sorted)
-                self._is_sorted = True
-                return []
         if kvs or reader.at_end:
             reads.observe(self._read_s)
             self._read_s = 0.0
             self._resize(total_size(kvs), chunk_bytes)
-        if reader.at_end and reader.has_more and not self._is_sorted:
+        if reader.at_end and reader.has_more and self._request.sort_target == RangeRequest.KEY:
             # Match etcd's metrics: it runs an extra range to count the keys beyond the limit.
             self._store.metrics.ranges += 1
             reads.observe(0.0)
