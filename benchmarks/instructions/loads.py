@@ -68,9 +68,17 @@ class Loads:
         return self._calls(TXN, self._txn)
 
     def delete(self) -> int:
-        """Txns as Kubernetes deletes an object: compare, then delete, else read. No load may follow."""
+        """Txns as Kubernetes deletes an object: compare, then delete, else read. Only new keys may follow."""
         keys = map(_key, self._random.sample(range(KEYS), CALLS))
         return self._calls(TXN, lambda _: _guarded_delete(next(keys)))
+
+    def new_put(self) -> int:
+        """Puts of new keys, each at another place among the old ones."""
+        return self._calls(PUT, lambda key: self._put(self._new_key(key)))
+
+    def create(self) -> int:
+        """Txns as Kubernetes creates an object, with keys like those of `new_put`."""
+        return self._calls(TXN, lambda key: _guarded_create(self._put(self._new_key(key))))
 
     def get(self) -> int:
         """Linearizable reads of one key."""
@@ -152,11 +160,19 @@ class Loads:
     def _any_key(self) -> bytes:
         return _key(self._random.randrange(KEYS))
 
+    def _new_key(self, neighbour: bytes) -> bytes:
+        return b"%b/%08x" % (neighbour, self._random.getrandbits(32))
+
     def _put(self, key: bytes) -> pb.PutRequest:
         return pb.PutRequest(key=key, value=self._random.randbytes(self._random.randint(*VALUE_BYTES)))
 
     def _txn(self, key: bytes) -> pb.TxnRequest:
         return _guarded(key, pb.RequestOp(request_put=self._put(key)))
+
+
+def _guarded_create(put: pb.PutRequest) -> pb.TxnRequest:
+    is_absent = pb.Compare(key=put.key, target=pb.Compare.MOD, mod_revision=0)
+    return pb.TxnRequest(compare=[is_absent], success=[pb.RequestOp(request_put=put)])
 
 
 def _guarded_delete(key: bytes) -> pb.TxnRequest:

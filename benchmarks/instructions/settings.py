@@ -133,7 +133,7 @@ def alone(directory: Path, python: str) -> Iterator[Case]:
         yield from members.cases(
             "alone", loads.put, loads.txn, loads.single_put, loads.get, loads.page, loads.event, loads.renewal
         )
-        yield from members.cases("alone", loads.stream, loads.delete)
+        yield from members.cases("alone", loads.stream, loads.delete, loads.new_put, loads.create)
 
 
 def audited(directory: Path, python: str) -> Iterator[Case]:
@@ -190,7 +190,8 @@ def three(directory: Path, python: str) -> Iterator[Case]:
         yield from members.cases(
             "forwarding", here.put, here.txn, here.get, here.renewal, here.page, here.event
         )
-        yield from members.cases("follower", there.delete)
+        yield from members.cases("follower", there.delete, there.create)
+        yield from members.cases("forwarding", here.create)
 
 
 def large(directory: Path, python: str) -> Iterator[Case]:

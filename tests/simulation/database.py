@@ -120,7 +120,7 @@ class Tables:
                 yield rows
 
     def page(
-        self, bucket: int, start: bytes, end: bytes | None, rows_max: int
+        self, bucket: int, start: bytes, end: bytes | None, rows_max: int, check_row: object = None
     ) -> tuple[list[Row], bytes | None]:
         rows = self._rows(bucket, start, end, rows_max)
         self.touched_rows += len(rows)
@@ -129,10 +129,13 @@ class Tables:
         return rows, rows[-1][0] + AFTER if len(rows) == rows_max else None
 
     def value_page(
-        self, bucket: int, start: bytes, end: bytes | None, rows_max: int
+        self, bucket: int, start: bytes, end: bytes | None, rows_max: int, check_row: object = None
     ) -> tuple[list[bytes], bytes | None]:
         rows, next_start = self.page(bucket, start, end, rows_max)
         return [value for _, value in rows], next_start
+
+    def check_lookup(self, bucket: int, key: bytes, value: bytes | None, check_row: object) -> None:
+        """Do nothing: the simulator renames no row."""
 
     def floor(self, bucket: int, start: bytes, end: bytes | None) -> Row | None:
         low, high = self._bounds(bucket, start, end)

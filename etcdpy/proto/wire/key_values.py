@@ -88,13 +88,7 @@ def has_numbers(data: bytes, key: bytes, create_revision: i64, version: i64, lea
     position: i64 = start + len(key)
     if start < 0 or data[start:position] != key:
         return False
-    position = _after_field(data, position, _CREATE_REVISION_TAG, create_revision)
-    if position < 0 or data[position] != _MOD_REVISION_TAG:
-        return False
-    position += 1
-    while data[position] > 127:
-        position += 1
-    position = _after_field(data, position + 1, _VERSION_TAG, version)
+    position = _after_version(data, position, create_revision, version)
     if position < 0:
         return False
     end: int = position
@@ -105,6 +99,26 @@ def has_numbers(data: bytes, key: bytes, create_revision: i64, version: i64, lea
     if end < len(data) and data[end] == _LEASE_TAG:
         attached, end = decode_varint(data, end + 1)
     return attached == lease and end == len(data)
+
+
+def has_version(data: bytes, create_revision: i64, version: i64) -> bool:
+    """Like `has_numbers`, for only the two numbers that tell the records of one key apart."""
+    length: i64 = data[1]
+    start: i64 = 2
+    if length > 127:
+        length, start = decode_varint(data, 1)
+    return _after_version(data, start + length, create_revision, version) >= 0
+
+
+def _after_version(data: bytes, position: i64, create_revision: i64, version: i64) -> i64:
+    """Return the offset after the three numbers that follow the key, or -1 if they are not the given ones."""
+    position = _after_field(data, position, _CREATE_REVISION_TAG, create_revision)
+    if position < 0 or data[position] != _MOD_REVISION_TAG:
+        return -1
+    position += 1
+    while data[position] > 127:
+        position += 1
+    return _after_field(data, position + 1, _VERSION_TAG, version)
 
 
 def _after_field(data: bytes, position: i64, tag: i64, number: i64) -> i64:

@@ -169,11 +169,16 @@ def nested_txns(request: DecodedTxn) -> list[DecodedTxn]:
     return found
 
 
-def ranges_read(request: Operation) -> tuple[list[KeyRange], list[KeyRead], list[KeyRange]]:
-    """Return the ranges whose values a request's compares and writes read, its other reads and its writes."""
+def ranges_read(request: Operation) -> tuple[list[KeyRange], list[KeyRange], list[KeyRange], list[KeyRead]]:
+    """Return the ranges that a request touches, by what it does with them.
+
+    Those are the ranges whose values its compares and writes read, those of its other compares, those that it
+    writes, and those that it only returns.
+    """
     values: list[KeyRange] = []
-    others: list[KeyRead] = []
+    compared: list[KeyRange] = []
     written: list[KeyRange] = []
+    returned: list[KeyRead] = []
     operations = [request]
     for operation in operations:  # The list grows during the loop.
         if isinstance(operation, DecodedPut):
@@ -186,24 +191,23 @@ def ranges_read(request: Operation) -> tuple[list[KeyRange], list[KeyRead], list
                 values.append((operation.key, operation.range_end))
         elif isinstance(operation, DecodedRange):
             revision = 0 if operation.message is None else operation.message.revision
-            others.append((operation.key, operation.range_end, revision))
+            returned.append((operation.key, operation.range_end, revision))
         elif operation is not None:
             for compare in operation.compares():
-                if compare.target == TARGET_VALUE:
-                    values.append((compare.key, compare.range_end))
-                else:
-                    others.append((compare.key, compare.range_end, 0))
+                (values if compare.target == TARGET_VALUE else compared).append(
+                    (compare.key, compare.range_end)
+                )
             operations += operation.branch(True) + operation.branch(False)
-    return values, others, written
+    return values, compared, written, returned
 
 
 def keys_read(request: Operation, default_revision: int = 0) -> list[KeyRead]:
     """Return all that a request may read. The ranges that name no revision get `default_revision`."""
-    values, others, _ = ranges_read(request)
-    return [(key, range_end, default_revision) for key, range_end in values] + [
-        (key, range_end, revision if revision > 0 else default_revision)
-        for key, range_end, revision in others
-    ]
+    values, compared, _, returned = ranges_read(request)
+    reads = [(key, range_end, default_revision) for key, range_end in values + compared]
+    for key, range_end, revision in returned:
+        reads.append((key, range_end, revision if revision > 0 else default_revision))
+    return reads
 
 
 def convert_put(message: PutRequest) -> DecodedPut:

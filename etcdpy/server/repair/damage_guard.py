@@ -29,6 +29,7 @@ from etcdpy.state.mvcc.key_index import BAD_ENTRY, entry_at
 from etcdpy.state.mvcc.records import REVISION_BYTES, main_of
 from etcdpy.storage.backend import READ_ERRORS, Bucket, DamagedRecord
 from etcdpy.storage.backend.budget import StepBudget
+from etcdpy.storage.backend.reader import PIECE_ROWS_MIN
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -95,7 +96,7 @@ class Guard:
 
         Args:
             values: the ranges whose current values are read.
-            keys: the ranges whose index entries are read, if damage is known.
+            keys: the ranges whose index entries are read: all if damage is known, otherwise the first ones.
         """
         done(None)
 
@@ -160,7 +161,7 @@ class DamageGuard(Guard):
             end = range_bound(start, range_end)
             for key, oldest in readable_from.items():
                 if start <= key and (end is None or key < end) and (oldest is None or 0 < revision < oldest):
-                    raise DataLoss(f"the index entry of the key {quoted(key)} is damaged")
+                    raise _damaged_entry(key)
 
     def _damaged_keys(self) -> dict[bytes, int | None]:
         """Return the keys with a damaged index entry. Reads notice damaged records themselves.
@@ -186,17 +187,22 @@ class DamageGuard(Guard):
     def check_request(self, request: Operation, is_permitted: Callable[[], bool], done: Checked) -> None:
         member = self._member
         damage = member.state.damage
-        values, others, written = ranges_read(request)
-        for key, range_end, _ in others:
-            if key and not range_end and member.state.store.has_bad_entry(key):
-                member.note_damage(Finding(BAD_ENTRY, key))
+        store = member.state.store
+        values, compared, written, returned = ranges_read(request)
+        read = compared + [(key, range_end) for key, range_end, _ in returned]
+        bad_keys = [key for key, range_end in read if key and not range_end and store.has_bad_entry(key)]
+        for key in bad_keys:
+            member.note_damage(Finding(BAD_ENTRY, key))
+        has_ranges = any(range_end for _, range_end in compared + written)
         # A request without permission reads nothing when it is applied, and must learn nothing here.
-        if not ((values or damage.is_found) and is_permitted()):
+        if not ((values or has_ranges or damage.is_found) and is_permitted()):
             done(None)
             return
         if damage.is_found:
             self.check_keys(keys_read(request))
-        self.check_write(values, [read[:2] for read in others] + written, done)
+        if bad_keys:  # `check_keys` misses them once there are too many findings
+            raise _damaged_entry(bad_keys[0])
+        self.check_write(values, (read if damage.is_found else compared) + written, done)
 
     def check_write(self, values: list[KeyRange], keys: list[KeyRange], done: Checked) -> None:
         state = self._member.state
@@ -208,6 +214,9 @@ class DamageGuard(Guard):
             steps = chain(
                 steps, (1 for key_range in _without_overlaps(keys) for _ in store.index_rows(*key_range))
             )
+        else:
+            # A scan notices a damaged row at its borders. Reading only the first page keeps long ranges fast.
+            steps = chain(steps, (PIECE_ROWS_MIN + store.count_rows(key, end, 1) for key, end in keys if end))
         self._check_some(store, steps, done)
 
     def check_revoke(self, lease_id: int, done: Checked) -> None:
@@ -240,6 +249,10 @@ def _without_overlaps(ranges: list[KeyRange]) -> Iterator[KeyRange]:
             if end is None:
                 return
             covered = end
+
+
+def _damaged_entry(key: bytes) -> DataLoss:
+    return DataLoss(f"the index entry of the key {quoted(key)} is damaged")
 
 
 def quoted(key: bytes) -> str:

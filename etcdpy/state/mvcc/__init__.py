@@ -21,6 +21,7 @@ Read `store` first.
 
     store            revisions, reads of single keys, and the entry point to the rest
     txn              puts and deletes
+    index_borders    proving that a damaged row of INDEX hides no key from a lookup or a scan
     key_index        finding a key's record at a revision (INDEX, LINKS), and a lease's keys (ATTACHMENTS)
     range_reader     Range requests; `ranking` sorts and filters, and `range_cache` keeps responses
     key_counts       the number of keys in a range without reading them (COUNTS); `counted_spans` is its cache

@@ -14,6 +14,7 @@ from operator import itemgetter
 from typing import Final
 
 from etcdpy.state.mvcc.counted_spans import SPAN_ROWS, CountedSpans
+from etcdpy.state.mvcc.index_borders import check_row
 from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES, follow_links
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage.backend import Backend, Bucket, Reader
@@ -197,12 +198,12 @@ class IndexScan:
         keys: list[bytes] = []
         # Reading only values is faster, except for short ranges, where the keys are needed to find the end.
         if self._with_keys or size <= PIECE_ROWS_MIN:
-            rows, self.position = self._backend.page(_INDEX, start, end, size)
+            rows, self.position = self._backend.page(_INDEX, start, end, size, check_row)
             entries = [row[1] for row in rows]
             if self._with_keys:
                 keys = [row[0] for row in rows]
         else:
-            entries, self.position = self._backend.value_page(_INDEX, start, end, size)
+            entries, self.position = self._backend.value_page(_INDEX, start, end, size, check_row)
         # Count a full page even if unflushed deletions have shortened it.
         self.rows = max(len(entries), 1 if self.position is None else size)
         return keys, entries

@@ -25,7 +25,7 @@ from struct import Struct
 from typing import Final, Protocol
 
 from etcdpy.proto.wire.integers import read_u64
-from etcdpy.proto.wire.key_values import decode_numbers, encode_key_value, has_numbers, key_of
+from etcdpy.proto.wire.key_values import decode_numbers, encode_key_value, has_numbers, has_version, key_of
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_main, main_of
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, DamagedRecord
 
@@ -153,6 +153,17 @@ def describes(entry: bytes, record: bytes, data: bytes) -> bool:
         return False
     create_revision, version, lease, _ = decode_live_entry(entry)
     return stored == (create_revision, version, lease)
+
+
+def check_version(entry: bytes, data: bytes) -> None:
+    """Raise BackendCorrupt if a live entry's revision has led to the record of another version."""
+    try:
+        if has_version(data, read_u64(entry, REVISION_BYTES), read_u64(entry, REVISION_BYTES + 8)):
+            return
+    except (IndexError, OverflowError, ValueError):
+        pass
+    if not describes(entry, entry[:REVISION_BYTES], data):
+        raise BackendCorrupt(BAD_ENTRY)
 
 
 def is_true(backend: Backend, key: bytes, entry: bytes) -> bool:

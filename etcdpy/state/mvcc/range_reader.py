@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc.errors import Compacted
+from etcdpy.state.mvcc.index_borders import check_absent
 from etcdpy.state.mvcc.index_scan import IndexScan, range_bound
 from etcdpy.state.mvcc.key_index import (
     TOMBSTONE_BYTES,
@@ -337,6 +338,8 @@ class RangeReader:
         """Fast path for a single-key request, which needs no scan, sort or filter."""
         store = self._store
         entry = store.backend.get(_INDEX, self._start)
+        if entry is None or len(entry) == TOMBSTONE_BYTES:
+            check_absent(store.backend, self._start, entry)
         # Only a damaged entry is later than the newest state. It has no link, so its key would seem absent.
         if entry is not None and entry >= self._before and self._before != store.next_revision:
             entry = follow_links(store.backend, entry, self._before, checks_end=True)[0]

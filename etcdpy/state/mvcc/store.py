@@ -19,6 +19,7 @@ from etcdpy.proto.wire.protobuf import encode_varint
 from etcdpy.state.mvcc.compaction import Compactor, ReadHold
 from etcdpy.state.mvcc.errors import Compacted, FutureRevision
 from etcdpy.state.mvcc.hash import HashAllJob, HashKV, HashKVJob, run_job
+from etcdpy.state.mvcc.index_borders import check_row, live_entry
 from etcdpy.state.mvcc.index_scan import range_bound
 from etcdpy.state.mvcc.key_counts import SEGMENT_KEYS_MAX, KeyCounts
 from etcdpy.state.mvcc.key_index import (
@@ -41,7 +42,7 @@ from etcdpy.state.mvcc.record_pages import record_pages
 from etcdpy.state.mvcc.records import DELETE, PUT, REVISION_BYTES, Event, encode_main, is_tombstone, main_of
 from etcdpy.state.mvcc.txn import WriteTxn
 from etcdpy.state.mvcc.values import Values, check_key
-from etcdpy.storage.backend import Backend, BackendError, Bucket
+from etcdpy.storage.backend import Backend, BackendCorrupt, BackendError, Bucket
 from etcdpy.storage.backend.reader import PIECE_ROWS_MIN
 
 _KEY: Final = Bucket.KEY.value
@@ -104,23 +105,24 @@ class Store:
     def current(self, key: bytes) -> KeyMeta | None:
         """Return the metadata of a live key, or None if there is none."""
         self.metrics.ranges += 1
-        return checked_meta(self.backend, key, self.backend.get(_INDEX, key))
+        return checked_meta(self.backend, key, live_entry(self.backend, key))
 
     def has_bad_entry(self, key: bytes) -> bool:
-        """Return whether the index entry of a live key contradicts its record.
+        """Return whether the index entry of a live key contradicts its record, or the key may be hidden.
 
         Records have checksums, but index entries do not. So a read does not notice a damaged entry by itself.
         """
-        entry = self.backend.get(_INDEX, key)
-        return entry is not None and len(entry) != TOMBSTONE_BYTES and not is_true(self.backend, key, entry)
+        try:
+            entry = live_entry(self.backend, key)
+        except BackendCorrupt:
+            return True
+        return entry is not None and not is_true(self.backend, key, entry)
 
     def get(self, key: bytes) -> bytes | None:
         """Return the current KeyValue of a key, or None if there is none."""
         self.metrics.ranges += 1
-        entry = self.backend.get(_INDEX, key)
-        if entry is None or len(entry) == TOMBSTONE_BYTES:
-            return None
-        return check_key(self._values.read(entry), key)
+        entry = live_entry(self.backend, key)
+        return None if entry is None else check_key(self._values.read(entry), key)
 
     @property
     def next_revision(self) -> bytes:
@@ -194,14 +196,15 @@ class Store:
 
     def check_values(self, key: bytes, range_end: bytes) -> Iterator[int]:
         """Read the current values of a range, so that damage raises. Yield the cost of each key in rows."""
-        for row_key, paged in self.index_rows(key, range_end):
+        for row_key, _ in self.index_rows(key, range_end) if range_end else [(key, b"")]:
             # The caller pauses between keys. Meanwhile a write and a compaction may have removed the record
             # that the paged entry names, which would look like damage. So read the entry again.
-            entry = self.backend.get(_INDEX, row_key) if range_end else paged
-            kv = b""
-            if entry is not None and len(entry) != TOMBSTONE_BYTES:
+            entry = live_entry(self.backend, row_key)
+            if entry is not None:
                 kv = check_key(self._values.read_many([entry], kept=not range_end)[0], row_key)
-            yield 1 + (len(kv) >> 12)
+                yield 1 + (len(kv) >> 12)
+            elif range_end:
+                yield 1
 
     def attached_keys(self, lease_id: int) -> Iterator[bytes]:
         """Yield the keys of a lease in order. Safe to interleave with writes."""
@@ -219,8 +222,9 @@ class Store:
     def _paged_rows(self, bucket: int, start: bytes, end: bytes | None) -> Iterator[Row]:
         position: bytes | None = start
         size = PIECE_ROWS_MIN  # start small, because most ranges are short
+        check = check_row if bucket == _INDEX else None
         while position is not None:
-            rows, position = self.backend.page(bucket, position, end, min(size, self.rows_max))
+            rows, position = self.backend.page(bucket, position, end, min(size, self.rows_max), check)
             yield from rows
             size = PAGE_ROWS
 

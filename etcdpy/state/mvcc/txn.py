@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.wire.key_values import encode_deleted, encode_key_value
+from etcdpy.state.mvcc.index_borders import live_entry
 from etcdpy.state.mvcc.key_index import (
     TOMBSTONE_BYTES,
     KeyMeta,
@@ -124,9 +125,9 @@ class WriteTxn:
     def current(self, key: bytes) -> KeyMeta | None:
         self._operations += 1
         self._metrics.ranges += 1
-        entry = self._backend.get(_INDEX, key)
         if self._store.checks_compares:
-            return checked_meta(self._backend, key, entry)
+            return checked_meta(self._backend, key, live_entry(self._backend, key))
+        entry = self._backend.get(_INDEX, key)
         return None if entry is None or len(entry) == TOMBSTONE_BYTES else decode_meta(entry)
 
     def get(self, key: bytes) -> bytes | None:
@@ -185,9 +186,19 @@ class WriteTxn:
         self._operations += 1
         entry = self._backend.get(_INDEX, key)
         if entry is None or len(entry) == TOMBSTONE_BYTES:
+            self._check_absent(key)
             return False
         self._delete(key, entry)
         return True
+
+    def _check_absent(self, key: bytes) -> None:
+        """Check that a delete has missed no key. Peers would delete it, and a single member must not halt."""
+        try:
+            live_entry(self._backend, key)
+        except READ_ERRORS as error:
+            if self._store.checks_compares:
+                raise
+            self.fail_response(error)
 
     def delete_range(self, key: bytes, range_end: bytes = b"") -> int:
         """Delete the live keys in the range, in key order, and return how many were deleted."""
@@ -207,12 +218,15 @@ class WriteTxn:
         if with_values:  # etcd reads the previous values with a separate range operation
             self._metrics.ranges += 1
             self._operations += 1
+        before = self._changes
         for row_key, entry in self._store.index_rows(key, range_end):
             if len(entry) == TOMBSTONE_BYTES:
                 yield b"", b""
             else:
                 self._delete(row_key, entry)
                 yield row_key, self._value_for_response(row_key, entry) if with_values else b""
+        if not range_end and self._changes == before:
+            self._check_absent(key)
 
     def _value_for_response(self, key: bytes, entry: bytes) -> bytes:
         try:

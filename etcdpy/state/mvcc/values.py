@@ -1,7 +1,8 @@
 """Read the stored key-values that index entries point to, and return them still serialized.
 
 Index entries have no checksums, and a damaged one may point to the intact record of another key. Callers
-therefore check the keys of what they read, whether or not it was cached.
+therefore check the keys of what they read, whether or not it was cached. It may also point to an older record
+of the same key, so each record that is loaded must have the entry's version.
 """
 
 from itertools import islice
@@ -9,6 +10,7 @@ from typing import Final
 
 from etcdpy.foundation.memory import scale_to_memory
 from etcdpy.proto.wire.key_values import key_of
+from etcdpy.state.mvcc.key_index import check_version
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, DamagedRecord
 from etcdpy.storage.backend.budget import StepBudget
@@ -103,6 +105,7 @@ class Values:
             raise DamagedRecord(revision)
         if not data:  # the record that a restore writes to bump the revision
             raise BackendCorrupt(_OTHER_KEY)
+        check_version(entry, data)
         if kept:
             self._cache[entry] = data
             size = len(data) + CACHE_ENTRY_BYTES

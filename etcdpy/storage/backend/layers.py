@@ -14,7 +14,7 @@ from typing import Any, Final
 from etcdpy.storage.backend.batch import Batch
 from etcdpy.storage.backend.buckets import DIGESTED, Bucket
 from etcdpy.storage.backend.long_keys import CHUNK, Row
-from etcdpy.storage.backend.reader import AFTER, PIECE_ROWS_MAX, Reader
+from etcdpy.storage.backend.reader import AFTER, PIECE_ROWS_MAX, Reader, RowCheck
 from etcdpy.storage.backend.seal import COMPLETE
 from etcdpy.storage.backend.shelves import MISSING
 
@@ -100,14 +100,14 @@ class Layers:
             yield rest
 
     def page(
-        self, bucket: int, start: bytes, end: bytes | None, rows_max: int
+        self, bucket: int, start: bytes, end: bytes | None, rows_max: int, check_row: RowCheck | None = None
     ) -> tuple[list[Row], bytes | None]:
         """Return about the first `rows_max` rows of [start, end), and the next page's start (or None).
 
         Use this for scans that are interleaved with other work. No transaction stays open between pages, so
-        each page reflects the current state.
+        each page reflects the current state. See `Reader.pieces` for `check_row`.
         """
-        stored = next(self._reader.pieces(bucket, start, end, rows_max), [])
+        stored = next(self._reader.pieces(bucket, start, end, rows_max, check_row), [])
         may_be_cut = bucket == _KEY or self._reader.has_long_keys
         is_short = len(stored) < min(rows_max, PIECE_ROWS_MAX) and not may_be_cut
         next_start = stored[-1][0] + AFTER if stored and not is_short else None
@@ -120,7 +120,7 @@ class Layers:
         return self._merged(bucket, stored, changed), next_start
 
     def value_page(
-        self, bucket: int, start: bytes, end: bytes | None, rows_max: int
+        self, bucket: int, start: bytes, end: bytes | None, rows_max: int, check_row: RowCheck | None = None
     ) -> tuple[list[bytes], bytes | None]:
         """Like `page`, but return only the values.
 
@@ -130,14 +130,14 @@ class Layers:
         if not self._reader.has_long_keys:
             changed = self._changed_keys(bucket, start, end, 1)
             if not changed:
-                return self._reader.value_page(bucket, start, end, rows_max)
+                return self._reader.value_page(bucket, start, end, rows_max, check_row)
             if rows_max >= SPLIT_PAGE_ROWS_MIN:
-                values, next_start = self._reader.value_page(bucket, start, changed[0], rows_max)
+                values, next_start = self._reader.value_page(bucket, start, changed[0], rows_max, check_row)
                 if next_start is not None:
                     return values, next_start
                 start = changed[0]
                 rows_max = max(rows_max - len(values), 1)
-        rows, next_start = self.page(bucket, start, end, rows_max)
+        rows, next_start = self.page(bucket, start, end, rows_max, check_row)
         return values + [value for _, value in rows], next_start
 
     def floor(self, bucket: int, start: bytes, end: bytes) -> Row | None:
@@ -192,6 +192,11 @@ class Layers:
         if value is MISSING:
             value = self._read(key, None, self._reader.dbs[_KEY]) if 0 < len(key) <= CHUNK else None
         return value
+
+    def check_lookup(self, bucket: int, key: bytes, value: bytes | None, check_row: RowCheck) -> None:
+        """Like `Reader.check_lookup`. An unflushed change needs no check."""
+        if self._changed_value(bucket, key) is MISSING:
+            self._reader.check_lookup(bucket, key, value, check_row)
 
     def check_buckets(self) -> None:
         """Check the flushed rows that a member loads at its start. Raises BackendCorrupt."""

@@ -36,11 +36,16 @@ PIECE_KEY_BYTES_MAX: Final = 512 << 10
 
 # Appending this byte to a key gives the next possible key.
 AFTER: Final = b"\x00"
+_AFTER_ALL: Final = b"\xff" * 512  # longer than any of LMDB's keys
 
 _KEY: Final = Bucket.KEY.value
 _SUMS: Final = Bucket.SUMS.value
 _PAGE_KINDS: Final = ("branch_pages", "leaf_pages", "overflow_pages")
 _row_key = itemgetter(0)
+
+# Raises BackendCorrupt if a row's key is not the one that was written. It gets the view, the key and the
+# value as LMDB has them, and whether the row is in the table of tails (see `long_keys`).
+RowCheck = Callable[["Reader", bytes, bytes, bool], None]
 
 
 def _ignore(_is_scanning: bool) -> None:
@@ -58,6 +63,9 @@ class Reader:
 
     __slots__ = (
         "_closed",
+        "_cursor",
+        "_cursor_db",
+        "_gap",
         "_pages_in_use",
         "_seal",
         "_set_scanning",
@@ -83,6 +91,11 @@ class Reader:
         self.dbs = dbs
         self._tails = tails
         self._pages_in_use = 0
+        # Opening a cursor takes as long as a search, so `check_lookup` keeps the last one.
+        self._cursor: Any = None
+        self._cursor_db: Any = None
+        # The keys of the two rows in that cursor's table that `check_lookup` has last proved adjacent.
+        self._gap = (b"", b"")
         self.read: Callable[..., Any] = self._txn.get
         self.has_long_keys: bool = self._txn.stat(tails)["entries"] > 0
         txn_id: int = self._txn.id()
@@ -117,6 +130,8 @@ class Reader:
         """
         txn, self._txn = self._txn, None
         self.read = _read_closed
+        self._cursor = None
+        self._cursor_db = None
         if txn is not None:
             txn.abort()
         closed, self._closed = self._closed, None
@@ -134,6 +149,45 @@ class Reader:
         else:
             value = self.read(tail_key(bucket, key), None, self._tails)
         return value
+
+    def unchecked_record(self, key: bytes) -> bytes | None:
+        """Like `get` for the KEY bucket, but return a damaged record too. It must not be served."""
+        data: bytes | None = self.read(key, None, self.dbs[_KEY]) if 0 < len(key) <= CHUNK else None
+        return data
+
+    def check_lookup(self, bucket: int, key: bytes, value: bytes | None, check_row: RowCheck) -> None:
+        """Check what `get` has returned for a key: its row, or the two rows between which it would be."""
+        is_tail = len(key) > CHUNK
+        db = self._tails if is_tail else self.dbs[bucket]
+        row_key = tail_key(bucket, key) if is_tail else key
+        if value is not None:
+            check_row(self, row_key, value, is_tail)
+            return
+        if db is not self._cursor_db:
+            self._cursor = self._txn.cursor(db)
+            self._cursor_db = db
+            self._gap = (b"", b"")
+        # A Txn looks up a key more than once, and new keys often follow each other.
+        if not key or self._gap[0] < row_key < self._gap[1]:
+            return
+        before, after = _neighbours(self._cursor, bucket, row_key)
+        if after is not None:
+            if after[0] == row_key:  # a damaged row has misled `get`
+                raise _out_of_order(bucket)
+            check_row(self, after[0], after[1], is_tail)
+        if before is not None:
+            check_row(self, before[0], before[1], is_tail)
+        self._gap = (b"" if before is None else before[0], _AFTER_ALL if after is None else after[0])
+
+    def _seek(self, cursor: Any, bucket: int, row_key: bytes, check_row: RowCheck | None) -> bool:
+        """Move a new cursor to the first row from a key on. Return whether there is one."""
+        if check_row is None or not row_key:
+            return bool(cursor.set_range(row_key) if row_key else cursor.first())
+        before, after = _neighbours(cursor, bucket, row_key)
+        if before is None:
+            return bool(cursor.first())
+        check_row(self, before[0], before[1], False)  # it may be one that belongs after the key
+        return after is not None and bool(cursor.next())
 
     def _is_intact(self, key: bytes, data: bytes | None) -> bool:
         if len(self.dbs) <= _SUMS:
@@ -186,18 +240,24 @@ class Reader:
         return [self.get(bucket, key) for key in keys]
 
     def pieces(
-        self, bucket: int, start: bytes, end: bytes | None, first_rows: int = 0
+        self,
+        bucket: int,
+        start: bytes,
+        end: bytes | None,
+        first_rows: int = 0,
+        check_row: RowCheck | None = None,
     ) -> Iterator[list[Row]]:
         """Iterate over the rows of [start, end) in lists of growing size.
 
         Args:
             first_rows: the size of the first list. If it is 0, the lists are also limited by size in bytes.
                 Lists of records always are, and they also end after a long wait for the disk.
+            check_row: checks the row before the first list, and the row at which each list stops.
         """
         is_sized = bucket == _KEY or (not first_rows and self.overflow_bytes(bucket) > PIECE_BYTES_MAX)
         with self._txn.cursor(self.dbs[bucket]) as cursor:
             low = first_row(start)
-            if not (cursor.set_range(low) if low else cursor.first()):
+            if not self._seek(cursor, bucket, low, check_row):
                 if bucket == _KEY:
                     self._check_records([], low, end, True)
                 return
@@ -212,8 +272,7 @@ class Reader:
                 else:
                     rows = list(islice(iterator, size))
                 more = bool(rows) if is_sized else len(rows) == size
-                if high is not None and rows and rows[-1][0] >= high:
-                    del rows[bisect_left(rows, high, key=_row_key) :]
+                if rows and self._cut(rows, high, check_row):
                     more = False
                 if bucket == _KEY:
                     self._check_records(rows, low, high, not more)
@@ -229,8 +288,19 @@ class Reader:
                     yield rows
                 size = min(size * 4, PIECE_ROWS_MAX)
 
+    def _cut(self, rows: list[Row], end: bytes | None, check_row: RowCheck | None) -> bool:
+        """Remove the rows from `end` on, and return whether there were any."""
+        count = len(rows) if end is None or rows[-1][0] < end else bisect_left(rows, end, key=_row_key)
+        is_cut = count < len(rows)
+        if check_row is not None:
+            stop = rows[count if is_cut else -1]
+            check_row(self, stop[0], stop[1], False)
+        if is_cut:
+            del rows[count:]
+        return is_cut
+
     def value_page(
-        self, bucket: int, start: bytes, end: bytes | None, rows_max: int
+        self, bucket: int, start: bytes, end: bytes | None, rows_max: int, check_row: RowCheck | None = None
     ) -> tuple[list[bytes], bytes | None]:
         """Like `Layers.value_page`, but without unflushed changes. There must be no long keys."""
         values: list[bytes] = []
@@ -239,7 +309,7 @@ class Reader:
             return [data for _, data in records], records[-1][0] + AFTER if records else None
         with self._txn.cursor(self.dbs[bucket]) as cursor:
             low = first_row(start)
-            if not (cursor.set_range(low) if low else cursor.first()):
+            if not self._seek(cursor, bucket, low, check_row):
                 return values, None
             high = None if end is None else rows_end(end)
             iterator = cursor.iternext(keys=False)
@@ -256,8 +326,12 @@ class Reader:
                 values += piece
                 position = last + AFTER
                 if len(values) == rows_max:
-                    return values, position
-        for rows in self.pieces(bucket, position, end, size):
+                    break
+        if check_row is not None and values:
+            check_row(self, position[:-1], values[-1], False)
+        if len(values) == rows_max:
+            return values, position
+        for rows in self.pieces(bucket, position, end, size, check_row):
             values += [value for _, value in rows]
         return values, None
 
@@ -338,6 +412,15 @@ class Reader:
             stats = [self._txn.stat(db) for db in (*self.dbs, self._tails)]
             self._pages_in_use = 2 + sum(stat[kind] for stat in stats for kind in _PAGE_KINDS)
         return self._pages_in_use
+
+
+def _neighbours(cursor: Any, bucket: int, row_key: bytes) -> tuple[Row | None, Row | None]:
+    """Return the last row before a key, at which the cursor stays, and the first one from the key on."""
+    after: Row | None = cursor.item() if cursor.set_range(row_key) else None
+    before: Row | None = cursor.item() if (cursor.last() if after is None else cursor.prev()) else None
+    if (before is not None and before[0] >= row_key) or (after is not None and after[0] < row_key):
+        raise _out_of_order(bucket)
+    return before, after
 
 
 def _take(rows: Iterator[Row], rows_max: int) -> list[Row]:

@@ -254,6 +254,33 @@ async def test_a_single_member_does_not_trust_a_changed_index_entry(tmp_path, fi
         await scene.put(b"a")  # it has not halted
 
 
+@pytest.mark.parametrize(
+    "first", ["get", "create", "nested create", "value", "range compare", "delete range"]
+)
+@run_async
+async def test_a_single_member_grants_no_lock_whose_row_has_another_name(tmp_path, first):
+    async with damaged(tmp_path) as scene:
+        backend = scene.member.state.backend
+        entry = backend.get(Bucket.INDEX, b"c")
+        backend.delete(Bucket.INDEX, b"c")
+        backend.put(Bucket.INDEX, b"g", entry)
+        await result_of(backend.flush)
+        put = [{"request_put": {"key": b"c"}}]
+        create = pb.TxnRequest(compare=[{"key": b"c", "target": "CREATE"}], success=put)
+        prefix = {"key": b"c", "range_end": b"d"}
+        method, request = {
+            "get": ("Range", pb.RangeRequest(key=b"c")),
+            "create": ("Txn", create),
+            "nested create": ("Txn", pb.TxnRequest(success=[{"request_txn": create}])),
+            "value": ("Txn", pb.TxnRequest(compare=[{"key": b"c", "target": "VALUE"}], failure=put)),
+            "range compare": ("Txn", pb.TxnRequest(compare=[{**prefix, "target": "CREATE"}], success=put)),
+            "delete range": ("DeleteRange", pb.DeleteRangeRequest(**prefix)),
+        }[first]
+        for _ in range(2):
+            assert (await scene.expect_error(KV + method, request))[0] == Code.DATA_LOSS
+        await scene.put(b"a")  # it has not halted
+
+
 @pytest.mark.patches
 @run_async
 async def test_a_member_whose_flush_has_stalled_serves_only_reads(tmp_path, monkeypatch):

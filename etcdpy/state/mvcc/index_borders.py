@@ -1,0 +1,62 @@
+"""Prove that the index hides no key from a lookup or a scan.
+
+The keys of INDEX have no checksums. A flipped bit renames a row, and can mislead the search for other rows.
+The key then seems absent, so a lock that is held would be granted again.
+
+A binary search ends between two rows that it has compared with its key. If both are what was written, no key
+lies between them. Each row's entry names a record, which repeats the key. So a miss is proved by those two
+records, and a page of a scan by those of the row before it and the row at which it stops.
+"""
+
+from typing import Final
+
+from etcdpy.proto.wire.key_values import key_of
+from etcdpy.state.mvcc.key_index import BAD_ENTRY, TOMBSTONE_BYTES
+from etcdpy.state.mvcc.records import REVISION_BYTES
+from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, DamagedRecord, Reader
+from etcdpy.storage.backend.long_keys import CHUNK, tail_key
+
+_KEY: Final = Bucket.KEY.value
+_INDEX: Final = Bucket.INDEX.value
+
+
+def live_entry(backend: Backend, key: bytes) -> bytes | None:
+    """Return the index entry of a live key, or None. Raises BackendCorrupt if the key may be hidden."""
+    entry = backend.get(_INDEX, key)
+    if entry is not None and len(entry) != TOMBSTONE_BYTES:
+        return entry
+    check_absent(backend, key, entry)
+    return None
+
+
+def check_absent(backend: Backend, key: bytes, tombstone: bytes | None) -> None:
+    """Raise BackendCorrupt unless the index is right that a key has this tombstone, or no entry."""
+    backend.check_lookup(_INDEX, key, tombstone, check_row)
+
+
+def check_row(view: Reader, row_key: bytes, entry: bytes, is_tail: bool) -> None:
+    """Raise BackendCorrupt unless a stored row has the key of its record. This is a `RowCheck`."""
+    if not entry and len(row_key) > CHUNK:  # the mark of long keys
+        return
+    is_tombstone = len(entry) == TOMBSTONE_BYTES
+    record = entry if is_tombstone else entry[:REVISION_BYTES]
+    data = view.unchecked_record(record)
+    if data is None:
+        # A compaction removes a tombstone before its row, and `tails` also has the rows of other buckets.
+        if is_tombstone or is_tail:
+            return
+    elif _has_key(data, row_key, is_tail):
+        return
+    try:
+        view.get(_KEY, record)
+    except DamagedRecord:
+        return  # one damaged record excuses the row
+    raise BackendCorrupt(BAD_ENTRY)
+
+
+def _has_key(data: bytes, row_key: bytes, is_tail: bool) -> bool:
+    try:
+        key = key_of(data)
+    except (IndexError, ValueError):
+        return False
+    return len(key) > CHUNK and tail_key(_INDEX, key) == row_key if is_tail else key == row_key

@@ -1,0 +1,149 @@
+"""A flipped bit in the index gives an error, or hides no key."""
+
+import random
+import re
+from contextlib import contextmanager
+
+import pytest
+
+from etcdpy.proto.rpc_pb2 import RangeRequest
+from etcdpy.state.mvcc import Store
+from etcdpy.state.mvcc.key_index import BAD_ENTRY
+from etcdpy.storage.backend import BackendCorrupt, Bucket
+from etcdpy.storage.backend.long_keys import CHUNK
+
+KEYS = [b"lock/%03d/owner" % number for number in range(300)]
+DELETED = KEYS[::7]
+
+
+@pytest.fixture
+def locks(disk):
+    disk.put_all(KEYS)
+    for key in DELETED:
+        disk.delete(key)
+    disk.backend.flush_sync()
+    return disk
+
+
+@contextmanager
+def flipped(disk, place, mask):
+    """Flip bits in the open file, and yield a store that has cached nothing."""
+    with disk.path.open("r+b", buffering=0) as file:
+
+        def flip():
+            file.seek(place)
+            byte = file.read(1)[0]
+            file.seek(place)
+            file.write(bytes([byte ^ mask]))
+
+        flip()
+        yield Store(disk.backend)
+        flip()
+
+
+def listed(store, **fields):
+    reader = store.open_range(RangeRequest(**fields))
+    return reader.read_all(), reader.count
+
+
+def reads_of(store, key):
+    """Return functions that read a key in each way."""
+    prefix = {"key": key[:9], "range_end": key[:8] + b"0"}
+    return [
+        lambda: store.get(key),
+        lambda: store.current(key),
+        lambda: listed(store, key=key),
+        lambda: listed(store, key=key, revision=2),
+        lambda: listed(store, **prefix)[0],
+        lambda: key in DELETED or listed(store, **prefix, count_only=True)[1] > 0,
+        lambda: listed(store, **prefix, sort_target="CREATE", limit=1)[0],
+        lambda: listed(store, key=key, range_end=b"m", limit=1)[0],
+        lambda: len(list(store.index_rows(*prefix.values()))) > 0,
+    ]
+
+
+def count_errors(reads, expected):
+    errors = 0
+    for read, result in zip(reads, expected, strict=True):
+        try:
+            assert read() == result
+        except BackendCorrupt:
+            errors += 1
+    return errors
+
+
+def test_no_flipped_bit_in_the_name_of_a_row_hides_a_key(locks):
+    rng = random.Random(1)
+    expected = {key: [read() for read in reads_of(locks.store, key)] for key in KEYS}
+    whole = {"key": b"l", "range_end": b"m"}
+    expected_list = listed(locks.store, **whole)
+    # A record has its key after a tag and a length. All other places are in leaves and branches of the index.
+    names = list(re.finditer(rb"(?<!\n\x0e)lock/(\d{3})/owner", locks.path.read_bytes()))
+    branches = [name for name in names if not name.string.startswith(bytes(7), name.end())]
+    assert branches
+    errors = 0
+    for name in rng.sample(names, 60) + branches * 10:
+        number = int(name[1])
+        with flipped(locks, name.start() + rng.choice([0, 5, 6, 7, 7, 13]), 1 << rng.randrange(7)) as store:
+            for key in KEYS[max(number - 2, 0) : number + 3] + rng.sample(KEYS, 5):
+                errors += count_errors(reads_of(store, key), expected[key])
+            count_errors([lambda: listed(store, **whole)], [expected_list])
+    assert errors > 60
+
+
+def test_a_renamed_tombstone_does_not_delete_another_key(locks):
+    row = KEYS[70] + locks.backend.get(Bucket.INDEX, KEYS[70])
+    with flipped(locks, locks.path.read_bytes().index(row) + 7, 2) as store, pytest.raises(BackendCorrupt):
+        store.get(KEYS[72])
+
+
+def test_a_long_key_is_not_hidden(disk):
+    key = b"k" * CHUNK + b"tail"
+    disk.put(key)
+    row = b"tail" + disk.backend.get(Bucket.INDEX, key)
+    disk.backend.flush_sync()
+    assert disk.store.get(key + b"2") is None
+    with flipped(disk, disk.path.read_bytes().index(row), 1) as store, pytest.raises(BackendCorrupt):
+        store.get(key)
+
+
+@pytest.mark.parametrize("has_peers", [True, False])
+@pytest.mark.parametrize("method", ["delete_key", "delete_range"])
+def test_a_delete_does_not_miss_a_key_in_silence(locks, method, has_peers):
+    row = KEYS[1] + locks.backend.get(Bucket.INDEX, KEYS[1])
+    with flipped(locks, locks.path.read_bytes().index(row) + 13, 1) as store:
+        store.checks_compares = has_peers
+        txn = store.begin()
+        if has_peers:
+            with pytest.raises(BackendCorrupt):
+                getattr(txn, method)(KEYS[1])
+        else:
+            getattr(txn, method)(KEYS[1])
+            assert isinstance(txn.read_error, BackendCorrupt)
+
+
+def test_a_compare_of_a_member_with_peers_does_not_miss_a_key(locks):
+    row = KEYS[1] + locks.backend.get(Bucket.INDEX, KEYS[1])
+    with flipped(locks, locks.path.read_bytes().index(row) + 13, 1) as store:
+        store.checks_compares = True
+        with pytest.raises(BackendCorrupt):
+            store.begin().current(KEYS[1])
+
+
+def test_a_flipped_revision_does_not_bring_back_an_old_value(disk):
+    disk.put(b"key", b"old")
+    disk.put(b"key", b"new")
+    row = b"key" + disk.backend.get(Bucket.INDEX, b"key")
+    disk.backend.flush_sync()
+    with flipped(disk, disk.path.read_bytes().index(row) + len(b"key") + 7, 1) as store:
+        for read in (lambda: store.get(b"key"), lambda: listed(store, key=b"a", range_end=b"z")):
+            with pytest.raises(BackendCorrupt, match=BAD_ENTRY):
+                read()
+
+
+def test_the_neighbours_of_a_miss_may_be_compacted_or_unflushed(locks):
+    locks.store.compact(locks.store.revision)
+    locks.put(b"lock/000/new")
+    while locks.store.compactor.step(3):
+        locks.backend.flush_sync()
+        assert [locks.store.get(key) for key in (b"a", *DELETED, b"lock/000/next", b"z")] == [None] * 46
