@@ -82,8 +82,9 @@ class Accounts:
             is_on |= kind == "auth_enable" or bool(info.revision)
         is_on &= _ROOT in users.rows or not users.is_intact  # the switch needs the root user
         # With the lowest revision, no entry is rejected as too old.
-        switch.rows = {ENABLED_KEY: _ON if is_on else _OFF, REVISION_KEY: FIRST_REVISION.to_bytes(8)}
-        if is_on:
+        switch.rows = {REVISION_KEY: FIRST_REVISION.to_bytes(8)}
+        if is_on:  # a stored "off" would count as a deliberate `auth disable`
+            switch.rows[ENABLED_KEY] = _ON
             self._report.warn("it is unknown whether authentication was enabled, so it is ENABLED now")
 
     def finish(self, backend: Backend, root_hash: bytes | None, *, is_verified: bool) -> None:
