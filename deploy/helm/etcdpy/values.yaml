@@ -85,7 +85,7 @@ tls:
   memberCommonName: ""
 
 auth:
-  # A Secret with the root password. A new cluster then requires a login; an existing one stays as it is.
+  # A Secret with the root password. It enables authentication, also in an existing cluster.
   existingSecret: ""
   existingSecretPasswordKey: password
 

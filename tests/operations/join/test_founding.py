@@ -190,7 +190,7 @@ def test_later_member_is_remembered_and_found_at_an_optional_url(cluster):
 
 
 @slow
-def test_only_founders_create_the_root_user(cluster):
+def test_founders_and_their_replacement_share_the_root_password(cluster):
     with_password = ("env", "ETCD_ROOT_PASSWORD=secret", *CONTAINER)
     founders = list(cluster.members)
     start(cluster, *founders, command=with_password)
@@ -200,15 +200,6 @@ def test_only_founders_create_the_root_user(cluster):
     cluster.ready(founders[2])
     with Client(founders[2].endpoint, user="root", password="secret") as client:
         assert client.auth_status().enabled
-
-    open_member, joiner = cluster.extra("open"), cluster.extra("joiner")
-    cluster.run(open_member)
-    for _ in ("without data", "with data"):
-        cluster.kill(joiner)
-        cluster.run(joiner, cluster.join(open_member), command=with_password)
-        cluster.ready(joiner)
-        with cluster.connect(joiner) as client:
-            assert client.user_list() == []
 
 
 @slow

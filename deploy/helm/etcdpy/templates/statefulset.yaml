@@ -146,11 +146,9 @@ spec:
         - name: ETCD_JOIN_OPTIONAL_URLS
           value: {{ include "etcdpy.clientUrl" . }}
         {{- if .Values.auth.existingSecret }}
-        # Unlike a variable, a file may end with a line feed. An empty password stops a new cluster.
+        # Unlike a variable, a file may end with a line feed.
         - name: ETCD_ROOT_PASSWORD_FILE
           value: /etc/etcd-root/password
-        - name: ALLOW_NONE_AUTHENTICATION
-          value: "no"
         {{- else }}
         # With authentication, a member needs the root password to replace itself. Create this Secret to provide it.
         - name: ETCD_JOIN_PASSWORD
