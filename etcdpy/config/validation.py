@@ -121,7 +121,7 @@ def check(config: Config) -> None:
 
 def check_initial_cluster(config: Config) -> dict[str, tuple[Url, ...]]:
     """Return the initial cluster for a new member. Raises ConfigError if the flag is missing or invalid."""
-    _check_no_empty_source(config)
+    _check_no_lost_source(config)
     try:
         urls_by_name = config.initial_urls_by_name
     except BadUrl as error:
@@ -131,13 +131,18 @@ def check_initial_cluster(config: Config) -> dict[str, tuple[Url, ...]]:
     return urls_by_name
 
 
-def _check_no_empty_source(config: Config) -> None:
-    """Refuse the default cluster of one if a template has left the setting empty that names the real one."""
+def _check_no_lost_source(config: Config) -> None:
+    """Refuse the default cluster of one if the setting that names the real one is empty or ignored."""
     if config.has_initial_cluster or config.join:
         return
     empty = [FLAGS[name].variable for name in _CLUSTER_SOURCES if name in config.empty_variables]
     if config.is_set("join"):
         empty.insert(0, "--join or ETCD_JOIN")
+    if config.is_join_ignored and not config.is_set("join"):
+        raise ConfigError(
+            "--join or ETCD_JOIN is ignored, so this member would create a separate cluster of its own; move "
+            "it into the config file, or save the environment file without a byte order mark"
+        )
     if empty:
         raise ConfigError(
             f"{empty[0]} is empty, so this member would create a separate cluster of its own; give it a "

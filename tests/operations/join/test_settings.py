@@ -15,7 +15,7 @@ from etcdpy.commands import config_check
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
 from etcdpy.config.sources import UsageError, hide_secrets, load
-from etcdpy.config.validation import check
+from etcdpy.config.validation import check, check_initial_cluster
 from etcdpy.config.value_types import ConfigError
 from etcdpy.operations.join.cluster_api import ClusterApi
 from etcdpy.operations.join.founding import founding_cluster
@@ -192,6 +192,19 @@ def test_an_empty_value_creates_no_cluster_of_one(tmp_path, capsys, flags, envir
     for accepted in (replace(config, explicit=config.explicit | {"initial-cluster"}), config):
         assert config_check.report(accepted, [])
         asyncio.run(start_and_stop(accepted))
+
+
+def test_an_ignored_value_creates_no_cluster_of_one(tmp_path):
+    (tmp_path / "config.yml").write_text("name: a")
+    file = f"--config-file={tmp_path / 'config.yml'}"
+    url = "http://127.0.0.1:1"
+    for flags, environment in (
+        ([file, JOIN], {}),
+        ([file], {"ETCD_JOIN": url}),
+        ([], {"\ufeffETCD_JOIN": url}),
+    ):
+        with pytest.raises(ConfigError, match="ETCD_JOIN is ignored"):
+            check_initial_cluster(load(flags, environment, []))
 
 
 def test_an_empty_variable_is_ignored_beside_a_config_file(tmp_path):
