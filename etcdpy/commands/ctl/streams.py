@@ -112,25 +112,20 @@ def renewals(client: CommandClient, lease: int) -> Iterator[pb.LeaseKeepAliveRes
 class ResumingWatch:
     """A watch that resumes after the last received revision if its stream breaks.
 
-    The client library's `WatchStream` is unsuitable here, because it hides the responses that commands print.
+    It logs in again if the server rejects its token. The client library's `WatchStream` is unsuitable here,
+    because it hides the responses that commands print.
 
     Args:
-        renews_token: log in again if the server rejects the token, instead of ending the watch.
         is_limited: end the watch at a response above `--max-recv-bytes`.
     """
 
     def __init__(
-        self,
-        client: CommandClient,
-        request: pb.WatchCreateRequest,
-        *,
-        renews_token: bool = False,
-        is_limited: bool = True,
+        self, client: CommandClient, request: pb.WatchCreateRequest, *, is_limited: bool = True
     ) -> None:
         self._client = client
         self._request = request
         self._is_limited = is_limited
-        self._renewals_max = AUTHENTICATIONS_MAX if renews_token else 0
+        self._renewals_max = 0 if client.caller.settings.user is None else AUTHENTICATIONS_MAX
         self._stream: BidirectionalStream | None = None
         self._lock = threading.Lock()
         self._closed = threading.Event()

@@ -119,7 +119,7 @@ class PlanWatch:
         request = pb.WatchCreateRequest(
             key=selection.start, range_end=selection.end, start_revision=baseline + 1, fragment=fragment
         )
-        self._watch = ResumingWatch(history.client, request, renews_token=True, is_limited=False)
+        self._watch = ResumingWatch(history.client, request, is_limited=False)
         self._written_revisions: set[int] = set()
         """The revisions with a deletion or a put without a lease, from the first attempt on."""
         self._progress_revision = 0
