@@ -12,12 +12,15 @@ until `sweep` is called, which makes it cheap to remove thousands of watchers at
 from __future__ import annotations
 
 from bisect import bisect_left
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.state.mvcc.interval_tree import OPEN_END, IntervalTree
 
 if TYPE_CHECKING:
     from etcdpy.state.mvcc.watcher import GroupKey, WatchConnection, Watcher
+
+# Removing a range from a large tree takes 15 microseconds, about as long as removing this many single keys.
+_RANGE_ROWS: Final = 8
 
 
 class WatcherGroup:
@@ -118,11 +121,12 @@ class WatcherIndex:
         """Whether there are any watchers, or groups that `sweep` has yet to remove."""
         return bool(self._by_group_key)
 
-    def sweep(self, groups_max: int) -> None:
-        """Remove some of the groups that have no watchers."""
-        for _ in range(min(groups_max, len(self._empty))):
+    def sweep(self, rows: int) -> None:
+        """Remove some of the groups that have no watchers, within a budget of about `rows`."""
+        while rows > 0 and self._empty:
             group_key = self._empty.popitem()[0]
             self._remove_group(group_key[0], group_key[1], self._by_group_key.pop(group_key))
+            rows -= _RANGE_ROWS if group_key[1] else 1
 
     def overlapping(self, spans: list[tuple[bytes, bytes]]) -> list[Watcher]:
         """Return the watchers of any key in `spans`, which are inclusive (first key, last key) pairs."""
