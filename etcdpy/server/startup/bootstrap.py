@@ -558,7 +558,8 @@ def build_state(
     membership = Membership(backend, learners_max=config.max_learners)
     quota = Quota(config.quota_backend_bytes, lambda: backend.quota_bytes)
     extension = platform.extension(backend, membership, None if replaced is None else replaced.extension)
-    auth = AuthStore(backend, platform.tokens, bcrypt_cost=config.bcrypt_cost)
+    old_auth = None if replaced is None else replaced.auth
+    auth = AuthStore(backend, platform.tokens, bcrypt_cost=config.bcrypt_cost, replaced=old_auth)
     permissions = PermissionChecks(auth, lessor, store)
     applier = Applier(
         store,

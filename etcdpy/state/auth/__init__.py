@@ -39,11 +39,12 @@ from etcdpy.state.auth.errors import (
     UserNotFound,
     VerifyOnlyKey,
 )
-from etcdpy.state.auth.store import ROOT, AuthStore
+from etcdpy.state.auth.store import ROOT, Account, AuthStore
 from etcdpy.state.auth.tokens import NO_USER, AuthInfo, NoTokens, SimpleTokens, Tokens, make_tokens
 
 __all__ = [
     "AuthStore",
+    "Account",
     "AuthInfo",
     "NO_USER",
     "ROOT",

@@ -10,6 +10,7 @@ The state is stored in three backend buckets in etcd's format: `auth` (enabled, 
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from google.protobuf.message import DecodeError
@@ -45,6 +46,8 @@ from etcdpy.state.auth.tokens import NO_USER, AuthInfo
 from etcdpy.storage.backend import Bucket
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from etcdpy.state.auth.tokens import Session, Tokens
     from etcdpy.state.cluster.membership import BucketWriter
 
@@ -64,10 +67,21 @@ SHARED_PERMISSIONS_MIN: Final = 32
 _ROOT_PERMISSION = Permission(permType=Permission.READWRITE, range_end=TO_THE_END)
 
 
+@dataclass(frozen=True, slots=True, eq=False)
+class Account:
+    """A user from its creation to its deletion. A later user with the same name has another `Account`."""
+
+    username: str
+
+
 class AuthStore:
     """All users and roles of a cluster.
 
+    Args:
+        replaced: the store that this one replaces, after a snapshot or a repair.
+
     Attributes:
+        on_withdrawal: each is called after a change that may have taken a right away, before the next write.
         is_enabled: whether auth is enabled. While it is disabled, requests read no other auth state.
         revision: the auth revision. It starts at 1 and counts changes to users, roles and permissions.
         size_bytes: the total size of the stored users and roles.
@@ -76,7 +90,12 @@ class AuthStore:
     """
 
     def __init__(
-        self, backend: BucketWriter, tokens: Tokens, *, bcrypt_cost: int = passwords.COST_DEFAULT
+        self,
+        backend: BucketWriter,
+        tokens: Tokens,
+        *,
+        bcrypt_cost: int = passwords.COST_DEFAULT,
+        replaced: AuthStore | None = None,
     ) -> None:
         self._backend = backend
         self.tokens = tokens
@@ -102,6 +121,19 @@ class AuthStore:
             self._increment_revision()
         if self.is_enabled:
             tokens.enable()
+        self._accounts: dict[str, Account] = {}  # filled by `account_of`
+        self.on_withdrawal: list[Callable[[], None]] = []
+        if replaced is not None:
+            self._take_over(replaced)
+
+    def _take_over(self, replaced: AuthStore) -> None:
+        """Keep the accounts and callbacks of the store before a snapshot."""
+        for name, account in replaced._accounts.items():
+            # The skipped entries may have deleted the user and created another. Only the password shows that.
+            if name in self._users and self._users[name].password == replaced._users[name].password:
+                self._accounts[name] = account
+        self.on_withdrawal = replaced.on_withdrawal
+        self._report_withdrawal()
 
     # Authentication.
 
@@ -181,6 +213,25 @@ class AuthStore:
         """Check that the user may write all keys of the range. Raises the same errors as `check_read`."""
         if self.is_enabled:
             self._check_keys(info, key, range_end, 1)
+
+    def account_of(self, username: str) -> Account:
+        """Return the account of an existing user."""
+        assert username in self._users, f"no user {username!r}"
+        return self._accounts.setdefault(username, Account(username))
+
+    def label_of(self, account: Account) -> str:
+        """Return a text that is equal on all members for one name and password, and reveals neither."""
+        user = self._users.get(account.username, User())
+        return passwords.password_id(user.password + user.name)
+
+    def may_read(self, account: Account, key: bytes, range_end: bytes) -> bool:
+        """Return whether the account still exists and may read all keys of the range, or auth is disabled."""
+        if not self.is_enabled:
+            return True
+        if self._accounts.get(account.username) is not account:
+            return False
+        permitted = self._permitted_ranges(AuthInfo(account.username, self.revision))
+        return permitted is None or permitted[0].covers(key, range_end)
 
     def permitted_end(self, info: AuthInfo, key: bytes, *, writes: bool) -> bytes | None:
         """Check access to `key`, and return the end of a permitted range around it (None if it has no end).
@@ -277,6 +328,7 @@ class AuthStore:
             self._backend.put(Bucket.AUTH, ENABLED_KEY, b"\x01")
             self.is_enabled = True
             self.tokens.enable()
+            self._report_withdrawal()
         return pb.AuthEnableResponse()
 
     def disable(self, request: pb.AuthDisableRequest) -> pb.AuthDisableResponse:
@@ -313,11 +365,13 @@ class AuthStore:
             raise InvalidAuthMgmt
         self._user(request.name)
         del self._users[request.name]
+        self._accounts.pop(request.name, None)
         self._admins.discard(request.name)
         self._permitted.pop(request.name, None)
         self._delete_row(Bucket.AUTH_USERS, encode_name(request.name))
         self._increment_revision()
         self.tokens.invalidate_user(request.name)
+        self._report_withdrawal()
         return pb.AuthUserDeleteResponse()
 
     def user_change_password(
@@ -360,6 +414,7 @@ class AuthStore:
         user.roles.remove(role)
         self._save_user(user)
         self._increment_revision()
+        self._report_withdrawal()
         return pb.AuthUserRevokeRoleResponse()
 
     def user_get(self, request: pb.AuthUserGetRequest) -> pb.AuthUserGetResponse:
@@ -399,6 +454,7 @@ class AuthStore:
                 user.roles.remove(role)
                 self._save_user(user)
         self._increment_revision()
+        self._report_withdrawal()
         return pb.AuthRoleDeleteResponse()
 
     def role_get(self, request: pb.AuthRoleGetRequest) -> pb.AuthRoleGetResponse:
@@ -430,9 +486,12 @@ class AuthStore:
         if first is not None and first.range_end == given.range_end:
             first.permType = given.permType
         else:
+            first = None
             role = Role(name=role.name, keyPermission=sort_permissions([*role.keyPermission, given]))
         self._save_role(role)
         self._increment_revision()
+        if first is not None:  # the replaced permission may have allowed more
+            self._report_withdrawal()
         return pb.AuthRoleGrantPermissionResponse()
 
     def role_revoke_permission(
@@ -450,6 +509,7 @@ class AuthStore:
             raise PermissionNotGranted
         self._save_role(Role(name=role.name, keyPermission=kept))
         self._increment_revision()
+        self._report_withdrawal()
         return pb.AuthRoleRevokePermissionResponse()
 
     # Reading and writing the state.
@@ -497,6 +557,11 @@ class AuthStore:
     def _forget_ranges(self, role: bytes) -> None:
         self._shared.pop(role, None)
         self._permitted.clear()
+
+    def _report_withdrawal(self) -> None:
+        if self.is_enabled:
+            for callback in self.on_withdrawal:
+                callback()
 
     def _increment_revision(self) -> None:
         self.revision += 1

@@ -74,7 +74,7 @@ def test_each_new_watch_checks_the_current_permissions(member, clock):
     auth = member.state.auth
     auth.role_grant_permission(pb.AuthRoleGrantPermissionRequest(name="alice", perm={"key": b"b"}))
     assert watch(stream, b"b") == CREATED
-    auth.user_revoke_role(pb.AuthUserRevokeRoleRequest(name="alice", role="alice"))
+    auth.role_revoke_permission(pb.AuthRoleRevokePermissionRequest(role="alice", key=b"a"))
     assert watch(stream) == DENIED
 
 
@@ -102,6 +102,8 @@ def test_all_that_revokes_a_token_ends_the_exception(member, clock, revoke, age_
     stream = Stream(member, metadata=log_in(member))
     clock.now += age_s
     assert watch(stream) == CREATED
+    stream.send(cancel_request={"watch_id": 0})  # or the stream would end with its user
+    stream.receive()
     revoke(member.state.auth)
     later_stream = Stream(member, metadata=log_in(member, "second"))
     assert watch(stream) == INVALID

@@ -310,27 +310,23 @@ def test_cached_permissions_are_removed_after_changes(clients: Clients) -> None:
 
 
 def test_new_watches_are_refused_after_a_permission_was_revoked(clients: Clients) -> None:
-    """Permissions are checked when a watch is created. A running watch continues, as in etcd."""
-    make_user(clients.root, "dot", grant("dot", READWRITE, b"dot"))
+    make_user(clients.root, "dot", grant("dot", READWRITE, b"dot"), grant("dot", READWRITE, b"kept"))
     with Client(clients.server.endpoint) as dot:
         dot.log_in("dot", "dotpw")
         stream = dot.watch_stream()
         try:
-            stream.create(key=b"dot", watch_id=1)
+            stream.create(key=b"kept", watch_id=1)
             assert stream.wait(lambda: len(stream.responses) == 1)
             clients.root.call(pb.AuthRoleRevokePermissionRequest(role="dot", key=b"dot"))
             stream.create(key=b"dot", watch_id=2)
             assert stream.wait(lambda: len(stream.responses) == 2)
             assert stream.responses[1].canceled
-            clients.root.put(b"dot", b"seen")
+            clients.root.put(b"kept", b"seen")
             assert stream.wait(lambda: len(stream.responses) == 3)
             assert stream.responses[2].watch_id == 1
             clients.root.call(pb.AuthUserDeleteRequest(name="dot"))
-            stream.create(key=b"dot", watch_id=3)
-            assert stream.wait(lambda: len(stream.responses) == 4)
-            assert stream.responses[3].cancel_reason == (
-                "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token"
-            )
+            assert stream.wait(lambda: stream.ended is not None)
+            assert stream.ended.code == "UNAVAILABLE"
         finally:
             stream.close()
 

@@ -26,6 +26,7 @@ from etcdpy.proto.rpc_pb2 import (
 )
 from etcdpy.server.base.errors import Stopped, UnknownMethod
 from etcdpy.server.snapshots.stream import SnapshotAborted
+from etcdpy.state.auth import AuthError
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
@@ -146,9 +147,19 @@ class Maintenance(Service):
             elif call.closed:
                 source.close()
             else:
-                _SnapshotStream(call, source, self._member.work).start()
+                self._send_snapshot(call, source)
 
         self._member.open_snapshot(opened)
+
+    def _send_snapshot(self, call: Call, source: SnapshotReader) -> None:
+        # The snapshot also has the entries that were applied while the call waited for it.
+        try:
+            check_admin(self._member, call)
+        except AuthError as error:
+            source.close()
+            call.fail_with(error)
+        else:
+            _SnapshotStream(call, source, self._member.work).start()
 
     def move_leader(self, call: Call, data: bytes) -> None:
         """Transfer leadership to another member."""

@@ -20,14 +20,13 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.api.rpc.grpc.backpressure import SMALL_BYTES, Need
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
 from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError, to_rpc_error
-from etcdpy.api.rpc.grpc.permissions import auth_info, token_of
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method
 from etcdpy.api.rpc.services.base import Service
-from etcdpy.api.rpc.services.watch_packs import PACKS_METADATA, pack
+from etcdpy.api.rpc.services.watch_packs import PACKS_METADATA, encode_user_label, pack
+from etcdpy.api.rpc.services.watch_rights import STEP_WATCHERS_MAX, RightsChecks, StreamRights
 from etcdpy.proto.rpc_pb2 import WatchCreateRequest, WatchRequest, WatchResponse
 from etcdpy.proto.wire.protobuf import encode_varint
-from etcdpy.state.auth import AuthError, AuthOldRevision, InvalidAuthToken, PermissionDenied, UserEmpty
 from etcdpy.state.mvcc.watch import EmptyWatchRange, WatchConnection
 
 if TYPE_CHECKING:
@@ -35,7 +34,6 @@ if TYPE_CHECKING:
 
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.state.auth.tokens import Session
     from etcdpy.state.mvcc.watch import Watcher
     from etcdpy.state.mvcc.watch_events import EncodedEvents
 
@@ -74,13 +72,14 @@ class Watch(Service):
 
     def __init__(self, member: MemberView) -> None:
         super().__init__(member)  # mypyc leaks instances that inherit `__init__`
+        self._checks = RightsChecks(member)
 
     def methods(self) -> list[Method]:
         return [Method("/etcdserverpb.Watch/Watch", Kind.BIDI_STREAM, self.watch)]
 
     def watch(self, call: Call, data: bytes) -> None:
         """Serve one stream of watches."""
-        WatchStream(self._member, self.header, call).start()
+        WatchStream(self._member, self.header, call, self._checks).start()
 
 
 class WatchStream:
@@ -89,7 +88,9 @@ class WatchStream:
     A half-close by the client does not end the stream.
     """
 
-    def __init__(self, member: MemberView, header: Callable[[int], bytes], call: Call) -> None:
+    def __init__(
+        self, member: MemberView, header: Callable[[int], bytes], call: Call, checks: RightsChecks
+    ) -> None:
         self._member = member
         self._hub = member.state.hub
         self._clock = member.clock
@@ -115,26 +116,16 @@ class WatchStream:
         """Whether the stream has just waited for memory. This holds for one check of `_has_memory`."""
         self._is_open = False
         self._fragment_bytes = member.config.max_request_bytes + GRPC_OVERHEAD_BYTES
-        self._session: Session | None = None
+        self._checks = checks
+        self._rights = StreamRights(member, call, checks, self._watchers)
 
     def start(self) -> None:
         """Register with the hub and receive requests."""
         self._is_open = True
-        self._find_session()
         self._hub.open_stream(self)
         self._call.on_message = self._on_message
         self._call.on_cancel = self._close
         self._call.on_writable = self._on_writable
-
-    def _find_session(self) -> None:
-        """Find the session of the stream's simple token, which does not expire with the token.
-
-        A simple token expires after its TTL, but a client can send a token only when it opens a stream.
-        Without the session, a long-lived stream could no longer create watches.
-        """
-        token = token_of(self._call)
-        if self._session is None and token is not None:
-            self._session = self._member.state.auth.session_of(token)
 
     # Client requests.
 
@@ -163,11 +154,10 @@ class WatchStream:
         if request.start_revision < 0:
             self._reject(request, NEGATIVE_START)
             return
-        if self._member.state.auth.is_enabled:
-            refusal = self._permission_error(request)
-            if refusal is not None:
-                self._reject(request, str(refusal), refusal)
-                return
+        refusal = self._rights.admit(request.key, request.range_end)
+        if refusal is not None:
+            self._reject(request, str(refusal), refusal)
+            return
         watch_id = request.watch_id or self._free_id()
         try:
             # As in etcd, an empty range is reported before a duplicate ID, and does not consume a watch ID.
@@ -195,26 +185,16 @@ class WatchStream:
         self._watchers[watch_id] = watcher
         if self._call.observation is not None:
             self._call.observation.watching(request, None)
-        self._send_created(WatchResponse(watch_id=watch_id, created=True))
+        created = WatchResponse(watch_id=watch_id, created=True)
+        if self._reads_packs:
+            created.MergeFromString(encode_user_label(self._user_label()))
+        self._send_created(created)
 
-    def _permission_error(self, request: WatchCreateRequest) -> RpcError | None:
-        """Return etcd's error if the user may not read the whole range.
-
-        Permissions are checked only here: a later change does not end a watch.
-        """
-        # Without a quorum, a stream can start before this member has applied its login. `start` has then
-        # found no session, so look again.
-        self._find_session()
-        try:
-            info = auth_info(self._member, self._call, self._session)
-            # An empty key means the smallest key. Pass `range_end` exactly as the client sent it: an
-            # open-ended range must not be checked as a single key (CVE-2026-73499).
-            self._member.state.auth.check_read(info, request.key or b"\0", request.range_end)
-        except (InvalidAuthToken, AuthOldRevision, UserEmpty) as error:
-            return to_rpc_error(error)
-        except AuthError:
-            return to_rpc_error(PermissionDenied())
-        return None
+    def _user_label(self) -> str:
+        """Return the label for a watch that has just been admitted. See `watch_packs`."""
+        auth = self._member.state.auth
+        account = self._rights.account
+        return auth.label_of(account) if auth.is_enabled and account is not None else ""
 
     def _free_id(self) -> int:
         free = self._next_id
@@ -267,7 +247,12 @@ class WatchStream:
     # Callbacks from the watch hub.
 
     def deliver(self, watcher: Watcher, revision: int, events: EncodedEvents) -> bool:
-        """Send events in one response, or return False while the client is slow or memory is short."""
+        """Send events in one response, or return False while the client is slow or memory is short.
+
+        A stream that has lost a permission refuses all events until it is ended.
+        """
+        if self._rights.checked_at != self._checks.withdrawals and not self._rights.allows(watcher):
+            return False
         call = self._call
         if call.pending_bytes > self._slow_bytes and not self._may_queue(events):
             self._has_refused = True
@@ -277,7 +262,10 @@ class WatchStream:
             return False
         if events.origin is not None:
             self._origin = events.origin
-        prefix = self._prefix(watcher.watch_id, revision)
+        prefix = self._header(revision)
+        watch_id = watcher.watch_id
+        if watch_id:
+            prefix = prefix + _WATCH_ID + encode_varint(watch_id)
         if events.size > COPIED_BYTES_MAX:
             self._send_large(watcher, prefix, events)
         elif self._reads_packs:
@@ -366,10 +354,6 @@ class WatchStream:
         """Send a progress notification."""
         self._send_revision(WatchResponse(watch_id=watcher.watch_id), revision)
 
-    def _prefix(self, watch_id: int, revision: int) -> bytes:
-        header = self._header(revision)
-        return header + _WATCH_ID + encode_varint(watch_id) if watch_id else header
-
     # Callbacks from the transport.
 
     def _on_writable(self) -> None:
@@ -383,10 +367,17 @@ class WatchStream:
     def _close(self) -> None:
         if self._is_open:
             self._is_open = False
+            self._rights.close()
             self._hub.close_stream(self)
-        watchers, self._watchers = self._watchers, {}
-        for watcher in watchers.values():
-            self._hub.cancel(watcher)
+            self._cancel_watchers()
+
+    def _cancel_watchers(self) -> None:
+        """Remove the watchers of a closed stream from the hub, in steps."""
+        for _ in range(STEP_WATCHERS_MAX):
+            if not self._watchers:
+                return
+            self._hub.cancel(self._watchers.popitem()[1])
+        self._member.work.add(self._cancel_watchers, self._checks.lane)
 
 
 def fragments(prefix: bytes, events: Iterable[bytes], bytes_max: int) -> Iterator[list[bytes]]:

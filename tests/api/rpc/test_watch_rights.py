@@ -1,0 +1,329 @@
+"""A stream gets nothing that is written after its user has lost the right to it."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from etcdpy.api.rpc.grpc.errors import Code
+from etcdpy.api.rpc.services import Health, make_router
+from etcdpy.api.rpc.services.maintenance import Maintenance
+from etcdpy.api.rpc.services.usage import Usage
+from etcdpy.api.rpc.services.watch import PENDING_BYTES_MAX, Watch
+from etcdpy.api.rpc.services.watch_rights import STEP_WATCHERS_MAX, WITHDRAWN
+from etcdpy.proto import election_pb2, lock_pb2, usage_pb2
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.auth_pb2 import Permission
+from etcdpy.server.base.scheduler import Scheduler
+from etcdpy.state.auth import AuthStore, SimpleTokens
+from etcdpy.state.auth.jwt_tokens import JwtTokens, Keys
+from tests.api.rpc.fakes import FakeConfig, FakeMember, FakeSnapshot, RecordingCall, Stream
+
+TTL_S = 300
+
+
+class Scene:
+    """A member whose scheduler runs only when told to. alice and bob may read and write from `a` to `c`."""
+
+    def __init__(self, login):
+        self.login = login
+        self.clock = SimpleNamespace(now=0.0)
+        self.steps = []
+        self.member = FakeMember(config=FakeConfig(client_cert_auth=login == "certificate"))
+        self.member.work = Scheduler(self.steps.append, slice_s=0.0)
+        self.hub = self.member.state.hub
+        self.service = Watch(self.member)
+        if login == "jwt":
+            self.auth.tokens = JwtTokens("HS256", Keys(b"key", b"key"), TTL_S, lambda: self.clock.now)
+        else:
+            self.auth.tokens = SimpleTokens(TTL_S, lambda: self.clock.now)
+        for name in ("alice", "bob"):
+            self.auth.role_add(pb.AuthRoleAddRequest(name=name))
+            self.grant(name, Permission.READWRITE)
+        for name in ("root", "alice", "bob"):
+            self.add_user(name)
+        self.auth.enable(pb.AuthEnableRequest())
+        self.settle()
+
+    @property
+    def auth(self):
+        return self.member.state.auth
+
+    def add_user(self, name, hashed="eA=="):
+        self.auth.user_add(pb.AuthUserAddRequest(name=name, hashedPassword=hashed))
+        self.auth.user_grant_role(pb.AuthUserGrantRoleRequest(user=name, role=name))
+
+    def grant(self, role, kind, key=b"a", range_end=b"c"):
+        permission = Permission(permType=kind, key=key, range_end=range_end)
+        self.auth.role_grant_permission(pb.AuthRoleGrantPermissionRequest(name=role, perm=permission))
+
+    def call(self, user):
+        call = CertifiedCall()
+        if self.login == "certificate":
+            call.name = user
+        elif user:
+            call.metadata["token"] = self.auth.authenticate(user, user, 1).token
+        return call
+
+    def watch(self, user, *keys, **fields):
+        stream = UserStream(self.service, self.call(user))
+        for key in keys or [b"a"]:
+            stream.create(key, **fields)
+        assert not any(response.canceled for response in stream.receive())
+        return stream
+
+    def step(self):
+        self.steps.pop(0)()
+
+    def settle(self):
+        while self.hub.catch_up() or self.steps:
+            if self.steps:
+                self.step()
+
+    def install_snapshot(self, change):
+        """Replace the accounts with those of a member that has also applied `change`."""
+        state = self.member.state
+        replaced = state.auth
+        state.auth = AuthStore(state.backend, replaced.tokens)
+        change(self)
+        state.auth = AuthStore(state.backend, replaced.tokens, replaced=replaced)
+        state.auth.end_sessions()
+
+
+class UserStream(Stream):
+    def __init__(self, service, call):
+        self.call = call
+        service.watch(call, b"")
+
+
+class CertifiedCall(RecordingCall):
+    name = None
+
+    @property
+    def certificate_name(self):
+        return self.name
+
+
+@pytest.fixture(params=["simple", "jwt", "certificate"])
+def scene(request):
+    return Scene(request.param)
+
+
+def values(stream):
+    return [event.kv.value for response in stream.receive() for event in response.events]
+
+
+def has_ended(stream):
+    error = stream.call.error
+    return error is not None and (error.code, error.message) == (Code.UNAVAILABLE, WITHDRAWN)
+
+
+def revoke_permission(scene):
+    request = pb.AuthRoleRevokePermissionRequest(role="alice", key=b"a", range_end=b"c")
+    scene.auth.role_revoke_permission(request)
+
+
+def replace_permission(scene):
+    scene.grant("alice", Permission.WRITE)
+
+
+def revoke_role(scene):
+    scene.auth.user_revoke_role(pb.AuthUserRevokeRoleRequest(name="alice", role="alice"))
+
+
+def delete_role(scene):
+    scene.auth.role_delete(pb.AuthRoleDeleteRequest(role="alice"))
+
+
+def delete_user(scene):
+    scene.auth.user_delete(pb.AuthUserDeleteRequest(name="alice"))
+
+
+def replace_user(scene):
+    delete_user(scene)
+    scene.add_user("alice", "eQ==")
+
+
+def revoke_while_disabled(scene):
+    scene.auth.disable(pb.AuthDisableRequest())
+    revoke_role(scene)
+    scene.settle()
+    scene.auth.enable(pb.AuthEnableRequest())
+
+
+WITHDRAWALS = [
+    revoke_permission,
+    replace_permission,
+    revoke_role,
+    delete_role,
+    delete_user,
+    replace_user,
+    revoke_while_disabled,
+]
+
+
+@pytest.mark.parametrize("in_snapshot", [False, True], ids=["entry", "snapshot"])
+@pytest.mark.parametrize("is_checked", [False, True], ids=["same-batch", "later"])
+@pytest.mark.parametrize("withdraw", WITHDRAWALS)
+def test_only_the_stream_that_has_lost_its_right_ends(scene, withdraw, is_checked, in_snapshot):
+    alice, bob = scene.watch("alice"), scene.watch("bob")
+    scene.clock.now += TTL_S + 1  # an expired token ends nothing
+    scene.install_snapshot(withdraw) if in_snapshot else withdraw(scene)
+    if is_checked:
+        scene.settle()
+        assert has_ended(alice)
+    scene.member.write(b"a", b"secret")
+    scene.settle()
+    scene.member.write(b"a", b"later")
+    assert (values(alice), values(bob)) == ([], [b"secret", b"later"])
+    assert has_ended(alice)
+    assert not bob.call.closed
+    assert (scene.hub.streams, scene.hub.synced_watchers, scene.hub.slow_watchers) == (1, 1, 0)
+
+
+@pytest.mark.parametrize("lag", ["past", "future", "slow"])
+def test_a_watcher_that_is_not_synced_gets_nothing(scene, lag):
+    scene.member.write(b"a", b"old")
+    alice = scene.watch("alice", start_revision={"past": 1, "future": 4, "slow": 0}[lag])
+    if lag == "slow":
+        alice.call.is_writable = False
+        scene.member.write(b"a", bytes(2 * PENDING_BYTES_MAX))
+    scene.member.write(b"a", b"old")
+    revoke_role(scene)
+    scene.member.write(b"a", b"secret")
+    alice.call.is_writable = True
+    alice.call.flush()
+    while scene.hub.catch_up():
+        pass
+    assert b"secret" not in values(alice)
+    scene.settle()
+    assert has_ended(alice)
+
+
+def test_enabling_authentication_ends_the_streams_without_a_permitted_user(scene):
+    scene.auth.disable(pb.AuthDisableRequest())
+    certified = ["bob", "stranger"] if scene.login == "certificate" else []
+    streams = {user: scene.watch(user) for user in [None, *certified]}
+    scene.auth.enable(pb.AuthEnableRequest())
+    scene.member.write(b"a", b"secret")
+    scene.settle()
+    for user, stream in streams.items():
+        assert (values(stream), has_ended(stream)) == (([b"secret"], False) if user == "bob" else ([], True))
+
+
+def test_a_watch_ends_if_part_of_its_range_is_withdrawn(scene):
+    scene.grant("alice", Permission.READ, b"c", b"\0")
+    wide, narrow = scene.watch("alice", range_end=b"\0"), scene.watch("alice", range_end=b"c")
+    scene.grant("alice", Permission.WRITE, b"c", b"\0")
+    scene.settle()
+    assert (has_ended(wide), narrow.call.closed) == (True, False)
+
+
+def test_a_new_password_ends_no_watch(scene):
+    alice = scene.watch("alice")
+    scene.auth.user_change_password(pb.AuthUserChangePasswordRequest(name="alice", hashedPassword="eQ=="))
+    scene.auth.role_delete(pb.AuthRoleDeleteRequest(role="bob"))
+    scene.settle()
+    scene.member.write(b"a", b"1")
+    assert values(alice) == [b"1"]
+
+
+def test_a_new_user_does_not_inherit_the_watches_of_a_certificate():
+    scene = Scene("certificate")
+    alice = scene.watch("alice")
+    delete_user(scene)
+    scene.add_user("alice")
+    alice.create(b"b")
+    scene.member.write(b"a", b"secret")
+    scene.settle()
+    assert (values(alice), has_ended(alice)) == ([], True)
+
+
+def test_no_progress_is_reported_past_a_withheld_event(scene):
+    alice = scene.watch("alice")
+    revoke_role(scene)
+    scene.member.write(b"a", b"secret")
+    scene.auth.user_grant_role(pb.AuthUserGrantRoleRequest(user="alice", role="alice"))
+    alice.send(progress_request={})
+    scene.member.write(b"a", b"later")
+    scene.settle()
+    assert (alice.receive(), has_ended(alice)) == ([], True)
+
+
+@pytest.mark.parametrize("steps", range(4))
+@pytest.mark.parametrize("place", [0, -1])
+def test_a_withdrawal_during_the_check_of_another_is_not_missed(steps, place):
+    scene = Scene("simple")
+    scene.grant("alice", Permission.READ, b"x", b"")
+    keys = [b"a"] * (2 * STEP_WATCHERS_MAX + 1)
+    keys[place] = b"x"
+    alice = scene.watch("alice", *keys)
+    scene.auth.role_delete(pb.AuthRoleDeleteRequest(role="bob"))
+    for _ in range(steps):
+        scene.step()
+    scene.grant("alice", Permission.WRITE, b"x", b"")
+    while not alice.call.closed and scene.steps:
+        scene.step()
+    assert has_ended(alice)
+
+
+def test_watchers_are_checked_and_removed_in_steps(monkeypatch):
+    scene = Scene("simple")
+    count = 4 * STEP_WATCHERS_MAX
+    alice = scene.watch("alice", *[b"a"] * count)
+    checked, may_read = [], scene.auth.may_read
+    monkeypatch.setattr(scene.auth, "may_read", lambda *request: checked.append(1) or may_read(*request))
+    scene.auth.role_delete(pb.AuthRoleDeleteRequest(role="bob"))
+    assert not checked
+    scene.step()
+    assert len(checked) == STEP_WATCHERS_MAX
+    scene.settle()
+    scene.member.write(b"a")
+    assert len(checked) == len(values(alice)) == count  # a delivery needs no check anymore
+    revoke_role(scene)
+    scene.step()
+    assert (has_ended(alice), scene.hub.synced_watchers) == (True, count - STEP_WATCHERS_MAX)
+    scene.member.write(b"a", b"secret")
+    scene.settle()
+    assert (values(alice), scene.hub.synced_watchers, scene.hub.slow_watchers) == ([], 0, 0)
+
+
+WAITING_CALLS = {
+    "/v3electionpb.Election/Observe": election_pb2.LeaderRequest(name=b"a"),
+    "/v3electionpb.Election/Campaign": election_pb2.CampaignRequest(name=b"a", lease=1),
+    "/v3lockpb.Lock/Lock": lock_pb2.LockRequest(name=b"a", lease=1),
+}
+
+
+@pytest.mark.parametrize("path", WAITING_CALLS)
+def test_a_call_that_waits_on_a_watch_ends(path):
+    scene = Scene("simple")
+    scene.member.state.lessor.grant(1, 60)
+    scene.member.write(b"a/0", b"leader")
+    router, call = make_router(scene.member, Health()), scene.call("alice")
+    router.start(router.method(path), call, WAITING_CALLS[path].SerializeToString())
+    scene.settle()
+    assert scene.hub.synced_watchers == 1
+    replace_permission(scene)
+    scene.member.write(b"a/0", b"secret")
+    scene.settle()
+    assert call.error is not None
+    assert b"secret" not in b"".join(call.sent)
+    assert scene.hub.streams == 0
+
+
+@pytest.mark.parametrize("method", ["snapshot", "usage"])
+def test_a_call_of_root_that_has_waited_is_checked_again(method):
+    scene, waiting = Scene("simple"), []
+    scene.auth.user_grant_role(pb.AuthUserGrantRoleRequest(user="alice", role="root"))
+    scene.member.open_snapshot = waiting.append
+    scene.member.scan_usage = lambda _, caller: waiting.append(caller)
+    call, snapshot = scene.call("alice"), FakeSnapshot(b"secret")
+    if method == "snapshot":
+        Maintenance(scene.member).snapshot(call, b"")
+    else:
+        Usage(scene.member).scan(call, usage_pb2.UsageRequest(separator=b"/", depth=1).SerializeToString())
+    scene.auth.user_revoke_role(pb.AuthUserRevokeRoleRequest(name="alice", role="root"))
+    waiting[0](snapshot, None) if method == "snapshot" else waiting[0].finish(usage_pb2.UsageReport())
+    scene.settle()
+    assert (call.sent, call.error.code) == ([], Code.PERMISSION_DENIED)
+    assert snapshot.is_closed == (method == "snapshot")
