@@ -155,13 +155,14 @@ def test_a_user_who_has_lost_the_permission_gets_no_events_after_a_restart(serve
             watch.next_batch(WAIT_S)
 
 
-def test_a_watch_does_not_end_for_the_token_of_a_user_who_has_left(member):
+def test_a_watch_does_not_end_for_the_token_of_a_user_who_has_left(member, either_kind, candidate):
     add_users(member.server.endpoint)
     with log_in(member.proxy.endpoint, "alice") as alice, alice.watch("k"):
         member.through.log_in("bob", "pw")
         stream = member.watch_stream()
         create(stream, key=b"k")
-        eventually(lambda: member.watchers() == 1)
+        # Two users share a watch only in front of etcd.
+        eventually(lambda: member.watchers() == (2 if either_kind == candidate else 1))
     member.direct.log_in("root", "pw").call(pb.AuthUserDeleteRequest(name="alice"))
     member.disconnect()
     member.direct.put(b"k")

@@ -8,6 +8,7 @@ cluster         the connection to the members, which carries each client's token
 client_watches  the Watch service: the watches on one client's stream
 watches         coalesces watches on the same range into one cluster watch
 cluster_stream  a watch stream to the cluster, which many clients share
+account_polls   ends watches that have lost their permission, if the members do not
 rounds          decides when the received events are sent to the clients
 watch_events    encodes the events of a response once for all clients
 namespace       adds the `--namespace` prefix to keys in requests and strips it from responses

@@ -111,7 +111,7 @@ class ClusterClient(AsyncClient):
         if stream is None:
             caller = self._caller.with_metadata((*tokens, (PACKS_METADATA, "true")))
             caller.transport = self._watch_transport
-            stream = ClusterStream(caller, self._rounds, self.note, lambda: self.header.revision)
+            stream = ClusterStream(caller, tokens, self._rounds, self.note, lambda: self.header.revision)
             self._watch_streams[tokens] = stream
         return stream
 

@@ -8,12 +8,12 @@ import sys
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.api.rpc.services.watch_packs import unpack
+from etcdpy.api.rpc.services.watch_packs import decode_user_label, unpack
 from etcdpy.client.watch.stream import ReceivedBatch, Stage, WatchStream
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Hashable
 
     from etcdpy.client.errors import EtcdError
     from etcdpy.client.transport.caller import Caller
@@ -28,6 +28,8 @@ REPEAT_PAUSE_S: Final = 0.05
 UNANSWERED_MAX: Final = 8
 # A member always answers this request, with a refusal that has a header. It needs no permission.
 EMPTY_WATCH: Final = pb.WatchCreateRequest(key=b"b", range_end=b"a")
+# The audience of a watch whose member never checks its permission again.
+UNCHECKED: Final = "unchecked"
 
 
 class ClusterStream(WatchStream):
@@ -47,14 +49,19 @@ class ClusterStream(WatchStream):
     revision already, the watch is created again from there.
 
     Args:
+        tokens: the clients' tokens, which `caller` sends.
         rounds: runs the callbacks of the watches.
         note_header: is called with the header of each response.
         newest_revision: returns the highest revision of all headers from the cluster.
+
+    Attributes:
+        audiences: for each created watch, a value that is equal for all clients that may share it.
     """
 
     def __init__(
         self,
         caller: Caller,
+        tokens: Hashable,
         rounds: Rounds,
         note_header: Callable[[pb.ResponseHeader], None],
         newest_revision: Callable[[], int],
@@ -62,6 +69,8 @@ class ClusterStream(WatchStream):
         # Batches never pile up here, because a slow client leaves its cluster watch. Pausing after one large
         # revision would only create the watch again, with a token that may have expired.
         super().__init__(caller, buffered_events_max=sys.maxsize)
+        self._tokens = tokens
+        self.audiences: dict[WatchState, Hashable] = {}
         self._rounds = rounds
         self._callbacks: dict[WatchState, Callable[[], None]] = {}
         self._note_header = note_header
@@ -165,6 +174,15 @@ class ClusterStream(WatchStream):
         self._started_early.discard(watch)
         return watch.next_revision
 
+    def _match_creation(self, response: pb.WatchResponse) -> WatchState | None:
+        watch = super()._match_creation(response)
+        if watch in self._callbacks and not response.canceled:
+            label = decode_user_label(response)
+            # While authentication is off, a member does not know whose token it has got. But it will go by
+            # that token once authentication is on.
+            self.audiences[watch] = UNCHECKED if label is None else label or self._tokens
+        return watch
+
     def _handle_created(self, watch: WatchState, header: pb.ResponseHeader) -> None:
         if watch in self._started_early and header.revision >= watch.next_revision:
             self._create_again(watch)
@@ -176,6 +194,11 @@ class ClusterStream(WatchStream):
             self._create_again(watch)  # it has lost only events that no client wants
         else:
             super()._handle_cancelled(watch, response)
+
+    def cancel(self, watch: WatchState) -> None:
+        """Cancel a watch, or forget one that has ended."""
+        super().cancel(watch)
+        self.audiences.pop(watch, None)
 
     def _create_again(self, watch: WatchState) -> None:
         self._send_cancel(watch)

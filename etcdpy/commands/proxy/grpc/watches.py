@@ -7,6 +7,10 @@ Each new client watch first gets its own cluster watch, created with the client'
 checks the permission and the start revision. Once that watch catches up with another cluster watch on the
 same range, the client switches to the shared watch and the original watch is cancelled.
 
+A member ends a cluster watch when its user loses the permission, and knows nothing of the other clients. So a
+watch is shared only within its *audience*: the clients of one user. If the member never checks a watch again,
+all clients are one audience, and `account_polls` checks each of them.
+
 A client leaves a shared watch if it reads too slowly or if the shared watch ends. It then starts over with
 its own cluster watch, from the first revision that it has not received.
 """
@@ -16,11 +20,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from etcdpy.client.errors import Closed, EtcdError
+from etcdpy.commands.proxy.grpc.account_polls import AccountPolls
+from etcdpy.commands.proxy.grpc.cluster_stream import UNCHECKED
 from etcdpy.commands.proxy.grpc.watch_events import EncodedEvents
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Hashable, Iterable
 
     from etcdpy.client.watch.stream import ReceivedBatch
     from etcdpy.commands.proxy.grpc.cluster_stream import ClusterStream
@@ -80,6 +86,7 @@ class ClusterWatch:
 
     Attributes:
         selection: the events that the watch receives.
+        audience: see `ClusterStream.audiences`; None until the cluster has created the watch.
         first: the client watch whose token and start revision the cluster has checked.
         stream: the watch stream that carries this watch.
         watchers: the client watches, as an ordered set.
@@ -89,6 +96,7 @@ class ClusterWatch:
     def __init__(self, watches: JoinedWatches, first: Watcher) -> None:
         selection = first.selection
         self.selection = selection
+        self.audience: Hashable = None
         self.first = first
         self.stream = first.choose_stream()
         self.watchers = {first: None}
@@ -135,6 +143,13 @@ class ClusterWatch:
 
     def _deliver_all(self) -> None:
         state = self._state
+        audience = self.stream.audiences.get(state)
+        if audience != self.audience and self.watchers:
+            if list(self.watchers) != [self.first]:
+                # The watch was created again, for example on another kind of member.
+                self._watches.ended(self, EtcdError("the clients of a watch may be different users"))
+                return
+            self._watches.set_audience(self, audience)
         if not self.next_revision and state.header is not None:
             self.next_revision = state.start_revision
             for watcher in list(self.watchers):
@@ -173,7 +188,7 @@ class ClusterWatch:
 
 
 class JoinedWatches:
-    """All watches of the proxy, coalesced by their selections.
+    """All watches of the proxy, coalesced by their selections and audiences.
 
     Attributes:
         coalesced_events: the number of cluster responses saved by coalescing.
@@ -181,19 +196,30 @@ class JoinedWatches:
 
     def __init__(self, namespace: Namespace) -> None:
         self.namespace = namespace
-        self._by_selection: dict[Selection, dict[ClusterWatch, None]] = {}
+        self._joinable: dict[tuple[Selection, Hashable], dict[ClusterWatch, None]] = {}
         self._by_watcher: dict[Watcher, ClusterWatch] = {}
         self.coalesced_events = 0
+        self._unchecked_watches = 0
+        self._polls = AccountPolls(self)
 
     @property
     def coalesced_watchers(self) -> int:
         """The number of cluster watches saved by coalescing."""
-        return len(self._by_watcher) - sum(map(len, self._by_selection.values()))
+        return len(self._by_watcher) - sum(map(len, self._joinable.values()))
+
+    @property
+    def has_unchecked(self) -> bool:
+        """Whether any watch is on a member that never checks its permission again."""
+        return self._unchecked_watches > 0
+
+    def unchecked_watchers(self) -> list[Watcher]:
+        """Return the watchers on such members, and those whose member has not answered yet."""
+        return [watcher for watcher, watch in self._by_watcher.items() if watch.audience in (UNCHECKED, None)]
 
     def add(self, watcher: Watcher) -> None:
         """Start delivering events to a watcher, from its `next_revision`."""
         watch = ClusterWatch(self, watcher)
-        self._by_selection.setdefault(watcher.selection, {})[watch] = None
+        self._register(watch)
         self._by_watcher[watcher] = watch
         if watcher.awaits_progress:
             watch.request_progress()
@@ -206,14 +232,26 @@ class JoinedWatches:
             if not watch.watchers:
                 self._forget(watch)
 
+    def refuse(self, watcher: Watcher, error: EtcdError) -> None:
+        """End a watcher that has lost its permission, unless it has been removed."""
+        if watcher in self._by_watcher:
+            self.remove(watcher)
+            watcher.ended(error)
+
+    def set_audience(self, watch: ClusterWatch, audience: Hashable) -> None:
+        """Record with which clients a cluster watch may be shared."""
+        self._unregister(watch)
+        watch.audience = audience
+        self._register(watch)
+
     def join(self, watch: ClusterWatch) -> bool:
-        """Merge `watch` into another cluster watch with the same selection that is not ahead of it.
+        """Merge `watch` into another cluster watch of the same selection and audience that is not ahead.
 
         Return whether such a watch was found.
         """
         if not watch.next_revision:
             return False
-        for other in self._by_selection[watch.selection]:
+        for other in self._joinable[watch.selection, watch.audience]:
             if other is not watch and 0 < other.next_revision <= watch.next_revision:
                 other.watchers.update(watch.watchers)
                 self._by_watcher.update(dict.fromkeys(watch.watchers, other))
@@ -248,8 +286,19 @@ class JoinedWatches:
 
     def _forget(self, watch: ClusterWatch) -> None:
         """Unregister a cluster watch and cancel it."""
-        watches = self._by_selection[watch.selection]
+        self._unregister(watch)
+        watch.cancel()
+
+    def _register(self, watch: ClusterWatch) -> None:
+        self._joinable.setdefault((watch.selection, watch.audience), {})[watch] = None
+        if watch.audience == UNCHECKED:
+            self._unchecked_watches += 1
+            self._polls.start(watch.stream.caller)
+
+    def _unregister(self, watch: ClusterWatch) -> None:
+        watches = self._joinable[watch.selection, watch.audience]
         del watches[watch]
         if not watches:
-            del self._by_selection[watch.selection]
-        watch.cancel()
+            del self._joinable[watch.selection, watch.audience]
+        if watch.audience == UNCHECKED:
+            self._unchecked_watches -= 1
