@@ -18,9 +18,17 @@ Two crowded loads watch one prefix. Meanwhile, other clients hand a lock over, a
     grpcio    100 watches on one stream of grpcio's asyncio client, with 100 puts a second
     go        1,000 watchers of Go's client on ten connections, while ten callers put as fast as they can
 
+The loads `accounts` have 100,000 watches of different prefixes. `accounts 1000x100 many` has 1,000 streams
+with 100 watches each, and 1,000 users; with `one`, all have the same user. The figures are the
+slowest read of another client in these phases, and the watches that are left after the last:
+
+    quiet     nothing happens, which shows the machine's own noise
+    other     a role that no watcher has loses a permission
+    all       all watchers lose their permission, and one of their keys is written
+
 The exit code is 1 if a figure exceeds its limit. With up to ten watches on a connection, that is 1.1 times
 etcd's figure plus 1 ms. With more, --baseline takes the place of etcd. A crowded load gets half of
-etcd's p99.
+etcd's p99. A change of accounts may delay a read by 50 ms, and must leave no watch.
 """
 
 from __future__ import annotations
@@ -37,10 +45,11 @@ from pathlib import Path
 from statistics import median, quantiles
 from typing import TYPE_CHECKING, Any
 
-from etcdpy.client import AsyncClient, prefix
+from etcdpy.client import AsyncClient, Client, prefix
 from etcdpy.state.mvcc.watcher import FEW_WATCHERS_MAX
 from tests.support.programs import reference_kind
 from tests.support.proxies import GrpcProxy
+from tests.support.scrape import scrape
 from tests.support.server import Server
 
 from .cases import WATCH_PREFIX
@@ -59,6 +68,10 @@ KEYS_MAX = 100
 FAN_OUT_MAX = 10_000
 RANDOM_EVENTS_PER_S = 4000
 FULL_LOAD_EVENTS = 300_000
+ACCOUNT_WATCHES = 100_000
+# The streams and the users of each load.
+ACCOUNT_LOADS = ((1, 1), (1000, 1), (1000, 1000), (ACCOUNT_WATCHES, 1000))
+ACCOUNT_DELAY_MS_MAX = 50
 
 
 def go_load(endpoint: str, **settings: int) -> dict[str, Any]:
@@ -167,16 +180,58 @@ def measure_crowd(name: str, server: Server) -> dict[str, float]:
     return {f"{name} {figure}": value for figure, value in figures.items()}
 
 
+def name_accounts(streams: int, users: int) -> str:
+    return f"accounts {streams}x{ACCOUNT_WATCHES // streams} {'one' if users == 1 else 'many'}"
+
+
+def add_accounts(endpoint: str, users: int) -> None:
+    with Client(endpoint) as client:
+        for role in ("watchers", "others"):
+            client.role_add(role)
+            client.role_grant_permission(role, "read", prefix(WATCH_PREFIX))
+        for name, role in [("root", "root"), *((f"user{number}", "watchers") for number in range(users))]:
+            client.user_add(name, "pw")
+            client.user_grant_role(name, role)
+        client.auth_enable()
+
+
+def measure_accounts(streams: int, users: int, server: Server) -> dict[str, float]:
+    add_accounts(server.endpoint, users)
+    load = {"count": streams, "watchers": ACCOUNT_WATCHES // streams, "connections": min(streams, 100)}
+    periods = {}
+    with (
+        Client(server.endpoint, user="root", password="pw") as root,
+        loadgen_samples(server.endpoint, "hold-watches", callers=users, prefix=WATCH_PREFIX, **load),
+        loadgen_samples(server.endpoint, "probe-reads", user="root:pw") as samples,
+    ):
+        for phase, role in (("quiet", ""), ("other", "others"), ("all", "watchers")):
+            began_ns = time.time_ns()
+            if role:
+                root.role_revoke_permission(role, prefix(WATCH_PREFIX))
+                root.put(f"{WATCH_PREFIX}0/key", phase)
+            time.sleep(6 + streams / 10_000)  # ending a stream takes longer than ending a watch
+            periods[phase] = range(began_ns, time.time_ns())
+        left = scrape(server.endpoint).value("etcd_debugging_mvcc_watcher_total")
+    figures = {
+        phase: max(sample.took_ms for sample in samples if sample.began_ns in period)
+        for phase, period in periods.items()
+    }
+    name = name_accounts(streams, users)
+    return {f"{name} {figure}": value for figure, value in (figures | {"left": left}).items()}
+
+
 def on_new_member(measure: Callable[[Server], dict[str, float]], kind: Kind) -> dict[str, float]:
     with (
         tempfile.TemporaryDirectory(prefix="etcdpy-bench-") as directory,
-        Server(kind, Path(directory)) as server,
+        Server(kind, Path(directory), ("--bcrypt-cost=4",)) as server,
     ):
         return measure(server)
 
 
 def find_limit(figure: str, row: dict[str, float]) -> float:
     load, _, rest = figure.partition(" ")
+    if load == "accounts":
+        return {"quiet": inf, "left": 0}.get(rest.rpartition(" ")[2], ACCOUNT_DELAY_MS_MAX)
     if load in CROWDS:
         return row["etcd"] / 2 if rest == "p99" else inf
     watches = int(load.partition("x")[2])
@@ -189,6 +244,7 @@ def main() -> int:
     options = parser.parse_args()
     loads = [(shape.name, partial(measure_shape, shape)) for shape in list_shapes()]
     loads += [(name, partial(measure_crowd, name)) for name in CROWDS]
+    loads += [(name_accounts(*load), partial(measure_accounts, *load)) for load in ACCOUNT_LOADS]
     chosen = [measure for name, measure in loads if name.startswith(tuple(options.only or [""]))]
     if not chosen:
         parser.error("no load has such a name")

@@ -91,7 +91,7 @@ type operation func(ctx context.Context, client *clientv3.Client, n int) error
 func main() {
 	s := settings{}
 	flag.StringVar(&s.endpoint, "endpoint", "127.0.0.1:2379", "host:port of the server, or https://host:port, whose certificate is not verified")
-	flag.StringVar(&s.operation, "op", "put", "put, noise, get, sget, txn, list, relist, keepalive, fill, mixed, watch or watch-grid; of Kubernetes: stream, pages, update, replace, fresh, apiserver, populate or replay; for overload: bare-list, bare-put, rewatch, gateway-list, busy or large-events; for storms: login, dial or visit; for incidents: batch, grant, role, user, standby, sessions or probe-watches")
+	flag.StringVar(&s.operation, "op", "put", "put, noise, get, sget, txn, list, relist, keepalive, fill, mixed, watch or watch-grid; of Kubernetes: stream, pages, update, replace, fresh, apiserver, populate or replay; for overload: bare-list, bare-put, rewatch, gateway-list, busy or large-events; for storms: login, dial or visit; for incidents: batch, grant, role, user, standby, sessions or probe-watches; for changes of accounts: hold-watches or probe-reads")
 	flag.IntVar(&s.connections, "connections", 10, "client connections")
 	flag.IntVar(&s.callers, "callers", 100, "concurrent calls")
 	flag.IntVar(&s.count, "count", 10000, "total number of calls; for watch: of puts")
@@ -131,6 +131,12 @@ func main() {
 		return
 	case "probe-watches":
 		probeWatches(s)
+		return
+	case "hold-watches":
+		holdWatches(s)
+		return
+	case "probe-reads":
+		probeReads(s)
 		return
 	case "watch":
 		result = fanOut(s, connectNow(s))
