@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from playwright.sync_api import Browser, Page
+    from playwright.sync_api import Browser, Page, Route
 
     from etcdpy.client import Client
     from etcdpy.testing.servers import Etcd
@@ -30,6 +30,7 @@ READ_FROM_CACHE = """async (url) => {
   await fetch(url, {mode: "no-cors"});
   return fetch(url, {cache: "force-cache"}).then((response) => response.text(), () => "blocked");
 }"""
+PROXIED_ORIGIN = {"origin": "http://console.example"}
 ADD_FRAME = """(src) => new Promise((resolve) => {
   document.body.append(Object.assign(document.createElement("iframe"), {src, onload: () => resolve()}));
 })"""
@@ -83,6 +84,22 @@ def test_a_rebound_name_works_only_if_allowed(
     ).to_be_visible()
     page.evaluate(PUT_KEY, url)
     assert bool(etcd_client.get("k").kvs) is is_allowed
+
+
+@pytest.mark.parametrize(
+    "is_allowed", [False, pytest.param(True, marks=pytest.mark.etcd("--cors=http://console.example:80"))]
+)
+def test_the_console_behind_a_reverse_proxy(page: Page, etcd: Etcd, is_allowed: bool) -> None:
+    def forward(route: Route) -> None:
+        url = route.request.url.replace("http://console.example", etcd.url)
+        route.fulfill(response=route.fetch(url=url, headers=route.request.headers | PROXIED_ORIGIN))
+
+    page.route("**/*", forward)
+    page.goto("http://console.example/console/#/leases")
+    expect(
+        page.get_by_text("no leases" if is_allowed else "--cors=http://console.example:80")
+    ).to_be_visible()
+    page.unroute_all(behavior="ignoreErrors")
 
 
 @pytest.mark.etcd("--enable-v2")

@@ -57,7 +57,7 @@ class WebPages:
         """Return a 403 response if the request comes from a page that is not allowed, otherwise None."""
         origin = request.headers.get("origin")
         if origin is not None:
-            return self._check_origin(request, origin)
+            return None if _is_console_script(request) else self._check_origin(request, origin)
         if request.path.startswith(_READABLE_BY_GET) and request.is_from_browser:
             return self.check_name(request)
         return None
@@ -100,6 +100,11 @@ def parse_origin(text: str) -> PageOrigin | None:
     except (ValueError, KeyError):
         return None
     return PageOrigin(url.scheme, url.hostname, port) if url.hostname else None
+
+
+def _is_console_script(request: Request) -> bool:
+    """Browsers request scripts with an Origin. A refused console needs its scripts to show the reason."""
+    return request.method == "GET" and request.path.startswith("/console/") and request.path.endswith(".js")
 
 
 def _requested_origin(request: Request) -> str:
