@@ -60,7 +60,7 @@ async def find_endpoints(
         ca_file: the CA file for verifying discovered endpoints; empty to use the system's CAs.
 
     Raises:
-        CommandError: DNS has no records for the domain.
+        CommandError: DNS has no usable records for the domain.
     """
     domain = options.text("discovery-srv")
     found: list[Endpoint] = []
@@ -74,6 +74,12 @@ async def find_endpoints(
         log.info("discovered cluster from SRV", srv_server=domain, endpoints=_urls(found))
         if not options.is_set("insecure-discovery"):
             found = await _select_verified(found, domain, ca_file, log)
+        if not found and "endpoints" not in options.given:
+            # etcd would use the default endpoint, where a member of another cluster may listen.
+            raise CommandError(
+                f"no endpoint of --discovery-srv={domain} passed the certificate check; correct the CA file "
+                "or the certificates, or name the members in --endpoints"
+            )
     elif options.text("discovery-srv-name"):
         log.warn("--discovery-srv-name has no effect without --discovery-srv")
     if found and "endpoints" in options.given:

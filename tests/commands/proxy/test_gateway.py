@@ -17,6 +17,7 @@ import grpc
 import pytest
 
 from etcdpy.commands import cli
+from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.parser import parse_flags
 from etcdpy.commands.proxy.gateway import START, open_gateway
 from etcdpy.commands.proxy.tcp_forwarding import Forwarder, Target
@@ -222,6 +223,8 @@ def test_discovered_endpoints_need_a_certificate_for_the_domain(tmp_path: Path) 
                 missing = f"--trusted-ca-file={tmp_path / 'missing'}"
                 given = f"--endpoints={LOOPBACK}:9"
                 assert await used_endpoints(resolver, *flags, missing, given) == [f"{LOOPBACK}:9"]
+                with pytest.raises(CommandError, match="passed the certificate check"):
+                    await used_endpoints(resolver, *flags, missing)
 
     asyncio.run(scenario())
 
