@@ -74,7 +74,7 @@ def report(settings: Config | ConfigError, messages: Sequence[DeferredLog], root
 
 def _check(config: Config, found: Findings, root_password: str) -> None:
     steps = (_check_flags, _check_log, _check_addresses, _check_directories, _check_backup, _check_cluster)
-    for step in (*steps, partial(_check_root_password, root_password), _check_tls):
+    for step in (*steps, partial(_check_root_password, root_password), _check_v2, _check_tls):
         try:
             step(config, found)
         except ConfigError as error:
@@ -230,6 +230,19 @@ def _check_root_password(password: str, config: Config, found: Findings) -> None
         found.warnings.append(root_user.WILL_ENABLE)
     elif not switch:
         found.warnings.append(f"{root_user.STAYS_DISABLED}; {root_user.HOW_TO_ENABLE}")
+
+
+def _check_v2(config: Config, found: Findings) -> None:
+    """Warn if the data has authentication, which locks out v2 clients that have no login."""
+    if not config.enable_v2 or config.v2_allow_anonymous or not _has_data(config):
+        return
+    from etcdpy.operations import root_user  # slow to import
+
+    if root_user.read_switch(bootstrap.layout(config).backend):
+        found.warnings.append(
+            "authentication is on, so v2 clients need the login of a user with the role root, "
+            "unless you set --v2-allow-anonymous"
+        )
 
 
 def _check_tls(config: Config, found: Findings) -> None:

@@ -332,6 +332,12 @@ class ClusteringFlags:
         STRING, "periodic", "Interpretation of --auto-compaction-retention: 'periodic' or 'revision'."
     )
     enable_v2: bool = flag(BOOL, False, "Enable the v2 API, which etcd had until 3.5.")
+    v2_allow_anonymous: bool = flag(
+        BOOL,
+        False,
+        "Let everyone read and write v2 keys while authentication is enabled. "
+        "By default, they need the Basic login of a user with the role root.",
+    )
     v2_deprecation: str = flag(
         choice(V2_DEPRECATION_DEFAULT, "write-only-skip-check", "write-only-drop-data", "gone"),
         V2_DEPRECATION_DEFAULT,
@@ -448,13 +454,13 @@ class SecurityFlags:
         ORIGINS,
         ("*",),
         "Allowed origins for cross-origin resource sharing, separated by commas (* is all). Web pages of "
-        "other sites can use a loopback port only if this is set; setting * allows all of them.",
+        "other sites can use the member only if this is set; setting * allows all of them.",
     )
     host_whitelist: tuple[str, ...] = flag(
         HOST_NAMES,
         ("*",),
         "Acceptable host names in HTTP requests without TLS, separated by commas (empty or * is all). "
-        "Web pages of these hosts can use a loopback port if this is set; setting * allows all of them.",
+        "Web pages of these hosts can use the member if this is set; setting * allows all of them.",
     )
 
 

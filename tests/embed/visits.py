@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import json
 import socket
 import ssl
@@ -85,6 +86,10 @@ def kill(peer: Peer) -> None:
 
 def get(path: str, fields: str = "") -> bytes:
     return f"GET {path} HTTP/1.1\r\nHost: localhost\r\n{fields}\r\n".encode()
+
+
+def basic(password: str) -> str:
+    return f"Authorization: Basic {base64.b64encode(f'root:{password}'.encode()).decode()}\r\n"
 
 
 async def status_of(peer: Peer, request: bytes) -> int:
@@ -201,11 +206,12 @@ async def http_requests(target: Target) -> None:
         (get("/nothing"), 404),
         (get("/version", "Connection: close\r\n"), 200),
         (get("/version", "Connection: Upgrade\r\nUpgrade: h2c\r\n") + get("/version"), 200),
-        (get("/v2/keys/missing"), 404),
-        (get("/v2/keys/missing?wait=true"), 200),
+        (get("/v2/keys/missing", basic(PASSWORD)), 404),
+        (get("/v2/keys/missing", basic("wrong")), 401 if target.token else 404),
+        (get("/v2/keys/missing?wait=true", basic(PASSWORD)), 200),
         (get("/v2/members"), 200),
-        (b"PUT /v2/keys/a?value=1 HTTP/1.1\r\nHost: localhost\r\n\r\n", 201),
-        (b"DELETE /v2/keys/a HTTP/1.1\r\nHost: localhost\r\n\r\n", 200),
+        (get("/v2/keys/a?value=1", basic(PASSWORD)).replace(b"GET", b"PUT"), 201),
+        (get("/v2/keys/a", basic(PASSWORD)).replace(b"GET", b"DELETE"), 200),
         (b"not HTTP\r\n\r\n", 400),
         (target.post("/v3/kv/put", b'{"key":"aw=="}', "Grpc-Timeout: 1H\r\n"), 200),
         (target.post("/v3/kv/range", LARGE_JSON), 200),

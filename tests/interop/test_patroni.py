@@ -5,14 +5,16 @@ from __future__ import annotations
 import importlib.util
 import subprocess
 import tempfile
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
 
+from tests.support.console import PASSWORD, enable_auth
 from tests.support.patroni import SECONDS_MAX, PatroniNode, postgresql_directory
 from tests.support.quorum import MixedCluster
+from tests.support.v2_client import V2Client
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
@@ -51,8 +53,8 @@ def test_replica_takes_over_when_the_primary_is_killed(
     candidate: Kind, tmp_path: Path, short_directory: Path, programs: Path, members: int
 ) -> None:
     with MixedCluster(tmp_path, [candidate] * members) as etcd, ExitStack() as stack:
-        endpoints = [member.endpoint for member in etcd.members]
-        nodes = [PatroniNode(f"pg{n}", short_directory / f"pg{n}", endpoints, programs) for n in range(2)]
+        store = {"etcd3": {"hosts": [member.endpoint for member in etcd.members]}}
+        nodes = [PatroniNode(f"pg{n}", short_directory / f"pg{n}", store, programs) for n in range(2)]
         first, second = nodes
         stack.enter_context(first)
         eventually(lambda: first.role() == "primary", SECONDS_MAX)
@@ -82,3 +84,18 @@ def test_replica_takes_over_when_the_primary_is_killed(
         eventually(lambda: first.sql("select count(*) from kept where number = 3") == "1", SECONDS_MAX)
         second.post("switchover", {"leader": second.name, "candidate": first.name})
         eventually(lambda: first.role() == "primary", SECONDS_MAX)
+
+
+@pytest.mark.etcd("--enable-v2")
+def test_switchover_with_a_login_over_the_v2_api(etcd, etcd_client, short_directory, programs):
+    """Authentication is enabled under a running primary that already has its password."""
+    store = {"etcd": {"hosts": [etcd.endpoint], "username": "root", "password": PASSWORD}}
+    first, second = (PatroniNode(f"pg{n}", short_directory / f"pg{n}", store, programs) for n in range(2))
+    with first, closing(V2Client(etcd.endpoint)) as anonymous:
+        eventually(lambda: first.role() == "primary", SECONDS_MAX)
+        enable_auth(etcd_client)
+        assert anonymous.keys("GET", "/service/demo/leader").status == 401
+        with second:
+            eventually(lambda: "streaming" in str(first.cluster()), SECONDS_MAX)
+            first.post("switchover", {"leader": first.name, "candidate": second.name})
+            eventually(lambda: second.role() == "primary", SECONDS_MAX)

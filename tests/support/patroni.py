@@ -24,7 +24,6 @@ from tests.support.waiting import eventually
 from .programs import clean_environment
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
     from types import TracebackType
 
 SECONDS_MAX = 90.0
@@ -44,13 +43,16 @@ def postgresql_directory() -> Path | None:
 
 
 class PatroniNode:
-    """A PostgreSQL server and its Patroni process. A context manager."""
+    """A PostgreSQL server and its Patroni process. A context manager.
 
-    def __init__(self, name: str, directory: Path, endpoints: Sequence[str], programs: Path) -> None:
+    `store` is the section of Patroni's configuration that says how to reach etcd.
+    """
+
+    def __init__(self, name: str, directory: Path, store: dict[str, Any], programs: Path) -> None:
         self.name = name
         self.directory = directory
         self.rest_port, self.sql_port = free_ports(2)
-        self._endpoints = list(endpoints)
+        self._store = store
         self._programs = programs
         self._process: subprocess.Popen[bytes] | None = None
 
@@ -153,7 +155,7 @@ class PatroniNode:
             "scope": "demo",
             "name": self.name,
             "restapi": _listen(self.rest_port),
-            "etcd3": {"hosts": self._endpoints},
+            **self._store,
             "bootstrap": {"dcs": DCS, "initdb": [{"encoding": "UTF8"}, {"locale": "C"}]},
             "postgresql": {
                 **_listen(self.sql_port),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import select
 import socket
+from base64 import b64encode
 from dataclasses import dataclass, field
 from http.client import HTTPConnection, HTTPResponse
 from typing import TYPE_CHECKING
@@ -28,9 +29,10 @@ class V2Response:
 
 
 class V2Client:
-    """A connection to a server."""
+    """A connection to a server. `login` is `name:password`."""
 
-    def __init__(self, endpoint: str) -> None:
+    def __init__(self, endpoint: str, login: str = "") -> None:
+        self._headers = {"Authorization": f"Basic {b64encode(login.encode()).decode()}"} if login else {}
         host, _, port = endpoint.partition(":")
         self._host, self._port = host, int(port)
         self._connection = HTTPConnection(host, self._port, timeout=TIMEOUT_S)
@@ -49,7 +51,7 @@ class V2Client:
             headers = {"Content-Type": "application/x-www-form-urlencoded", **headers}
         elif form:
             path = f"{path}?{urlencode(form)}"
-        self._connection.request(method, path, body, headers)
+        self._connection.request(method, path, body, self._headers | headers)
         response = self._connection.getresponse()
         raw = response.read()
         return parse_response(response, raw)
@@ -60,7 +62,8 @@ class V2Client:
 
     def wait(self, key: str, **form: str) -> Wait:
         """Start to wait for changes of a key. Return when the server has sent the response header."""
-        return Wait(self._host, self._port, f"/v2/keys{key}?{urlencode({'wait': 'true', **form})}")
+        path = f"/v2/keys{key}?{urlencode({'wait': 'true', **form})}"
+        return Wait(self._host, self._port, path, self._headers)
 
     def close(self) -> None:
         self._connection.close()
@@ -69,9 +72,10 @@ class V2Client:
 class Wait:
     """A request that waits for changes of a key."""
 
-    def __init__(self, host: str, port: int, path: str) -> None:
+    def __init__(self, host: str, port: int, path: str, headers: dict[str, str]) -> None:
+        fields = "".join(f"{name}: {value}\r\n" for name, value in {"Host": host, **headers}.items())
         self._socket = socket.create_connection((host, port), timeout=TIMEOUT_S)
-        self._socket.sendall(f"GET {path} HTTP/1.1\r\nHost: {host}\r\n\r\n".encode())
+        self._socket.sendall(f"GET {path} HTTP/1.1\r\n{fields}\r\n".encode())
         self._buffer = b""
         while b"\r\n\r\n" not in self._buffer:
             self._receive()

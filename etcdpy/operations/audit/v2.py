@@ -1,4 +1,4 @@
-"""Follows the requests of the v2 API for the audit log. That API has no users."""
+"""Follows the requests of the v2 API for the audit log."""
 
 from __future__ import annotations
 
@@ -35,8 +35,8 @@ class V2Audit:
     def __init__(self, recorder: Recorder) -> None:
         self._recorder = recorder
 
-    def key_request(self, http: HttpRequest, request: Request, *, is_watch: bool) -> Done:
-        caller = self._caller(http)
+    def key_request(self, http: HttpRequest, request: Request, user: str, *, is_watch: bool) -> Done:
+        caller = self._caller(http, user)
         write = _WRITES.get(request.Method)
         if write is None:
             level = ALL
@@ -77,8 +77,8 @@ class V2Audit:
 
         return record
 
-    def _caller(self, http: HttpRequest) -> Caller:
-        return self._recorder.caller("", presented_name(http.transport), http.peer)
+    def _caller(self, http: HttpRequest, user: str = "") -> Caller:
+        return self._recorder.caller(user, presented_name(http.transport), http.peer)
 
 
 def _outcome(error: Exception) -> str:

@@ -33,6 +33,8 @@ OK = {"code": "OK", "outcome": "changed"}
 READ = {"code": "OK", "outcome": "unchanged"}
 DENIED = {"code": "PermissionDenied", "error": "etcdserver: permission denied", "outcome": "refused"}
 
+ROOT_LOGIN = "Basic " + base64.b64encode(f"root:{PASSWORD}".encode()).decode()
+
 
 def http(url, method="POST", body=None, **headers):
     request = urllib.request.Request(url, body, headers, method=method)
@@ -199,8 +201,8 @@ def test_no_line_of_either_log_has_a_value_a_password_or_a_token(tmp_path):
         body = json.dumps({"key": "aw==", "value": base64.b64encode(value).decode()}).encode()
         assert http(url + "/v3/kv/put", body=body, Authorization=client.token) == 200
         assert http(url + "/v3/kv/put", body=b'{"value": MARKER}', Authorization=other.token) == 400
-        assert http(url + "/v2/keys/k?value=MARKER", "PUT") == 201
-        assert http(url + "/v2/keys/k?value=MARKER&prevValue=MARKER2", "PUT") == 412
+        assert http(url + "/v2/keys/k?value=MARKER", "PUT", Authorization=ROOT_LOGIN) == 201
+        assert http(url + "/v2/keys/k?value=MARKER&prevValue=MARKER2", "PUT", Authorization=ROOT_LOGIN) == 412
         assert len(member.lines()) > 20
         logs = member.path.read_text() + member.server.log
     assert logs.count("request stats") > 15
@@ -218,6 +220,8 @@ def test_v2_requests(tmp_path):
         assert http(url + "members/12", "DELETE") in (404, 500)
         require_login(member.client)
         assert http(url + "members/12", "DELETE") == 401
+        assert http(url + "keys/a", "DELETE") == 401
+        assert http(url + "keys/a", "DELETE", Authorization=ROOT_LOGIN) == 200
         lines = [line for line in member.lines() if line.get("via") == "v2"]
     index = lines[0]["v2_index"]
     assert [(line["op"], line.get("key"), line["outcome"]) for line in lines] == [
@@ -226,7 +230,10 @@ def test_v2_requests(tmp_path):
         ("delete", "/none", "refused"),
         ("member_remove", None, "refused"),
         ("member_remove", None, "refused"),
+        ("delete", "/a", "refused"),
+        ("delete", "/a", "changed"),
     ]
+    assert lines[-1]["user"] == "root"
 
 
 def test_console_and_read_only_txn(tmp_path):

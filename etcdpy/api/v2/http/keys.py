@@ -14,6 +14,7 @@ from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.api.v2.extension import V2Result, encode_entry, store_of
 from etcdpy.api.v2.growth import GrowthCheck
 from etcdpy.api.v2.http import key_requests
+from etcdpy.api.v2.http.key_access import KeyAccess
 from etcdpy.api.v2.http.members import V2Members
 from etcdpy.api.v2.http.observer import recorded_result
 from etcdpy.api.v2.http.statistics import V2Stats
@@ -23,10 +24,12 @@ from etcdpy.net.http1.messages import BodyTooLarge, Response
 from etcdpy.net.http1.responses import JSON, method_not_allowed
 from etcdpy.server.base.errors import NoSpace
 from etcdpy.server.base.proposals import Result, ignore_result
+from etcdpy.state.auth import PermissionDenied, UserEmpty
 from etcdpy.state.cluster.member import go_json
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.api.v2.http.key_access import Login
     from etcdpy.api.v2.http.key_requests import KeysRequest
     from etcdpy.api.v2.http.observer import V2Observer
     from etcdpy.api.v2.raft_statistics import Statistics
@@ -52,6 +55,8 @@ HTTP_STATUS = {
 }
 # Store or proposal errors that have no v2 error code.
 _OTHER_ERRORS: tuple[type[Exception], ...] = (StoreFault, *FAULTS)
+_NEEDS_ROOT = "log in as a user with the role root, or start the member with --v2-allow-anonymous"
+_WITHDRAWN = "the permission was withdrawn during the request, which may have been applied"
 _WITHOUT_VALUE = frozenset((V2Action.SET, V2Action.CREATE, V2Action.UPDATE, V2Action.COMPARE_AND_SWAP))
 
 
@@ -64,6 +69,7 @@ class V2Api:
         self._member = member
         self._observer = observer
         self._members = V2Members(member, observer)
+        self._access = KeyAccess(member)
         self._growth = GrowthCheck()
         self._stats = V2Stats(member, statistics)
 
@@ -93,21 +99,28 @@ class V2Api:
                 store.now_ns,
             )
             is_watch = parsed.wait and not parsed.quorum
+            is_write = request.method not in ("GET", "HEAD")
+            login = await self._access.log_in(request, is_write=is_write)
             record: Done = ignore_result
             if self._observer is not None:
-                record = self._observer.key_request(request, parsed.request, is_watch=is_watch)
+                record = self._observer.key_request(
+                    request, parsed.request, login.username, is_watch=is_watch
+                )
+            if not self._access.allows(login):
+                record(Result(error=PermissionDenied() if login.username else UserEmpty()))
+                raise V2Error(V2Code.UNAUTHORIZED, _NEEDS_ROOT)
             if is_watch:
                 record(Result())
-                await self._send_events(request, parsed)
+                await self._send_events(request, parsed, login)
                 return None
-            return self._event_response(await self._execute(parsed, record), parsed)
+            return self._event_response(await self._execute(parsed, login, record), parsed)
         except V2Error as error:
             return self._error_response(error)
         except _OTHER_ERRORS as error:
             reason = to_rpc_error(self._member.guard.explain(error)).message
             return self._error_response(V2Error(V2Code.RAFT_INTERNAL, reason))
 
-    async def _execute(self, parsed: KeysRequest, record: Done) -> V2Event:
+    async def _execute(self, parsed: KeysRequest, login: Login, record: Done) -> V2Event:
         request = parsed.request
         if request.Method == "HEAD" or (request.Method == "GET" and not parsed.quorum):
             record(Result())
@@ -117,6 +130,11 @@ class V2Api:
         if request.Method == "GET":
             request.Method = "QGET"
         result = await recorded_result(partial(self._propose, request), record)
+        if not self._access.allows(login):
+            # The result may quote a value that was written after the right had gone.
+            if request.Method == "QGET":
+                raise V2Error(V2Code.UNAUTHORIZED, _NEEDS_ROOT)
+            raise V2Error(V2Code.RAFT_INTERNAL, _WITHDRAWN)
         if result.error is not None:
             try:
                 raise result.error
@@ -157,12 +175,14 @@ class V2Api:
             "X-Etcd-Cluster-Id": f"{self._member.cluster_id:x}",
             "X-Etcd-Index": str(error.index),
         }
+        if error.code is V2Code.UNAUTHORIZED:
+            headers["WWW-Authenticate"] = 'Basic realm="etcd", charset="UTF-8"'
         status = HTTP_STATUS.get(error.code, 400)
         return Response(status, go_json(fields) + b"\n", JSON, headers)
 
     # Watches (`wait=true`).
 
-    async def _send_events(self, request: Request, parsed: KeysRequest) -> None:
+    async def _send_events(self, request: Request, parsed: KeysRequest, login: Login) -> None:
         wanted = parsed.request
         watcher = store_of(self._member.state).watch(
             wanted.Path, recursive=wanted.Recursive, stream=parsed.stream, since_index=parsed.since_index
@@ -176,23 +196,28 @@ class V2Api:
 
         # HTTP/1.1 cannot distinguish a half-close from a disconnect.
         request.on_half_close = stop
+        self._access.watches[stop] = login
         try:
             await request.start_response({"Content-Type": JSON, **self._headers(watcher.start_index)})
-            await _write_events(request, watcher, has_events)
+            await self._write_events(request, watcher, has_events, login)
         finally:
+            del self._access.watches[stop]
             watcher.remove()
 
-
-async def _write_events(request: Request, watcher: V2Watcher, has_events: asyncio.Event) -> None:
-    while True:
-        while watcher.events:
-            await request.write(event_json(watcher.events.popleft()))
-            if not watcher.stream:
+    async def _write_events(
+        self, request: Request, watcher: V2Watcher, has_events: asyncio.Event, login: Login
+    ) -> None:
+        """Write events while the login is valid. A client answers an empty body with a new request."""
+        while self._access.allows(login):
+            if watcher.events:
+                await request.write(event_json(watcher.events.popleft()))
+                if not watcher.stream:
+                    return
+            elif watcher.is_removed:
                 return
-        if watcher.is_removed:
-            return
-        has_events.clear()
-        await has_events.wait()
+            else:
+                has_events.clear()
+                await has_events.wait()
 
 
 async def _read_form(request: Request) -> str:

@@ -18,7 +18,8 @@ if TYPE_CHECKING:
 class V2Observer(Protocol):
     """Each method is called with a new request, and returns the callback for its result."""
 
-    def key_request(self, http: HttpRequest, request: Request, *, is_watch: bool) -> Done: ...
+    def key_request(self, http: HttpRequest, request: Request, user: str, *, is_watch: bool) -> Done:
+        """`user` is empty unless the request has a valid login."""
 
     def member_change(self, http: HttpRequest, request: MemberChange | None) -> Done:
         """`request` is None if the change is refused before it is read."""
