@@ -566,7 +566,9 @@ class BackupFlags:
         LONG_DURATION, 5.0, "Interval between uploads of changes to the archive, at least 100ms."
     )
     refuse_empty_bootstrap: bool = flag(
-        BOOL, False, "Do not create an empty cluster if the archive has data. Joining is not affected."
+        BOOL,
+        True,
+        "Create no cluster while the archive has data or cannot be read. Joining is not affected.",
     )
 
 

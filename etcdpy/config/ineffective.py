@@ -51,7 +51,6 @@ def _member(config: Config) -> Cases:
         yield "grpc-keepalive-timeout", "while --grpc-keepalive-interval is 0"
     if not config.backup_url:
         yield "backup-*" if "backup-url" in config.declined else "backup-interval", "without --backup-url"
-        yield "refuse-empty-bootstrap", "without --backup-url"
     kind, *options = config.auth_token.split(",")
     if kind != "simple":
         yield "auth-token-ttl", "without simple tokens; for JWTs, add ttl= to --auth-token"

@@ -119,6 +119,7 @@ class Archive:
         uncertain_times: Iterable[Period] = (),
         accounts_index: int | None = None,
         retention_s: int = 0,
+        has_data: bool = True,
     ) -> SegmentHeader:
         """Archive consecutive entries, and return the header of the stored segment.
 
@@ -168,6 +169,7 @@ class Archive:
             uncertain_times=merge_periods(periods),
             accounts_index=accounts_index,
             retention_s=retention_s,
+            has_data=has_data,
         )
         if self.store.create(header.name, encode_document(header) + body):
             return header

@@ -107,6 +107,7 @@ class SegmentHeader:
         uncertain_times: the periods of the timeline in which a clock was wrong.
         accounts_index: no later entry up to `last_index` changes users or roles; None if unknown.
         retention_s: the retention that the uploader used; 0 if it is not recorded.
+        has_data: False if clients had stored nothing up to `last_index`; see `Environment.has_data`.
     """
 
     timeline: str
@@ -127,6 +128,7 @@ class SegmentHeader:
     uncertain_times: tuple[Period, ...] = ()
     accounts_index: int | None = None
     retention_s: int = 0
+    has_data: bool = True
 
     @property
     def name(self) -> str:
@@ -169,6 +171,7 @@ class BaseState:
         anchor: the last entry with data up to `index`, if known.
         damage: the damaged file that this base replaces.
         retention_s: the retention that the member used; 0 if it is not recorded.
+        has_data: as in `SegmentHeader`.
     """
 
     index: int
@@ -181,6 +184,7 @@ class BaseState:
     gap: Gap | None = None
     damage: Damage | None = None
     retention_s: int = 0
+    has_data: bool = True
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -7,6 +7,7 @@ and queries its peers afterwards.
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from shlex import quote
 from typing import TYPE_CHECKING
 
@@ -29,6 +30,12 @@ if TYPE_CHECKING:
     FindData = Callable[[], Awaitable[str | Exception]]
 
 RETRY_S = 2.0
+SLOW_S = 5.0
+WAITING = "waiting to bootstrap a cluster"
+UNREAD = (
+    "It may have data that this member has lost. Check --backup-url and its credentials, or set "
+    "--refuse-empty-bootstrap=false to start empty"
+)
 
 
 async def check_bootstrap(
@@ -37,7 +44,7 @@ async def check_bootstrap(
     """Wait until a member without `--join` may start as an initial member. Raises BootstrapError."""
     client = peer_client(config, tls)
     try:
-        while obstacle := await find_obstacle(config, find_data):
+        while obstacle := await find_obstacle(config, log, find_data):
             if await has_started(client, cluster):
                 return
             await wait_or_refuse(obstacle, log)
@@ -49,15 +56,21 @@ async def wait_or_refuse(obstacle: Refuse | Wait, log: Logger) -> None:
     """Raise BootstrapError for a refusal. Otherwise pause before the next attempt."""
     if isinstance(obstacle, Refuse):
         raise BootstrapError(obstacle.reason)
-    log.warn("waiting to bootstrap a cluster", reason=obstacle.reason)
+    log.warn(WAITING, reason=obstacle.reason)
     await asyncio.sleep(RETRY_S)
 
 
-async def find_obstacle(config: Config, find_data: FindData) -> Refuse | Wait | None:
+async def find_obstacle(config: Config, log: Logger, find_data: FindData) -> Refuse | Wait | None:
     """Read the archive. Return the step that replaces a bootstrap, or None if the archive has no data."""
-    found = await find_data()
+    # A store that drops packets fails only after minutes.
+    slow = partial(log.warn, WAITING, reason=f"the backup has not been read yet. {UNREAD}")
+    notice = asyncio.get_running_loop().call_later(SLOW_S, slow)
+    try:
+        found = await find_data()
+    finally:
+        notice.cancel()
     if isinstance(found, Exception):
-        return Wait(f"--refuse-empty-bootstrap is set, and the backup cannot be read: {found}")
+        return Wait(f"the backup cannot be read: {found}. {UNREAD}")
     if not found:
         return None
     source = archive_source(config.backup_url)
@@ -69,5 +82,5 @@ async def find_obstacle(config: Config, find_data: FindData) -> Refuse | Wait | 
         "other members. If no cluster runs, check that the volumes are mounted. If they are lost, stop all "
         f"members, and recover only one: `{command} --name={quote(config.name)} "
         f"--initial-advertise-peer-urls={quote(peer_urls)}`. To start empty on purpose, choose another "
-        f"--backup-url, or remove --refuse-empty-bootstrap. {SEE_RECOVERY}"
+        f"--backup-url, or set --refuse-empty-bootstrap=false. {SEE_RECOVERY}"
     )

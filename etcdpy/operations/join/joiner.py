@@ -78,7 +78,7 @@ async def find_place(
         steps = _Steps(applicant, Survey(applicant, listed, api, http, port), api, http, log)
         place = await steps.run()
         while isinstance(place, Found) and find_data is not None:
-            obstacle = await find_obstacle(config, find_data)
+            obstacle = await find_obstacle(config, log, find_data)
             place = await steps.run()  # the others may have bootstrapped while the archive was read
             if obstacle is None or isinstance(place, Adopt):
                 break

@@ -134,7 +134,7 @@ VALUES = {
     "backup-retention": "1d12h",
     "backup-recipient": "age1a,age1b",
     "backup-interval": "7s",
-    "refuse-empty-bootstrap": "true",
+    "refuse-empty-bootstrap": "false",
     "audit-log-path": "-",
     "audit-log-level": "all",
     "audit-log-maxsize": "7",

@@ -50,7 +50,6 @@ async def start_once(config, root_password="", **settings):
         ("--auto-compaction-mode=revision", "--auto-compaction-retention=5"),
         ("--compact-hash-check-time=1s", "--feature-gates=CompactHashCheck=true"),
         ("--backup-interval=1s", "--backup-url=./backup"),
-        ("--refuse-empty-bootstrap", "--backup-url=./backup"),
         ("--auth-token=simple,ttl=1m", "--auth-token=simple"),
         ("--join-user=ann", "--join=http://127.0.0.1:1"),
         ("--discovery-dial-timeout=1s", "--discovery-endpoints=127.0.0.1:1 --discovery-token=a"),

@@ -10,6 +10,7 @@ from etcdpy.operations.backup.encryption import generate_identity
 from tests.operations.backup import drill
 from tests.operations.doctor.conftest import ctl  # noqa: F401 - a fixture
 from tests.operations.doctor.stage import PATIENT
+from tests.operations.join.members import Members
 from tests.support.console import PASSWORD, enable_auth
 from tests.support.scrape import scrape
 from tests.support.server import Server
@@ -80,6 +81,23 @@ def test_a_restored_member_knows_its_parent_its_encryption_and_its_retention(can
     lost, log = run(*other, "--backup-recipient=none")
     assert lost == ["backup-retention"]
     assert "the archive's longer retention stays in use" in log
+
+
+def test_a_new_cluster_with_one_recipient_stores_no_plain_text(tmp_path, url):
+    with Members(tmp_path, 3, f"--backup-url={url}", "--backup-interval=100ms") as members:
+        encrypting, *others = members.members
+        members.run(encrypting, members.initial(*members.members), ENCRYPTED)
+        eventually((tmp_path / "archive/encrypted").exists)  # without a quorum
+        members.stop_member(encrypting)
+        for member in others:
+            members.run(member, members.initial(*members.members))
+        for member in others:
+            members.wait_for(member, PAUSED)
+        with members.connect(others[0]) as client:
+            revision = client.put("key", "value").header.revision
+        assert [path.name for path in (tmp_path / "archive").iterdir()] == ["encrypted"]
+        members.run(encrypting, members.initial(*members.members), ENCRYPTED)
+        drill.wait_until_archived(url, revision)
 
 
 @pytest.mark.parametrize(

@@ -24,7 +24,8 @@ SPLIT_BRAIN = "split brain"
 
 def with_archive(directory):
     url = (directory / "archive").as_uri()
-    return Site(directory, 3, f"--backup-url={url}", "--backup-interval=100ms"), url
+    may_start_empty = "--refuse-empty-bootstrap=false"  # the fence must hold without that refusal
+    return Site(directory, 3, f"--backup-url={url}", "--backup-interval=100ms", may_start_empty), url
 
 
 def wait_for_archive(url, revision):

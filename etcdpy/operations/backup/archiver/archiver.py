@@ -469,7 +469,14 @@ class Archiver:
         periods = self._wall_clock.uncertain_times
         retention_s = self.backlog.notes.retention_s
         header, damage = await environment.in_thread(
-            _write_segment, environment, before, entries, marks, periods, retention_s
+            _write_segment,
+            environment,
+            before,
+            entries,
+            marks,
+            periods,
+            retention_s,
+            has_data=environment.has_data,
         )
         end = End.of_segment(header)
         if not await self._timelines.is_own(Survey(before.timeline, end), before):
@@ -516,6 +523,8 @@ def _write_segment(
     marks: list[Mark],
     periods: Iterable[Period],
     retention_s: int,
+    *,
+    has_data: bool,
 ) -> tuple[SegmentHeader, Damage | None]:
     """Append entries to a timeline as one segment, and read the file back. Blocks."""
     archive = environment.archive
@@ -540,6 +549,7 @@ def _write_segment(
         uncertain_times=periods,
         accounts_index=survey.end.index if accounts_index is None else accounts_index,
         retention_s=retention_s,
+        has_data=has_data,
     )
     try:
         archive.check_segment(header.timeline, header.first_index)

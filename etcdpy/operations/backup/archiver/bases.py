@@ -198,6 +198,7 @@ class Bases:
             release=environment.release,
             lease_ttl_min_s=environment.member.config.lease_ttl_min_s,
             anchor=anchor,
+            has_data=environment.has_data,
         )
 
     async def _read(self, reader: BaseReader) -> bytes:

@@ -26,6 +26,8 @@ T = TypeVar("T")
 P = ParamSpec("P")
 
 MIB = 1 << 20
+# The revision of a store that has never had a key, and that of accounts that have never changed.
+EMPTY_REVISION = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +95,12 @@ class Environment:
     @property
     def interval_s(self) -> float:
         return self.member.config.backup_interval_s
+
+    @property
+    def has_data(self) -> bool:
+        """Whether clients have ever stored a key, a user or a role, or the v2 store has keys."""
+        state = self.member.state
+        return max(state.store.revision, state.auth.revision) > EMPTY_REVISION or state.extension.has_data
 
     async def wait(self, start: Callable[[Callable[[T | None, Exception | None], None]], object]) -> T:
         """Call `start` with a callback, and return the result or raise the error that the callback receives.

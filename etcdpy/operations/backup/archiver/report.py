@@ -131,7 +131,7 @@ class Reporter:
                 "this cluster began without the data of its backup",
                 earlier_timeline=earlier_id,
                 remedy="if the volumes were lost, stop all members and run `etcdpyutl recover BACKUP-URL "
-                f"--data-dir=DIR --in-place`. --refuse-empty-bootstrap prevents such a start. {SEE_RECOVERY}",
+                f"--data-dir=DIR --in-place`. {SEE_RECOVERY}",
             )
         self._empty_bootstrap_ns = own.created_ns if earlier_id else 0
 

@@ -17,7 +17,7 @@ from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.archiver.archiver import Archiver
 from etcdpy.operations.backup.archiver.environment import Environment
 from etcdpy.operations.backup.archiver.rpc import backup_methods
-from etcdpy.operations.backup.archiver.survey import find_data_after, find_revisions
+from etcdpy.operations.backup.archiver.survey import find_data, find_revisions
 from etcdpy.operations.backup.encryption import Recipients
 from etcdpy.operations.backup.errors import BackupError, SettingError, StoreError
 from etcdpy.operations.backup.location import parse_url
@@ -49,8 +49,6 @@ ABORT_S = 1.0
 # If the archive shares a volume with the member's data, the backup leaves this fraction of the volume free
 # (at most 1 GiB), plus space for the next write-ahead log file and for a copy of the database.
 FREE_SHARE = 0.25
-# The revision of a store that has never had a key.
-EMPTY_REVISION = 1
 
 
 class Backup:
@@ -70,8 +68,8 @@ class Backup:
             log.warn(warning)
 
     async def find_data(self) -> str | Exception:
-        """Return the id of a timeline in which a key was written, "" if there is none, or the error."""
-        return await _read_in_thread(partial(find_data_after, self._archive, EMPTY_REVISION))
+        """Return the id of a timeline that has data, "" if there is none, or the error."""
+        return await _read_in_thread(partial(find_data, self._archive))
 
     async def read_revisions(self, timeline_ids: Collection[str]) -> dict[str, int]:
         """Return the last revision of each of these timelines, or nothing if the archive cannot be read."""

@@ -135,9 +135,25 @@ def has_encrypted_base(archive: Archive, timelines: Iterable[Timeline]) -> bool:
     return False
 
 
-def find_data_after(archive: Archive, revision: int, timeline_ids: Iterable[str] | None = None) -> str:
-    """Return the id of a timeline that has gone past `revision`, or "". By default, search all timelines."""
-    for timeline_id in archive.timeline_ids() if timeline_ids is None else timeline_ids:
+def find_data(archive: Archive) -> str:
+    """Return the id of a timeline in which clients have stored anything, or ""."""
+    for timeline_id in archive.timeline_ids():
+        with suppress(NewerFormatError):
+            base = _newest_base(archive, timeline_id, None)
+            if base is not None and base.has_data:  # saves listing a long log
+                return timeline_id
+        catalog = TimelineCatalog(archive, timeline_id)
+        if catalog.is_empty:
+            continue
+        files = filter(None, (catalog.log.last_header(), *catalog.bases))
+        if any(file.has_data for file in files) or catalog.problems:  # an unreadable file may have data
+            return timeline_id
+    return ""
+
+
+def find_data_after(archive: Archive, revision: int, timeline_ids: Iterable[str]) -> str:
+    """Return the id of the first of these timelines that has gone past `revision`, or ""."""
+    for timeline_id in timeline_ids:
         with suppress(NewerFormatError):
             base = _newest_base(archive, timeline_id, None)
             if base is not None and base.revision > revision:  # saves listing a long log

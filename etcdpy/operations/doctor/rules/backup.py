@@ -137,7 +137,7 @@ def _check_bootstrap(seen: Observations) -> Iterator[Finding]:
             "`etcdpyutl backup list URL` shows the timelines. If the new start was intended, choose another "
             "--backup-url. Otherwise save any new keys with `etcdpyctl dump ''`, stop all members, and check "
             "that their volumes are mounted. If those are lost, run `etcdpyutl recover URL --data-dir=DIR "
-            f"--in-place` for one member. {START_RESULT} --refuse-empty-bootstrap prevents a repeat.",
+            f"--in-place` for one member. {START_RESULT}",
         )
 
 
