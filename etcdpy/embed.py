@@ -38,7 +38,7 @@ from etcdpy.config.ineffective import find_ineffective
 from etcdpy.config.logs.logger import Logger, error_text
 from etcdpy.config.protections import check_ports
 from etcdpy.config.settings import Config
-from etcdpy.config.validation import check_system, missing_tracing_error
+from etcdpy.config.validation import check_new_data_directory, check_system, missing_tracing_error
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.memory import free_large_buffers_at_once, save_address_space
 from etcdpy.foundation.metrics.process import process_families
@@ -447,6 +447,7 @@ async def start(
     lock = bootstrap.lock_data_directory(bootstrap.layout(config))
     audit = None
     try:
+        bootstrap.make_files_private(config, log)
         audit = _audit(config, log)  # before a join, which changes the cluster
         has_data = bootstrap.has_data(config)
         local_address = local_address_of(config) if config.features["SetMemberLocalAddr"] else None
@@ -488,6 +489,7 @@ async def _check_first_start(config: Config, log: Logger) -> None:
     A new member stores IDs that derive from its flags, and discovery and `--join` register it elsewhere.
     If it failed after that, a start with corrected flags would keep the old IDs and stay out of its cluster.
     """
+    check_new_data_directory(config)
     if config.force_new_cluster:
         log.warn("--force-new-cluster has no effect without data", data_dir=str(config.data_dir))
     where = bootstrap.layout(config)

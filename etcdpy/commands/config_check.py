@@ -169,6 +169,7 @@ def _check_cluster(config: Config, found: Findings) -> None:
     if _has_data(config):
         _check_peer_url(config, found)
         return
+    validation.check_new_data_directory(config)
     if config.discovery_srv or config.discovery_endpoints:
         return
     if config.join:

@@ -83,14 +83,14 @@ class Config(
         empty_variables: the flags whose environment variables are set but empty, and therefore ignored.
         declined: the backup flags that were set to `none`. Their attributes are empty.
         has_detected_peer_url: the advertised peer URL is this machine's address, which no setting names.
-        is_join_ignored: `--join` was given, but beside a config file or after a byte order mark.
+        ignored: the flags that were given only beside a config file, or after a byte order mark.
     """
 
     explicit: frozenset[str] = frozenset()
     empty_variables: frozenset[str] = field(default=frozenset(), compare=False)
     declined: frozenset[str] = frozenset()
     has_detected_peer_url: bool = field(default=False, compare=False)
-    is_join_ignored: bool = field(default=False, compare=False)
+    ignored: frozenset[str] = field(default=frozenset(), compare=False)
 
     def __post_init__(self) -> None:
         if self.backup_url == NONE:

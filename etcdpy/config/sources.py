@@ -104,8 +104,11 @@ def load(
         raise ConfigError(
             "other users could read --join-password; use --join-password-file or ETCD_JOIN_PASSWORD"
         )
-    join = variable_of("join")
-    is_join_written = bool(values.get("join") or environment.get(join) or environment.get(BOM + join))
+    written = frozenset(
+        name
+        for name, flag in FLAGS.items()
+        if values.get(name) or environment.get(flag.variable) or environment.get(BOM + flag.variable)
+    )
     path = values.get(CONFIG_FILE) or variable_text(CONFIG_FILE, environment, messages)
     if path:
         ignored = [f"--{name}" for name in values if name != CONFIG_FILE]
@@ -139,7 +142,7 @@ def load(
     fill_hosts(values, default_host, messages)
     attributes = {FLAGS[name].attribute: value for name, value in values.items()}
     attributes["has_detected_peer_url"] = values.get("initial-advertise-peer-urls") != given_peer_urls
-    attributes["is_join_ignored"] = is_join_written and not values.get("join")
+    attributes["ignored"] = written - explicit
     empty = (name for name, flag in FLAGS.items() if not unwrap(environment.get(flag.variable, "unset")))
     return Config(**attributes, explicit=explicit, empty_variables=frozenset(empty) - explicit)
 

@@ -138,15 +138,25 @@ def _check_no_lost_source(config: Config) -> None:
     empty = [FLAGS[name].variable for name in _CLUSTER_SOURCES if name in config.empty_variables]
     if config.is_set("join"):
         empty.insert(0, "--join or ETCD_JOIN")
-    if config.is_join_ignored and not config.is_set("join"):
-        raise ConfigError(
-            "--join or ETCD_JOIN is ignored, so this member would create a separate cluster of its own; move "
-            "it into the config file, or save the environment file without a byte order mark"
-        )
+    for name in ("join", *_CLUSTER_SOURCES):
+        _check_not_ignored(config, name, "this member would create a separate cluster of its own")
     if empty:
         raise ConfigError(
             f"{empty[0]} is empty, so this member would create a separate cluster of its own; give it a "
             "value, or remove it to create a cluster of one"
+        )
+
+
+def check_new_data_directory(config: Config) -> None:
+    """Raise ConfigError if a member without data may have it in a directory whose setting is ignored."""
+    _check_not_ignored(config, "data-dir", f"this member would start without data in {config.data_dir}")
+
+
+def _check_not_ignored(config: Config, name: str, consequence: str) -> None:
+    if name in config.ignored:
+        raise ConfigError(
+            f"--{name} or {FLAGS[name].variable} is ignored, so {consequence}; move it into the config file, "
+            "or save the environment file without a byte order mark"
         )
 
 
@@ -333,6 +343,8 @@ def _check_audit(config: Config) -> None:
 
 def _check_backup(config: Config) -> None:
     """Check the backup interval and retention. The `backup` package checks the URL and the recipients."""
+    if config.backup_url:
+        _check_not_ignored(config, "backup-recipient", "the backup would not be encrypted")
     if config.backup_interval_s < BACKUP_INTERVAL_MIN_S:
         shown = duration_text(config.backup_interval_s)
         least = duration_text(BACKUP_INTERVAL_MIN_S)

@@ -57,3 +57,12 @@ def test_directory_that_others_can_read_is_used_with_a_warning(tmp_path: Path) -
         '"-rwx------" to prevent possible unprivileged access to the data'
     ]
     assert data.stat().st_mode & 0o777 == 0o755
+
+
+def test_a_start_closes_copied_files_to_other_users(tmp_path: Path) -> None:
+    warnings_at_start(tmp_path)
+    files = [tmp_path / "member/snap/db", *tmp_path.glob("member/wal/*.wal")]
+    for path in files:
+        path.chmod(0o644)
+    warnings_at_start(tmp_path)
+    assert [path.stat().st_mode & 0o777 for path in files] == [0o640, 0o640]

@@ -249,6 +249,20 @@ def check_data_directory(config: Config, log: Logger) -> None:
         )
 
 
+def make_files_private(config: Config, log: Logger) -> None:
+    """Take away the access that all users have to a file with keys, as they may after a copy.
+
+    The owner's and the group's permissions are the operator's choice, and so are those of the directories.
+    """
+    where = layout(config)
+    for path in (*where.snap_dir.glob("*"), *where.wal_dir.glob("*.wal")) if HAS_MODES else ():
+        with suppress(OSError):  # another user owns the file, or the volume has no modes
+            mode = path.stat().st_mode
+            if mode & stat.S_IRWXO:
+                path.chmod(stat.S_IMODE(mode) & ~stat.S_IRWXO)
+                log.info("removed the access of other users to a file", path=str(path))
+
+
 def _inaccessible(action: str, error: OSError) -> DataDirectoryError:
     """Format a failed call like Go does: `mkdir PATH: not a directory`."""
     reason = (error.strerror or "").lower()
