@@ -372,7 +372,7 @@ class SecurityFlags:
         BOOL, False, "Enable client certificate authentication.", file_key=CLIENT_TLS + "client-cert-auth"
     )
     client_crl_file: str = flag(
-        STRING, "", "Path to the certificate revocation list for clients.", file_key=None
+        STRING, "", "Path to the certificate revocation list for clients.", file_key=CLIENT_TLS + "crl-file"
     )
     client_cert_allowed_hostname: tuple[str, ...] = flag(
         STRING_LIST,
@@ -434,15 +434,14 @@ class SecurityFlags:
     peer_auto_tls: bool = flag(
         BOOL, False, "Use a self-signed certificate for the peer port.", file_key=PEER_TLS + "auto-tls"
     )
-    peer_crl_file: str = flag(STRING, "", "Path to the certificate revocation list for peers.", file_key=None)
+    peer_crl_file: str = flag(
+        STRING, "", "Path to the certificate revocation list for peers.", file_key=PEER_TLS + "crl-file"
+    )
     peer_skip_client_san_verification: bool = flag(
         BOOL,
         False,
         "Skip the comparison of a peer's address with the SAN field of its certificate.",
         file_key=PEER_TLS + "skip-client-san-verification",
-    )
-    strict_certificates: bool = flag(
-        BOOL, False, "Refuse the certificates and TLS files that etcd refuses, instead of logging a warning."
     )
     self_signed_cert_validity: int = flag(UINT, 1, "Validity period of self-signed certificates in years.")
     cipher_suites: tuple[str, ...] = flag(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -86,7 +85,7 @@ FLAGS: Final = (
     Flag("key-file", "", "key of the proxy's certificate"),
     Flag("trusted-ca-file", "", "CA file for verifying clients; makes client certificates mandatory"),
     Flag("client-crl-file", "", "revocation list for client certificates"),
-    Flag("strict-certificates", False, "reject client and member certificates that etcd would reject"),
+    Flag("strict-certificates", False, "verify member certificates as etcd does, in a slower tunnel"),
     Flag("listen-cipher-suites", (), "TLS cipher suites for clients"),
     Flag("tls-min-version", "TLS1.2", "lowest TLS version for clients: TLS1.2 or TLS1.3"),
     Flag("tls-max-version", "", "highest TLS version for clients: TLS1.2 or TLS1.3"),
@@ -158,7 +157,6 @@ def read_port(options: Options) -> Config:
         key_file=key,
         trusted_ca_file=ca,
         client_crl_file=options.text("client-crl-file"),
-        strict_certificates=options.is_set("strict-certificates"),
         cipher_suites=options.texts("listen-cipher-suites"),
         tls_min_version=options.text("tls-min-version"),
         tls_max_version=options.text("tls-max-version"),
@@ -210,11 +208,11 @@ def read_settings(options: Options, port: Config, found: tuple[str, ...]) -> Pro
     tls: Tls | None = (
         WatchedTls(ca=ca, cert=cert, key=key, verify=verify) if ca or cert or key or not verify else None
     )
-    is_strict = port.strict_certificates
+    is_strict = options.is_set("strict-certificates")
     if is_strict and (tls is not None or any(url.startswith(("https:", "unixs:")) for url in found)):
         tls = TunneledTls(ca=ca, cert=cert, key=key, verify=verify)
     setup = Setup(is_server=False, cert=cert, key=key, ca=ca, verifies=verify)
-    context = ReloadingContext(replace(setup, is_strict=is_strict, has_strict_files=is_strict))
+    context = ReloadingContext(setup)
     if cert is not None:
         name = common_name(read_certificates(cert)[0].data)
         if name:  # with --client-cert-auth, every client would have the permissions of this user

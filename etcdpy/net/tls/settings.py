@@ -88,8 +88,6 @@ class Setup:
     Attributes:
         cert, key: our own certificate and private key, if any.
         verifies: whether the remote end must present a valid certificate.
-        is_strict: reject remote certificates with flaws that would otherwise only cause a warning.
-        has_strict_files: also reject flaws in our own files.
         ca: the trusted CAs; None for the system's CAs.
         crl: revocation lists for remote certificates.
         allowed_common_names, allowed_hosts: if not empty, the remote certificate must match an entry.
@@ -100,8 +98,6 @@ class Setup:
     cert: Source | None = None
     key: Source | None = field(default=None, repr=False)
     verifies: bool = True
-    is_strict: bool = False
-    has_strict_files: bool = False
     ca: Source | None = None
     crl: Path | None = None
     allowed_common_names: Sequence[str] = ()

@@ -64,7 +64,10 @@ def test_valid_settings_create_nothing(check):
         ("--initial-cluster=b=http://localhost:2380", 'couldn\'t find local name "a"'),
         ("--initial-cluster=a=http://127.0.0.1:1", "missing from --initial-advertise-peer-urls"),
         ("--initial-cluster=a=localhost", "error setting up initial cluster"),
-        ("--peer-trusted-ca-file=ca.pem", "CA file ca.pem does not exist"),
+        (
+            "--discovery-cacert=ca.pem",
+            "CA file ca.pem does not exist",
+        ),
         ("--discovery-cacert=file", "CA file file is empty"),
         ("--config-file=none.yml", "none.yml: open none.yml: no such file or directory; give"),
     ],

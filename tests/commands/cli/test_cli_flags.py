@@ -44,7 +44,6 @@ VALUES = {
     "quota-backend-bytes": "7",
     "auto-maintenance": "false",
     "scrub-period": "7h",
-    "strict-certificates": "true",
     "compact-on-quota": "true",
     "backend-bbolt-freelist-type": "array",
     "backend-batch-interval": "7s",

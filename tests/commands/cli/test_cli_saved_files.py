@@ -101,14 +101,14 @@ def test_empty_value_is_the_default(line):
     ("text", "line", "hint"),
     [
         (
-            "name: a\nclient-cert-auth: true",
+            "name: a\nclient-cert-auth: false",
             2,
             "did you mean client-cert-auth in the block client-transport-security "
             "or client-cert-auth in the block peer-transport-security?",
         ),
         ("peer-cert-file: a", 1, "did you mean cert-file in the block peer-transport-security?"),
         ("peer-transport-security:\n  peer-key-file: a", 2, "did you mean key-file?"),
-        ("peer-transport-security:\n  client-cert-auht: true", 2, "did you mean client-cert-auth?"),
+        ("peer-transport-security:\n  client-cert-auht: false", 2, "did you mean client-cert-auth?"),
         ("peer-transport-security:\n  data-dir: a", 2, "did you mean data-dir without indentation?"),
         ("client-transport-securty:\n  auto-tls: true", 1, "did you mean client-transport-security?"),
         ("listen-client-url:", 1, "did you mean listen-client-urls?"),
@@ -117,7 +117,7 @@ def test_empty_value_is_the_default(line):
         ("--data-dir: a", 1, "did you mean data-dir?"),
         ("ETCD_DATA_DIR: a", 1, "did you mean data-dir?"),
         ("\xa0\xa0name: a", 1, "did you mean name?"),
-        ("client-crl-file: a", 1, "--client-crl-file exists only as a flag"),
+        ("raft-read-timeout: a", 1, "--raft-read-timeout exists only as a flag"),
         ("proxy-failure-wait: 5000", 1, "etcd no longer has this setting"),
         ("debug: true", 1, "use log-level"),
         ("# nothing", 1, "all settings have their defaults"),
@@ -142,8 +142,8 @@ def test_empty_cors_flag_allows_no_origin():
 
 
 def test_settings_beside_a_file_are_named():
-    (warning,) = read("name: a", ["--client-cert-auth"], {"ETCD_DATA_DIR": "b"})[1]
-    assert warning["ignored"] == "--client-cert-auth, ETCD_DATA_DIR"
+    (warning,) = read("name: a", ["--enable-pprof"], {"ETCD_DATA_DIR": "b"})[1]
+    assert warning["ignored"] == "--enable-pprof, ETCD_DATA_DIR"
 
 
 @pytest.mark.parametrize(
