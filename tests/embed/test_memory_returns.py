@@ -51,6 +51,8 @@ class ProbedMember:
         own = authority.member(scheme)
         self.target = Target(client_url, metrics_url, peer_url, authority, authority.client(""), refused)
         self._log = authority.directory / f"{scheme}.log"
+        demanding = (f"--trusted-ca-file={authority.ca}", "--client-cert-auth", *authority.peer_flags(own))
+        dialing = (flag for flag in authority.peer_flags(own) if flag != "--peer-client-cert-auth")
         flags = [
             f"--name={scheme}",
             f"--data-dir={authority.directory / scheme}",
@@ -61,10 +63,9 @@ class ProbedMember:
             f"--initial-advertise-peer-urls={peer_url}",
             "--initial-cluster=" + ",".join(f"{url.partition(':')[0]}={url}" for url in peer_urls),
             f"--log-outputs={self._log}",
-            f"--trusted-ca-file={authority.ca}",
             *own.server_flags,
-            *authority.peer_flags(own),
-            *("--client-cert-auth", "--enable-v2", "--unsafe-no-fsync", "--bcrypt-cost=4"),
+            *(demanding if scheme == "https" else dialing),
+            *("--enable-v2", "--unsafe-no-fsync", "--bcrypt-cost=4"),
         ]
         program = [sys.executable, "-P", str(Path(__file__).with_name("probed_member.py")), *flags]
         self.process = subprocess.Popen(program, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
