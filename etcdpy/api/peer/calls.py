@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from google.protobuf.message import DecodeError
 
-from etcdpy.api.peer.headers import HISTORY_ID_MISMATCH, WITH_STALLS, identity_headers
+from etcdpy.api.peer.headers import HISTORY_ID_MISMATCH, identity_headers
 from etcdpy.api.peer.leader_requests import LeaderRequests, parse_hash, serve_request
 from etcdpy.server.base.comparison_messages import COMPARE_PATH, Answer
 from etcdpy.server.base.damage import DAMAGE_PATH, REPAIR_PATH, Health
@@ -186,7 +186,7 @@ class PeerCalls(LeaderRequests):
             method,
             path=path,
             body=body,
-            headers={**self._headers, WITH_STALLS: "1"},
+            headers=self._headers,
             seconds=REPAIR_TIMEOUT_S,
         )
 

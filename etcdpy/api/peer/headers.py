@@ -20,8 +20,7 @@ MIN_VERSION = "x-min-cluster-version"
 CLUSTER_ID = "x-etcd-cluster-id"
 PEER_URLS = "x-peerurls"
 RAFT_TO = "x-raft-to"
-# Carries `Database.records_page` (hexadecimal) in snapshot requests. etcd and older etcdpy releases ignore
-# it.
+# Carries `Database.records_page` (hexadecimal) in snapshot requests. Members of etcd ignore it.
 RECORDS_PAGE = "x-etcdpy-records-page"
 # Header with the sender's history id in hexadecimal, if it has one (see `server.core.history_id`).
 HISTORY_ID = "x-etcdpy-history-id"
@@ -30,8 +29,6 @@ ORIGIN = "x-etcdpy-origin"
 STRICT = ";strict"
 # Marks the responses of a recovered cluster, and lists the cluster ids that it replaces, in hexadecimal.
 REPLACES = "x-etcdpy-replaces"
-# Requests the length of recent stalls after a member's `Health`. Releases before 0.6.0 could not parse it.
-WITH_STALLS = "x-etcdpy-with-stalls"
 HISTORY_ID_MISMATCH = "history ID mismatch"
 
 # The version that etcd assumes if the header is missing. It is too old, so such a peer is refused.

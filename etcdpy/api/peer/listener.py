@@ -24,7 +24,6 @@ from etcdpy.api.peer.headers import (
     REPLACES,
     SERVER_FROM,
     SERVER_VERSION,
-    WITH_STALLS,
     check_request,
     identity_headers,
     lineage_of,
@@ -32,7 +31,7 @@ from etcdpy.api.peer.headers import (
     parse_id,
 )
 from etcdpy.api.peer.metrics import UNKNOWN_PEER
-from etcdpy.api.peer.recovery import REPORT_PATH, REPORT_PATH_OF_0_8
+from etcdpy.api.peer.recovery import REPORT_PATH
 from etcdpy.api.peer.remote_member import STREAM_KINDS
 from etcdpy.net.http1.http1_request import Http1Request
 from etcdpy.net.http1.limits import HttpLimits
@@ -97,7 +96,6 @@ class PeerListener:
             COMPARE_PATH: ("POST", self._compare),
             FOUNDING_PATH: ("GET", self._founding),
             REPORT_PATH: ("GET", self._recovery),
-            REPORT_PATH_OF_0_8: ("GET", self._recovery_of_0_8),
             "/downgrade/enabled": ("GET", self._downgrade_enabled),
             "/version": ("GET", self._version),
         }
@@ -200,7 +198,7 @@ class PeerListener:
         return None
 
     async def _report_foreign_caller(self, request: Request) -> None:
-        """Let a recovered cluster notice old members of etcd and earlier releases, which send no reports."""
+        """Let a recovered cluster notice old members of etcd, which send no reports."""
         headers = request.headers
         guard = self._transport.guard
         if guard is None or guard.replaced_ids is None:
@@ -287,13 +285,6 @@ class PeerListener:
         except ValueError as error:
             raise Refused(400, "error unmarshalling request") from error
 
-    async def _recovery_of_0_8(self, request: Request) -> Response | None:
-        """Decline, because 0.8.0 stops running members for a report.
-
-        After this status, and no other, it treats us like etcd: it gives way to our leader while it starts.
-        """
-        raise Refused(404, f"this release exchanges reports only at {REPORT_PATH}")
-
     def _check_cluster(self, request: Request) -> None:
         if request.headers.get(CLUSTER_ID, "").lower() != f"{self._local_member.cluster_id:x}":
             raise Refused(412, "cluster ID mismatch")
@@ -313,8 +304,8 @@ class PeerListener:
 
     async def _damage(self, request: Request) -> Response | None:
         _, index = await self._member_and_index(request)
-        stall = f" {self._local_member.longest_stall_s():.3f}" if WITH_STALLS in request.headers else ""
-        return Response(200, self._local_member.health(index).name + stall)
+        health = self._local_member.health(index)
+        return Response(200, f"{health.name} {self._local_member.longest_stall_s():.3f}")
 
     async def _repair(self, request: Request) -> Response | None:
         """Upload the database to the member's own URL, so that the caller of this route never gets data."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Final, Protocol
 
 REPORT_PATH: Final = "/etcdpy/report"
-REPORT_PATH_OF_0_8: Final = "/etcdpy/recovery"
 
 
 class RecoveryGuard(Protocol):

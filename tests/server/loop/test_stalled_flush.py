@@ -248,7 +248,8 @@ def test_equally_slow_disks_cause_at_most_two_elections(cluster, seconds):
 
 
 def test_the_back_off_ends_hand_overs_to_peers_that_report_no_stalls(cluster, monkeypatch):
-    monkeypatch.setattr(calls, "WITH_STALLS", "x-unknown")  # the requests and responses of 0.5.0
+    parse = calls._parse_health
+    monkeypatch.setattr(calls, "_parse_health", lambda status, body: parse(status, body.partition(b" ")[0]))
     term = cluster.elect().node.term
     for _ in range(5):
         stall_for(cluster, cluster.elect(), 5)
