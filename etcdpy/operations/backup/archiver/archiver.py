@@ -146,7 +146,7 @@ class Archiver:
         lifecycle = self._lifecycle
         if not lifecycle.is_running("round") and now >= max(self._retry_at, self._due_at()):
             lifecycle.start("round", self._run_round())
-        if now >= self._timelines.release_at and not lifecycle.is_running("claims"):
+        if self._timelines.has_obsolete_claims and not lifecycle.is_running("claims"):
             lifecycle.start("claims", self._timelines.release_claims())
         if self.survey is not None and self._finishing is None:
             self._audit.tick(self.survey)

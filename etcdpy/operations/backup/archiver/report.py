@@ -120,9 +120,9 @@ class Reporter:
         if timeline.reason == LOST:  # so that the alert survives a restart
             self.damage_ns = max(self.damage_ns, timeline.created_ns)
         if is_new:
-            self._log.info("began a timeline of the backup", timeline=timeline.id, reason=timeline.reason)
+            self._log.info("started a new backup timeline", timeline=timeline.id, reason=timeline.reason)
         else:
-            self._log.info("found the timeline of the backup", timeline=timeline.id, index=survey.end.index)
+            self._log.info("continuing a backup timeline", timeline=timeline.id, index=survey.end.index)
 
     def missed_data(self, own: Timeline, earlier_id: str) -> None:
         """Warn once if `own` began without the writes of an earlier timeline. An empty id means none."""

@@ -4,14 +4,11 @@ The cluster id does not identify a history: a cluster restored with the same fla
 does a copy of a data directory. The end of each timeline is therefore compared with the member's log.
 
 A new timeline has a random id. To ensure that a cluster creates only one timeline, a member first creates a
-*claim*: an empty timeline under an id that all members derive from the listing. A member running release 0.1
-creates its real timeline under that same id. If that member loses the race, it cannot compare the claim with
-its log, so it waits for the real timeline to appear.
+*claim*: an empty timeline under an id that all members derive from the listing.
 """
 
 from __future__ import annotations
 
-import math
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -43,8 +40,6 @@ FORCED = "--force-new-cluster"
 DIFFERENT = "the cluster's log does not continue an earlier timeline"
 RESTORED = "a restore"
 LOST = "the earlier timeline was missing or damaged"
-# A claim is kept this long after the timeline is created, to block a 0.1 member whose listing is stale.
-CLAIM_S = 3.0
 # How long a member waits for the timeline that another member has claimed. That member may have crashed.
 CLAIM_WAIT_S = 30.0
 # If a member cannot compare a timeline with its own log, it waits this many upload intervals for a peer to
@@ -63,7 +58,7 @@ class Timelines:
 
     Attributes:
         created: the last timeline that this member has tried to create.
-        release_at: when `release_claims` is due.
+        has_obsolete_claims: `release_claims` is due.
     """
 
     def __init__(
@@ -76,7 +71,7 @@ class Timelines:
         self._report = report
         self._plain_text = plain_text
         self.created: Timeline | None = None
-        self.release_at = math.inf
+        self.has_obsolete_claims = False
         self._claim: Timeline | None = None  # the claim that this member has tried to create
         self._claims: list[Timeline] = []  # the claims in the last listing
         self._claims_seen_at: dict[Timeline, float] = {}
@@ -104,7 +99,7 @@ class Timelines:
                 self._is_creating = False
                 self._claim = None
                 self._lost_id = ""
-                self.release_at = self._member.clock() + CLAIM_S if self._claims else math.inf
+                self.has_obsolete_claims = bool(self._claims)
                 await self._look_for_missed_data(found.timeline, listing)
                 return found
             self._wait_for_claims()
@@ -115,7 +110,7 @@ class Timelines:
     async def release_claims(self) -> None:
         """Delete obsolete claims. Errors are ignored: a leftover claim only delays the next timeline."""
         claims, self._claims = self._claims, []
-        self.release_at = math.inf
+        self.has_obsolete_claims = False
         await self._environment.in_thread(_delete, self._environment.archive, claims)
 
     async def is_own(self, found: Survey, before: Survey | None) -> bool | None:
