@@ -24,8 +24,6 @@ wait_until_healthy() {
         state=$(inspect "$1" '{{.State.Status}} {{with .State.Health}}{{.Status}} {{.FailingStreak}}{{end}}')
         case $state in
             "running healthy 0") return 0 ;;
-            "running ") fail "stopped, because $1 has no health check. If the other members work," \
-                "give it the current image: docker compose build && docker compose up --wait --no-deps $1" ;;
             running*) sleep 2 ;;
             *) return 1 ;;
         esac

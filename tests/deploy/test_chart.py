@@ -5,9 +5,7 @@ from __future__ import annotations
 import base64
 import re
 import shutil
-import subprocess
 from types import SimpleNamespace
-from unittest.mock import ANY
 
 import pytest
 import yaml
@@ -32,7 +30,7 @@ from tests.deploy.chart import (
     render,
 )
 from tests.deploy.generate import chart_files, plain_manifests
-from tests.deploy.manifests import DEPLOY, environment, objects, parse_objects, valid_config
+from tests.deploy.manifests import environment, parse_objects, valid_config
 
 pytestmark = pytest.mark.external
 
@@ -47,25 +45,6 @@ def test_generated_files_are_current():
         assert path.read_text() == text, "run `python -m tests.deploy.generate`"
 
 
-@pytest.mark.parametrize("file", ["kubernetes/etcd.yaml", "kubernetes/certificates.yaml", "restore/job.yaml"])
-def test_plain_manifest_can_be_applied_over_that_of_0_5_0(file):
-    command = ["git", "show", f"787c3b4e:deploy/{file}"]
-    done = subprocess.run(command, cwd=DEPLOY, capture_output=True, text=True, check=False)
-    if done.returncode:
-        pytest.skip("needs a git clone with the commit of release 0.5.0")
-    current = objects(DEPLOY / file)
-    for key, old in parse_objects(done.stdout).items():
-        if key == ("StatefulSet", "etcd"):
-            old["spec"]["template"] = ANY
-            del old["spec"]["minReadySeconds"]
-        elif key == ("Job", "etcd-restore"):
-            old["spec"]["template"]["spec"]["containers"][0]["command"] = ANY
-        elif key == ("Certificate", "etcd-member"):
-            assert set(old["spec"]["dnsNames"]) <= set(current[key]["spec"]["dnsNames"])
-            old["spec"].update(dnsNames=ANY, ipAddresses=ANY)
-        assert current[key] == old
-
-
 def test_readiness_waits_for_the_peers_and_not_for_a_time():
     """With `minReadySeconds`, the controller of Kubernetes 1.37 stops all old pods that are not that old."""
     rendered = render()
@@ -73,20 +52,6 @@ def test_readiness_waits_for_the_peers_and_not_for_a_time():
     probe = container_of(rendered)["readinessProbe"]
     assert probe["httpGet"]["path"] == "/readyz?rollout"
     assert "initialDelaySeconds" not in probe
-
-
-@pytest.mark.parametrize(
-    ("image", "members", "delay"),
-    [
-        ({"repository": "etcdpy", "tag": "0.8.0"}, 3, 30),
-        ({"repository": "localhost:5000/etcdpy:v0.6.0-pure"}, 3, 30),
-        ({"repository": "etcdpy", "tag": "0.8.0"}, 1, None),
-        ({"repository": "etcdpy", "tag": "0.10.0"}, 3, None),
-    ],
-)
-def test_image_that_cannot_wait_for_its_peers_keeps_the_delay(image, members, delay):
-    probe = container_of(render(image=image, replicaCount=members))["readinessProbe"]
-    assert probe.get("initialDelaySeconds") == delay
 
 
 def test_defaults_are_three_members_that_compact():

@@ -524,7 +524,7 @@ def test_each_recovery_can_be_undone_as_far_as_volumes_are_left(project: Clone) 
         project.run(RECOVER)
         writer.kept_until[check(2)] = 0
         assert "too few members" in project.run("docker compose stop; sh deploy/compose/restore.sh --go-back")
-        project.run(RECOVER.replace("--recover", "--recover --choose=/mnt/m3/member"))
+        project.run(RECOVER.replace("--recover", "--recover --choose=m3"))
         cluster = check(2)
 
         writer.kept_until[cluster] = put_and_archive("third")

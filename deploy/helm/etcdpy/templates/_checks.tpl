@@ -154,7 +154,7 @@ That shows nothing while the cluster is down, so the pods that stay must be read
 {{- define "etcdpy.checkRecovery" -}}
 {{- $name := include "etcdpy.name" . }}
 {{- $phase := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-recovery" $name) | dig "data" "phase" "" }}
-{{- if has $phase (list "build" "set-aside") }}
+{{- if eq $phase "set-aside" }}
   {{- fail (printf "an upgrade would start the pods during a recovery. Run deploy/restore/recover.py again to finish it. If you have deleted all claims, delete the ConfigMap %s-recovery too" $name) }}
 {{- end }}
 {{- if not (lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 1) }}

@@ -244,10 +244,6 @@ spec:
           httpGet:
             path: /readyz?rollout
             port: metrics
-          {{- if and (gt $count 1) (regexMatch ":v?0\\.[0-8]\\.[0-9]" (include "etcdpy.image" . | base)) }}
-          # Images before 0.9.0 ignore `rollout`.
-          initialDelaySeconds: 30
-          {{- end }}
           periodSeconds: 2
           timeoutSeconds: 15
         resources:
