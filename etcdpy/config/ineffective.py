@@ -43,6 +43,8 @@ def _is_given(config: Config, name: str) -> bool:
 
 def _member(config: Config) -> Cases:
     yield "backend-bbolt-freelist-type", "in etcdpy, which does not use bbolt"
+    if not config.enable_v2:
+        yield "v2-allow-anonymous", "without --enable-v2"
     if not config.compaction_retention:
         yield "auto-compaction-mode", "without --auto-compaction-retention"
     if not config.features["CompactHashCheck"]:

@@ -51,6 +51,7 @@ async def start_once(config, root_password="", **settings):
         ("--compact-hash-check-time=1s", "--feature-gates=CompactHashCheck=true"),
         ("--backup-interval=1s", "--backup-url=./backup"),
         ("--auth-token=simple,ttl=1m", "--auth-token=simple"),
+        ("--v2-allow-anonymous", "--enable-v2"),
         ("--join-user=ann", "--join=http://127.0.0.1:1"),
         ("--discovery-dial-timeout=1s", "--discovery-endpoints=127.0.0.1:1 --discovery-token=a"),
         ("--auto-tls", HTTPS),
