@@ -24,7 +24,7 @@ from etcdpy.config.hints import closest, flag_hint, text_hint
 from etcdpy.config.settings import PEER_TIMEOUT_MIN_S, Config
 from etcdpy.config.value_types import BOOL, REPEATED, STRING, BadValue, ConfigError, ValueType
 from etcdpy.foundation.redaction import hide_in_arguments, hide_in_setting, looks_secret
-from etcdpy.foundation.text_input import BOM, unwrap
+from etcdpy.foundation.text_input import BOM, as_argument, unwrap
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -104,10 +104,11 @@ def load(
         raise ConfigError(
             "other users could read --join-password; use --join-password-file or ETCD_JOIN_PASSWORD"
         )
+    bom = as_argument(BOM)  # in the encoding of the environment, which may be ASCII
     written = frozenset(
         name
         for name, flag in FLAGS.items()
-        if values.get(name) or environment.get(flag.variable) or environment.get(BOM + flag.variable)
+        if values.get(name) or environment.get(flag.variable) or environment.get(bom + flag.variable)
     )
     path = values.get(CONFIG_FILE) or variable_text(CONFIG_FILE, environment, messages)
     if path:
