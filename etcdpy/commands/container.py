@@ -20,6 +20,7 @@ from etcdpy.commands import cli, container_volume
 from etcdpy.commands.commandline.utf8_mode import restart_in_utf8_mode
 from etcdpy.config.flags import variable_of
 from etcdpy.config.image_variables import ALLOW_NONE, PASSWORD, PASSWORD_FILE, take_auth_variables
+from etcdpy.config.protections import PROTECTIONS
 from etcdpy.config.value_types import ConfigError
 
 if TYPE_CHECKING:
@@ -50,10 +51,10 @@ def main(argv: Sequence[str] | None = None) -> int:
         program = arguments.pop(0)
         if Path(program).name not in SERVER_NAMES:
             return exec_program(program, arguments)
-    warnings = find_empty_variables(arguments, os.environ) + take_dotenv(os.environ)
     try:
+        warnings = find_empty_variables(arguments, os.environ) + take_dotenv(os.environ)
         warnings += choose_volume(arguments, os.environ)
-    except container_volume.NeedsImport as error:
+    except (ConfigError, container_volume.NeedsImport) as error:
         sys.stderr.write(f"{error}\n")
         return cli.EXIT_BAD_SETTINGS
     for warning in warnings:
@@ -73,10 +74,21 @@ def find_empty_variables(arguments: Sequence[str], environment: Mapping[str, str
 
 
 def take_dotenv(environment: MutableMapping[str, str]) -> list[str]:
-    """Return warnings about the variables in Compose's `.env` that have no effect."""
+    """Return warnings about the variables in Compose's `.env` that have no effect.
+
+    Raises:
+        ConfigError: one of them restricts who may connect.
+    """
     unused = environment.pop(DOTENV_UNUSED, None)
     if unused is None:
         return []
+    for flag, alternatives in PROTECTIONS.items():
+        name = variable_of(flag)
+        if name in unused.split() and not any(variable_of(other) in environment for other in alternatives):
+            raise ConfigError(
+                f"{name} in .env asks for a protection, but Compose does not pass it on; "
+                "move it to docker-compose.override.yml, or remove it"
+            )
     warnings = [
         f"{name} in .env has no effect; set it in docker-compose.override.yml"
         for name in unused.split()

@@ -90,6 +90,14 @@ def test_dotenv_yields_to_a_password_file_and_warns_of_what_is_unused() -> None:
         assert ("ETCD_ROOT_PASSWORD" in environment) == (not own)
 
 
+def test_a_protection_in_dotenv_that_is_not_passed_on_stops_the_start(monkeypatch, capsys) -> None:
+    unused = {"ETCDPY_DOTENV_UNUSED": "ETCD_WAL_DIR\n ETCD_CLIENT_CERT_AUTH"}
+    monkeypatch.setattr(container.os, "environ", dict(unused))
+    assert container.main(["--check-config"]) == 1
+    assert "ETCD_CLIENT_CERT_AUTH in .env asks for a protection" in capsys.readouterr().err
+    assert len(container.take_dotenv(unused | {"ETCD_CLIENT_CERT_AUTH": "true"})) == 1
+
+
 @pytest.fixture
 def volumes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Return a container's root, with a volume at `bitnami/etcd`."""
