@@ -35,7 +35,7 @@ for argument; do
         --without=?*) without="$without ${argument#*=} " ;;
         --choose=/mnt/*/member) member=${argument%/member} && set -- "$@" "--choose=${member##*/}" ;; # as up to 0.8.0
         --go-back=?* | --choose=* | --allow-missing-log | --skip-hash-check | --timeline=*) set -- "$@" "$argument" ;;
-        --time=* | --revision=* | --index=* | --bump-revision=* | --retry-timeout=*) set -- "$@" "$argument" ;;
+        --new-disk | --time=* | --revision=* | --index=* | --bump-revision=* | --retry-timeout=*) set -- "$@" "$argument" ;;
         *) fail "cannot use $argument. The first lines of this script show its arguments" ;;
     esac
 done

@@ -19,7 +19,8 @@ IDENTITY = Path("/etc/etcd-identity/key.txt")
 
 def call(*words: str, errors: int | None = None) -> dict[str, Any]:
     """Return the command's exit code. A dry run adds its JSON, and any other run prints its report."""
-    command = ["etcdpyutl", "recover", f"--data-dir={os.environ['ETCD_DATA_DIR']}", *words]
+    # A new volume lacks the directory. The path cannot be mistyped, because the member has the same variable.
+    command = ["etcdpyutl", "recover", f"--data-dir={os.environ['ETCD_DATA_DIR']}", "--new-disk", *words]
     if "--dry-run" not in words:
         return {"exit_code": subprocess.run(command, stderr=errors, check=False).returncode}
     done = subprocess.run([*command, "--write-out=json"], stdout=subprocess.PIPE, check=False)

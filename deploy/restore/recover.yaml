@@ -44,6 +44,8 @@ spec:
           claims=$(echo etcd-*)
           for claim in $claims; do
             name=${name:-$claim}
+            # A new volume lacks the directory. One that has a member elsewhere must not pass for empty.
+            ls -d "$claim"/*/member >/dev/null 2>&1 || [ -e "$claim/member" ] || mkdir -pm 700 "$claim/data"
             set -- "$@" "--other-member=$claim/data"
             if [ -e "$claim/data/member/wal" ] || [ -e "$claim/data/member/snap/db" ]; then set -- "$@" "$claim/data"; fi
           done

@@ -62,7 +62,7 @@ def original(tmp_path_factory, ports):
     (utl.directory / "file").write_bytes(sample_snapshot())
     own, other = (f"http://127.0.0.1:{port}" for port in ports)
     flags = ("--name=m1", f"--initial-advertise-peer-urls={own}", f"--initial-cluster=m1={own},m2={other}")
-    utl.run_ok("snapshot", "restore", "file", "--data-dir=data", *flags)
+    utl.run_ok("snapshot", "restore", "file", "--data-dir=data", "--bump-revision=0", *flags)
     append(utl.directory / "data", [put(b"last", b"last")])
     os.truncate(segment(utl.directory / "data"), 1 << 12)
     return utl.directory
@@ -302,10 +302,28 @@ def test_a_mistyped_directory_is_an_error_unless_the_disk_is_new(utl, data, word
     utl.run_ok("recover", *words, "--new-disk")
 
 
-def test_released_scripts_can_name_the_directory_of_a_lost_volume(utl, monkeypatch):
-    utl.run_ok("recover", "--data-dir=first", "--set-aside", "--resume-command=its Job, again")
-    monkeypatch.setenv("ETCD_DATA_DIR", "second")
-    utl.run_ok("recover", "--data-dir=second", "--dry-run")
+@pytest.mark.parametrize(
+    ("words", "text"),
+    [
+        (["--set-aside", "--resume-command=its Job, again"], "Check the path"),
+        (["--dry-run"], "Check the path"),
+        (["--in-place", "--go-back=abc"], "Check the path"),
+        (["--in-place", "--go-back=abc", "--new-disk"], "must name a copy"),
+        (["--in-place", "data"], "does not name its member"),
+    ],
+)
+def test_a_mistyped_directory_is_not_created_for_a_script_or_by_a_failure(
+    utl, data, monkeypatch, words, text
+):
+    monkeypatch.setenv("ETCD_DATA_DIR", "mis/typed")
+    assert text in utl.run("recover", "--data-dir=mis/typed", *words).errors
+    assert not (utl.directory / "mis").exists()
+
+
+def test_an_empty_volume_stays_one_after_a_script_was_killed(utl):
+    (utl.directory / "empty").mkdir()
+    (utl.directory / "empty/resume-command").write_text("sh restore.sh")
+    utl.run_ok("recover", "--data-dir=empty", "--set-aside")
 
 
 @pytest.mark.parametrize("source", ["file", "other"])

@@ -26,7 +26,7 @@ from etcdpy.commands.utl.verify import is_bbolt
 from etcdpy.operations.backup.location import parse_url
 from etcdpy.operations.fencing.files import is_set_aside
 from etcdpy.server.startup.bootstrap import MOVING_PATTERN
-from etcdpy.server.startup.unfinished_recovery import unfinished_exchange
+from etcdpy.server.startup.unfinished_recovery import RESUME_NAME, unfinished_exchange
 from etcdpy.state.cluster.urls import parse_initial_cluster
 from etcdpy.storage import wal
 
@@ -87,16 +87,13 @@ def find_other_members(target: Layout, options: Options) -> list[Layout]:
 
 
 def check_is_data_directory(layout: Layout, options: Options) -> None:
-    """Raise CommandError for a path that is probably mistyped. The member's real data would stay in use.
-
-    Released scripts also name the directories of lost volumes. They have their paths from the deployment.
-    """
+    """Raise CommandError for a path that is probably mistyped. The member's real data would stay in use."""
     path = layout.data_dir
-    is_scripted = options.text("resume-command") or Path(os.environ.get("ETCD_DATA_DIR", os.devnull)) == path
-    if options.is_set("new-disk") or is_scripted or is_set_aside(layout) or earlier_copies(layout):
+    if options.is_set("new-disk") or is_set_aside(layout) or earlier_copies(layout):
         return
     names = {entry.name for entry in path.iterdir()} - set(VOLUME_NAMES) if path.is_dir() else None
-    if names is None or (names and MEMBER_DIRECTORY not in names):
+    # An interrupted script may have left only its command in an empty volume.
+    if names is None or (names and names.isdisjoint((MEMBER_DIRECTORY, RESUME_NAME))):
         problem = "does not exist" if names is None else "is not a member's data directory"
         raise _bad(f"{path} {problem}. Check the path. If the member has lost its data, add --new-disk")
 

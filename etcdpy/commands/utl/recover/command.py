@@ -98,7 +98,7 @@ def _change_in_place(names: Sequence[str], layout: Layout, options: Options, rep
             text = f"recover requires sources, and {layout.data_dir} has no interrupted recovery to finish"
             raise CommandError(text, EXIT_BAD_ARGUMENTS)
         _find_directories(arguments.without_empty(names), layout, options)
-        if options.is_set("set-aside"):
+        if not names:
             arguments.check_is_data_directory(layout, options)
     command = hashlib.sha256(json.dumps(options.argv).encode()).hexdigest()
     try:

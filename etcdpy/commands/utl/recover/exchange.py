@@ -96,11 +96,21 @@ class _Part:
 
 @contextmanager
 def locked_exchange(layout: Layout, timeout_s: float) -> Iterator[Exchange]:
-    """Keep the member and other commands out of a data directory, which is created if it is missing."""
+    """Keep the member and other commands out of a data directory.
+
+    A missing one is created, and removed again if it stays empty. Otherwise the next command would take a
+    mistyped path for a new volume.
+    """
+    missing = [path for path in (layout.data_dir, *layout.data_dir.parents) if not path.exists()]
     with claimed(layout.data_dir, future_owner(layout, ())):
-        exchange = Exchange(layout)
-        with exchange.locked(timeout_s):
-            yield exchange
+        try:
+            exchange = Exchange(layout)
+            with exchange.locked(timeout_s):
+                yield exchange
+        finally:
+            with suppress(OSError):
+                for path in missing:
+                    path.rmdir()
 
 
 class Exchange:
