@@ -17,13 +17,15 @@ from etcdpy.client import Client
 from etcdpy.commands.utl.backup_file import open_backup
 from etcdpy.operations.backup.encryption import generate_identity
 from etcdpy.storage.backend import Bucket
+from tests.commands.utl.conftest import utl  # noqa: F401 - a fixture
 from tests.commands.utl.lost_cluster import assert_one_cluster_at_most, cluster_of, lost  # noqa: F401 - a fixture
 from tests.commands.utl.outages import stored_keys
-from tests.commands.utl.salvaging import DATABASE, append, copy, put
+from tests.commands.utl.salvaging import DATABASE, append, copy, put, replace_in
 from tests.deploy.interrupting import INTERRUPTER
 from tests.deploy.manifests import DEPLOY
 from tests.operations.doctor.conftest import ctl, own_stage  # noqa: F401 - fixtures
 from tests.operations.doctor.stage import PATIENT
+from tests.support.backups import sample_snapshot
 from tests.support.console import PASSWORD, enable_auth
 
 # ruff: noqa: F811
@@ -188,6 +190,25 @@ def test_refusals_change_nothing(project, lost):
         assert listing(project) == before
     done = restore(project, "--without-login", ETCD_BACKUP_URL=lost.archive, ETCD_ROOT_PASSWORD="secret")
     assert done.returncode == 0, done.stderr
+
+
+def test_a_salvage_that_loses_a_key_needs_the_printed_choice(project, utl):
+    (utl.directory / "file").write_bytes(sample_snapshot())
+    utl.run_ok("snapshot", "restore", "file", "--data-dir=data")
+    replace_in(utl.directory / "data" / DATABASE, b"value 299", b"VALUE 299")
+    fill_volumes(project, None, utl.directory / "data", None)
+    before = listing(project)
+    done = restore(project, source="--recover", ETCD_BACKUP_URL="none")
+    assert (done.returncode, "gives up key" in done.stdout, listing(project)) == (1, True, before)
+    assert follow(project, done, "--choose=m2", ETCD_BACKUP_URL="none").returncode == 0
+
+
+def test_a_volume_with_its_data_in_another_place_is_not_taken_for_empty(project, lost):
+    fill_volumes(project, lost.volumes[0], None, None)
+    copy(lost.volumes[1], project / "m2/elsewhere")
+    done = restore(project, source="--recover", ETCD_BACKUP_URL=lost.archive)
+    assert (done.returncode, "m2 is not a member's data directory" in done.stderr) == (1, True)
+    assert restore(project, "--new-disk", source="--recover", ETCD_BACKUP_URL=lost.archive).returncode == 0
 
 
 def interrupt(project, lost, flag, step, signal_number):

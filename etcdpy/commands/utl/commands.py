@@ -195,7 +195,9 @@ RECOVER_FLAGS = (
         False,
         "Show what each source has and which would be chosen; without sources, describe --data-dir",
     ),
-    Flag("choose", "", "Build from this one of the sources, even if others have writes that it lacks"),
+    Flag(
+        "choose", "", "Build from this one of the sources, even if it is damaged or others have more writes"
+    ),
     Flag("name", "", "Name of the new member (default: that of the replaced or the first directory)"),
     Flag("initial-advertise-peer-urls", "", "Peer URLs of the new member (default: those that it had)"),
     Flag("initial-cluster", "", "The new member as NAME=PEER-URL, in place of the two flags for them"),

@@ -408,7 +408,7 @@ def test_a_small_bump_stays_above_the_revisions_that_a_salvage_has_used(utl, dat
     old = salvaging.apply(data, [put(b"a", b"newer value"), put(b"c", b"")])
     segment(data).unlink()
     replace_in(data / DATABASE, b"newer value", b"NEWER VALUE")
-    fields = recover(utl, data, "--allow-missing-log", "--bump-revision=1").fields
+    fields = recover(utl, data, f"--choose={data}", "--allow-missing-log", "--bump-revision=1").fields
     new = salvaging.serve(utl.directory / "new")
     assert fields["new_revision"] == new.revision > new.keys[b"a"].mod_revision > old.revision
 

@@ -4,6 +4,7 @@ import json
 import mmap
 import os
 import random
+import shlex
 import shutil
 import sys
 from contextlib import AbstractContextManager, nullcontext
@@ -25,6 +26,7 @@ from etcdpy.storage import wal
 from etcdpy.storage.backend.environment import ENGINE
 from tests.commands.utl import salvaging
 from tests.commands.utl.conftest import Utl
+from tests.commands.utl.in_place_checks import files_of
 from tests.commands.utl.salvaging import (
     DATABASE,
     LEASE,
@@ -438,7 +440,7 @@ def test_lost_entries_cannot_leave_authentication_off(utl: Utl) -> None:
 @pytest.mark.parametrize("damage", ["torn", "missing"])
 def test_lost_end_of_the_log_is_reported(utl: Utl, data: Path, damage: str) -> None:
     if damage == "torn":
-        os.truncate(segment(data), segment(data).read_bytes().index(b"uncommitted"))
+        cut_log(data, b"uncommitted")
     else:
         shutil.rmtree(data / "member/wal")
     result = salvage(utl, data, "--allow-missing-log")
@@ -455,12 +457,63 @@ def test_damage_to_applied_entries_and_snapshots_costs_nothing(utl: Utl, data: P
 
 
 def test_v2_keys_are_kept_as_far_as_they_are_readable(utl: Utl, data: Path, truth: Served) -> None:
-    replace_in(data / DATABASE, b'["/1/dir",', b"[?????????")
-    for path in (data / "member/snap").glob("*.snap"):
-        path.unlink()
+    lose_v2_keys(data)
     result = salvage(utl, data)
     assert result.served.v2 == truth.v2
     assert "v2 keys may be lost or wrong" in result.warnings
+
+
+def lose_v2_keys(data: Path) -> None:
+    replace_in(data / DATABASE, b'["/1/dir",', b"[?????????")
+    for path in (data / "member/snap").glob("*.snap"):
+        path.unlink()
+
+
+def lose_an_entry(data: Path) -> None:
+    replace_in(segment(data), b"uncommitted", b"UNCOMMITTED")
+
+
+def cut_log(data: Path, text: bytes) -> None:
+    os.truncate(segment(data), segment(data).read_bytes().index(text))
+
+
+LOSSES = {
+    'key "key/001" (lost': lambda data: replace_in(data / DATABASE, b"first of 001", b"FIRST OF 001"),
+    'key "key/003" (older': lambda data: replace_in(data / DATABASE, b"second of 003", b"SECOND OF 003"),
+    "more keys, ": lambda data: replace_in(data / DATABASE, b"second of ", b"SECOND OF "),
+    'key "leased" (lease': lambda data: zero_pages(data, "lease", containing=LEASE.to_bytes(8)),
+    "the table of roles": lambda data: replace_in(data / DATABASE, b"\x1a\x04key0", b"\x1a\x04zzzz"),
+    "the table of v2 keys": lose_v2_keys,
+    "writes whose keys are unknown": lose_an_entry,
+    "the log has lost at its end": lambda data: cut_log(data, b"recent value 59"),
+}
+
+
+@pytest.mark.parametrize("loss", LOSSES)
+def test_recover_builds_nothing_from_a_salvage_with_losses_until_it_is_chosen(
+    utl: Utl, data: Path, loss: str
+) -> None:
+    LOSSES[loss](data)
+    words = ("recover", "data", "--data-dir=data", "--in-place", "--bump-revision=2000000000")
+    before = files_of(data / "member/snap", data / "member/wal")
+    for flags in (["--dry-run"], []):
+        done = utl.run(*words, *flags)
+        assert (done.code, "nothing was built" in done.errors, loss in done.output) == (1, True, True), done
+    assert files_of(data / "member/snap", data / "member/wal") == before
+    assert [path.name for path in data.iterdir()] == ["member"]
+    (command,) = (line for line in done.output.splitlines() if "--choose=data" in line)
+    assert "Salvaged " in utl.run_ok(*shlex.split(command)[1:])
+
+
+@pytest.mark.parametrize("damage", ["torn by a crash", "rebuilt from the log", "log that may be missing"])
+def test_recover_needs_no_choice_for_a_salvage_without_losses(utl: Utl, data: Path, damage: str) -> None:
+    if damage == "torn by a crash":
+        cut_log(data, b"uncommitted")
+    elif damage == "rebuilt from the log":
+        replace_in(data / DATABASE, b"recent value", b"RECENT VALUE")
+    else:
+        shutil.rmtree(data / "member/wal")
+    assert "Salvaged " in utl.run_ok("recover", "data", "--data-dir=new", "--allow-missing-log")
 
 
 def test_logs_can_have_directories_of_their_own(utl: Utl, data: Path, truth: Served) -> None:

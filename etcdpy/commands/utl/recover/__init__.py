@@ -5,7 +5,7 @@ point. These are the *sources*. Picking one by hand can silently lose writes tha
 
 The command takes the best *base*, which is a complete database, and applies the newest log that provably
 continues it. It passes the result to the writer in `new_member`. Only a corrupt database that nothing can
-replace is salvaged.
+replace is salvaged. If that loses data, the operator has to choose it.
 
 Invariants:
 

@@ -41,6 +41,7 @@ class Code(StrEnum):
     NO_OVERLAP = "no-overlap"
     DISAGREEMENT = "disagreement"
     DAMAGED = "damaged"
+    SALVAGE = "salvage"
     OTHER_WRITES = "other-writes"
     SNAPSHOT = "snapshot"
     TIMELINE = "timeline"

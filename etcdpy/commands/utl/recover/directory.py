@@ -85,6 +85,7 @@ class DirectorySource(MemberSource):
     Attributes:
         members: the members of its cluster, as far as the log shows them.
         own_record: that of its own member, if the log or the database has it.
+        needs_salvage: whether a salvage has to read it, because it is damaged, torn or not verified.
     """
 
     def __init__(self, name: str, layout: Layout, options: Options, stack: ExitStack) -> None:
@@ -92,7 +93,7 @@ class DirectorySource(MemberSource):
         self.layout = layout
         self.in_use = not is_copy(layout)
         self._stack = stack
-        self._needs_salvage = True  # until it is verified
+        self.needs_salvage = True
         self._database = layout.backend
         self._log_damage = ""
         self._database_damage = ""
@@ -182,7 +183,7 @@ class DirectorySource(MemberSource):
         except (wal.WalError, *_DATABASE_DAMAGE) as error:
             report.add(_without_advice(error))
         damage = next((finding.reason for finding in report.findings), "")
-        self._needs_salvage = bool(damage) or is_torn or not (report.has_all_sums and self._is_log_complete)
+        self.needs_salvage = bool(damage) or is_torn or not (report.has_all_sums and self._is_log_complete)
         unbroken_from = 0
         if damage and self._is_log_complete:
             unbroken_from = self._snapshot_index + 1
@@ -204,14 +205,18 @@ class DirectorySource(MemberSource):
     def load(self, scratch_dir: Path) -> Iterator[Loaded]:
         with ExitStack() as stack:
             loaded = None
-            if not self._needs_salvage:
+            if not self.needs_salvage:
                 with suppress(UnreadableEntry, EntryUnavailable, *_DATABASE_DAMAGE):
                     loaded = stack.enter_context(continued(self, self, scratch_dir))
             if loaded is None:
                 salvaged, data = stack.enter_context(salvaged_data(self.layout, scratch_dir, self.options))
-                loaded = Loaded(
-                    data, salvaged.highest_revision, partial(write_report, salvaged, self.options)
-                )
+                losses = salvaged.report.summarize_losses()
+                # A start accepts an end that a crash has torn, and `--allow-missing-log` accepts no log.
+                is_accepted = self._is_log_complete or not wal.exists(self.layout.wal_dir)
+                if salvaged.report.is_end_unknown and not is_accepted:
+                    losses.append("any writes that the log has lost at its end")
+                describe = partial(write_report, salvaged, self.options)
+                loaded = Loaded(data, salvaged.highest_revision, describe, losses)
             yield loaded
 
     @contextmanager

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import sqlite3
 import sys
+import tempfile
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -118,6 +119,15 @@ class Recovery:
         if isinstance(source, ArchiveSource):
             with errors_of(source.facts.name):
                 source.check_moment()
+        is_settled = decision.code is Code.REQUESTED or decision.base is not None
+        if isinstance(source, DirectorySource) and source.needs_salvage and not is_settled:
+            # Only the salvage itself shows whether it loses data.
+            with (
+                errors_of(source.facts.name),
+                tempfile.TemporaryDirectory() as scratch_dir,
+                source.load(Path(scratch_dir)) as loaded,
+            ):
+                self._check_losses(source, loaded)
         self._find_scope(None)
         self._report_omissions(source, decision)
         if isinstance(source, DescriptionSource) and source.data is not None:
@@ -142,6 +152,7 @@ class Recovery:
         try:
             with ExitStack() as stack:
                 source, decision, loaded = self._load(staging.data_dir, stack)
+                self._check_losses(source, loaded)
                 # A salvage writes its corrections as new revisions. There can be more of them than a small
                 # `--bump-revision` adds, and the new revision must be above them too.
                 revision = max(self._new_revision(source, loaded.revision), loaded.data.last_record + 1)
@@ -254,6 +265,19 @@ class Recovery:
                 f"Add a login first. {SEE_RECOVERY}"
             )
         return has_auth
+
+    def _check_losses(self, source: Source, loaded: Loaded) -> None:
+        """Refuse a salvage that loses data, unless `--choose` names its source.
+
+        A script starts the members as soon as this command succeeds, and nobody reads the report before.
+        """
+        if not loaded.losses:
+            return
+        name = source.facts.name
+        if not self._options.text("choose"):
+            decision = Decision(Code.SALVAGE, f"{name} is damaged, and salvaging it loses data")
+            self._require_choice(decision, {name: loaded.losses})
+        source.facts = replace(source.facts, damage=source.facts.damage or "its salvage has lost data")
 
     def _load(self, scratch_dir: Path, stack: ExitStack) -> tuple[Source, Decision, Loaded]:
         """Choose the best source and load its data.
@@ -418,7 +442,8 @@ class Recovery:
         results = [(source.facts, source.record) for source in self._members_data if source.record]
         return [old for old in self._facts() if not any(is_superseded(old, *result) for result in results)]
 
-    def _require_choice(self, decision: Decision) -> Source:
+    def _require_choice(self, decision: Decision, losses: Mapping[str, Sequence[str]] = {}) -> Source:
+        """Return the chosen source, or report the choices. `losses` has those that are already known."""
         if decision.chosen is not None:
             return self._sources[decision.chosen]
         choices = {}
@@ -432,7 +457,9 @@ class Recovery:
                     )
             elif self._options.text("choose") in ("", name):
                 command = arguments.choice_command(self._options, f"--choose={name}")
-                choices[name] = Choice(command, describe_losses(source.facts, self._facts()))
+                choices[name] = Choice(
+                    command, losses.get(name) or describe_losses(source.facts, self._facts())
+                )
         self._report.end_undecided(decision, choices)
         raise CommandError(f"cannot decide, so nothing was built: {decision.reason}")
 

@@ -41,6 +41,7 @@ _ADVICE: Final = {
     Code.REJECTED: "Choose the cluster that you have gone back to, unless that was a mistake.",
     Code.DISAGREEMENT: "Choose a member of the majority.",
     Code.DAMAGED: "A damaged directory is salvaged, and the report lists the keys that it has lost.",
+    Code.SALVAGE: "If you have a backup or another member's data, add it as a source instead.",
 }
 
 

@@ -29,11 +29,13 @@ class Loaded:
     Attributes:
         revision: the highest revision that the old cluster is known to have reached with this data.
         describe: receives a file and the new revision, and writes lines or one JSON value about the data.
+        losses: what a salvage gives up. The operator has to accept that with `--choose`.
     """
 
     data: MemberData
     revision: int
     describe: Callable[[IO[str], int], None]
+    losses: Sequence[str] = ()
 
 
 class Source(ABC):

@@ -65,7 +65,7 @@ class Accounts:
             self._guess_switch(switch, users, log, position)
         for bucket, name in ((Bucket.AUTH_USERS, "users"), (Bucket.AUTH_ROLES, "roles")):
             if not tables[bucket].is_intact:
-                self._report.warn(
+                self._report.warn_of_loss(
                     f"the table of {name} is damaged: {name} may be lost, and the others cannot be verified"
                 )
                 if not tables[bucket].lacks_pages:
@@ -85,7 +85,9 @@ class Accounts:
         switch.rows = {REVISION_KEY: FIRST_REVISION.to_bytes(8)}
         if is_on:  # a stored "off" would count as a deliberate `auth disable`
             switch.rows[ENABLED_KEY] = _ON
-            self._report.warn("it is unknown whether authentication was enabled, so it is ENABLED now")
+            self._report.warn_of_loss(
+                "it is unknown whether authentication was enabled, so it is ENABLED now"
+            )
 
     def finish(self, backend: Backend, root_hash: bytes | None, *, is_verified: bool) -> None:
         """Remove the grants that cannot be trusted, after the log has been replayed with them."""
@@ -105,7 +107,8 @@ class Accounts:
         is_on = backend.get(Bucket.AUTH, ENABLED_KEY) == _ON
         stored = backend.get(Bucket.AUTH_USERS, _ROOT)
         if not is_on and (self.is_damaged or (stored is not None and not is_verified)):
-            self._report.warn("authentication is OFF, and it cannot be verified that it was off before")
+            warn = self._report.warn_of_loss if self.is_damaged else self._report.warn
+            warn("authentication is OFF, and it cannot be verified that it was off before")
         if is_on or root_hash:
             self._keep_root(backend, stored, root_hash)
 

@@ -35,7 +35,9 @@ def rebuild_leases(table: SmallTable, keys: Keys, log: Log, position: int, repor
     # A revocation in the log may have been denied.
     still_used = {key: table.rows[key] for key in map(_row_key, used) if key in table.rows}
     table.rows = from_log | still_used | rows
-    report.warn("the table of leases is damaged: leases without keys may be lost, and TTLs may be wrong")
+    report.warn_of_loss(
+        "the table of leases is damaged: leases without keys may be lost, and TTLs may be wrong"
+    )
     lost = {lease for lease in used if _row_key(lease) not in table.rows}
     table.rows.update(_row(lease, LOST_TTL_S) for lease in lost)
     for key, lease in keys.keys_of_leases(lost):

@@ -284,7 +284,7 @@ class _Rebuilder:
             report.warn("the database is damaged or cannot be verified, so it was rebuilt from the log")
             return
         if self._tables.is_mixed:
-            report.warn(
+            report.warn_of_loss(
                 f"{source.backend} is missing, or has lost its list of tables. Its last revision is unknown: "
                 "if clients have seen a higher one than the new member's, raise --bump-revision"
             )

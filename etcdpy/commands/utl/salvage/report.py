@@ -5,7 +5,8 @@ from __future__ import annotations
 import base64
 import json
 from enum import StrEnum
-from typing import IO, TYPE_CHECKING, NamedTuple
+from itertools import islice
+from typing import IO, TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.foundation.escaping import printable
 
@@ -13,6 +14,10 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
     from sqlite3 import Connection
+
+
+# The question about a salvage names this many keys. Its report names all.
+_SUMMARIZED_KEYS: Final = 10
 
 
 class Fate(StrEnum):
@@ -40,6 +45,7 @@ class Report:
             revision of 0 means that the end is unknown.
         missing_entries: the first and last index of each run of log entries that were needed but are lost.
         is_end_unknown: whether writes may have followed the last one that was found.
+        lost_rows: the warnings that say that users, leases, v2 keys or a whole database may be lost.
         unverified: the number of unlisted values that neither a checksum nor the log confirms.
     """
 
@@ -47,6 +53,7 @@ class Report:
         self._scratch = scratch
         scratch.execute("CREATE TABLE losses (key, fate, reason, PRIMARY KEY (key, fate)) WITHOUT ROWID")
         self.warnings: list[str] = []
+        self.lost_rows: list[str] = []
         self.unnamed: list[tuple[int, int]] = []
         self.missing_entries: list[tuple[int, int]] = []
         self.is_end_unknown = False
@@ -55,6 +62,10 @@ class Report:
     def warn(self, text: str) -> None:
         if text not in self.warnings:
             self.warnings.append(text)
+
+    def warn_of_loss(self, text: str) -> None:
+        self.warn(text)
+        self.lost_rows.append(text)
 
     def add(self, key: bytes, fate: Fate, reason: str) -> None:
         """List a key. The first reason for each fate is kept."""
@@ -70,12 +81,23 @@ class Report:
         """Forget everything, because another source has replaced the damaged one."""
         self._scratch.execute("DELETE FROM losses")
         self.warnings = []
+        self.lost_rows = []
         self.unnamed = []
         self.missing_entries = []
         self.unverified = 0
 
     def losses(self) -> Iterator[Loss]:
         return map(Loss._make, self._scratch.execute("SELECT * FROM losses ORDER BY key, fate"))
+
+    def summarize_losses(self) -> list[str]:
+        """Return a few texts that say what the salvage gives up, apart from the end of the log."""
+        losses = self.losses()
+        texts = [f"key {quoted(key)} ({fate}: {why})" for key, fate, why in islice(losses, _SUMMARIZED_KEYS)]
+        if next(losses, None):
+            texts.append(f"more keys, {self.listed_keys} in all, which the report of that command lists")
+        if self.unnamed or self.missing_entries:
+            texts.append("writes whose keys are unknown, because their records or log entries are lost")
+        return texts + [f"other data ({text})" for text in self.lost_rows]
 
     def has_doubt_in(self, start: bytes, end: bytes | None) -> bool:
         """Return whether the value or existence of a listed key in [start, end) is in doubt."""

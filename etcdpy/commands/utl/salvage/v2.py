@@ -57,7 +57,9 @@ def rebuild_v2(tables: Mapping[Bucket, SmallTable], log: Log, position: int, rep
     if Bucket.V2 not in damaged:
         return position
     if not is_exact:
-        report.warn("the table of v2 keys is damaged: v2 keys may be lost or wrong, and cannot be named")
+        report.warn_of_loss(
+            "the table of v2 keys is damaged: v2 keys may be lost or wrong, and cannot be named"
+        )
         store.rows = _readable_rows(dict(memory.items(Bucket.V2)), store.rows)
     return max(start, position)
 
