@@ -169,7 +169,7 @@ RECOVER_FLAGS = (
     Flag(
         "skip-peer-check",
         False,
-        "With --in-place, ignore what listens at the old peer URLs, also at the first start",
+        "With --in-place, ignore what listens at the old peer URLs; no member of either side is then fenced",
     ),
     Flag(
         "set-aside", False, "Keep the data in --data-dir as member.before-TIME, so that the member can join"

@@ -26,6 +26,10 @@ def as_value_error() -> Iterator[None]:
 
 def encode(value: object) -> Any:
     """Return a `LogTail`, a `Record` or a `Report` as a JSON value."""
+    if isinstance(value, Record) and value.only_reports:
+        # 0.9.0 ignores `only_reports`, and would fence the clusters in the usual fields.
+        reported = {"histories": encode(value.histories), "member_ids": encode(value.member_ids)}
+        return encode(value.in_force) | {"only_reports": True, "reported": reported}
     if isinstance(value, LogTail | Record | Report):
         return {field.name: encode(getattr(value, field.name)) for field in fields(value)}
     if isinstance(value, tuple | frozenset):
@@ -61,13 +65,15 @@ def decode_record(values: Fields) -> Record:
         return Record(
             int(values["revision"]), histories, member_ids=frozenset(map(int, values["member_ids"]))
         )
+    named = values.get("reported", values)
     return Record(
         revision=int(values["revision"]),
-        histories=frozenset(map(_decode_history, values["histories"])),
+        histories=frozenset(map(_decode_history, named["histories"])),
         logs=tuple(map(decode_tail, values["logs"])),
         peer_urls=tuple(map(str, values["peer_urls"])),
         archived={str(timeline): int(revision) for timeline, revision in values["archived"]},
-        member_ids=frozenset(map(int, values["member_ids"])),
+        member_ids=frozenset(map(int, named["member_ids"])),
+        only_reports=bool(values.get("only_reports")),
     )
 
 

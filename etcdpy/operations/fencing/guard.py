@@ -92,7 +92,7 @@ class Guard:
 
     @property
     def replaced_ids(self) -> set[int] | None:
-        return None if self.record is None else self.record.cluster_ids
+        return None if self.record is None else self.record.in_force.cluster_ids
 
     def answer(self, body: bytes) -> bytes:
         self._note(codec.load_report(body))

@@ -57,6 +57,8 @@ class Record:
         peer_urls: the old URLs to ask before the first election.
         archived: for each timeline that the command has read, the highest revision of it and its members.
         member_ids: those of the replaced clusters. A snapshot names only these, and adds `UNKNOWN_HISTORY`.
+        only_reports: set by `--skip-peer-check`. Nothing has shown that those clusters have ended, and the
+            result may be a copy of one that is in use. So they are reported, but no start is refused.
     """
 
     revision: int
@@ -65,13 +67,19 @@ class Record:
     peer_urls: tuple[str, ...] = ()
     archived: Mapping[str, int] = field(default_factory=dict)
     member_ids: frozenset[int] = frozenset()
+    only_reports: bool = False
+
+    @property
+    def in_force(self) -> Record:
+        """The part that decides about starts."""
+        return Record(self.revision, frozenset(), self.logs) if self.only_reports else self
 
     @property
     def cluster_ids(self) -> set[int]:
         return {history.cluster_id for history in self.histories} - {0}
 
     def names(self, history: History) -> bool:
-        return any(map(history.is_same, self.histories))
+        return any(map(history.is_same, self.in_force.histories))
 
 
 @dataclass(frozen=True, slots=True)

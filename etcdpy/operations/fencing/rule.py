@@ -47,10 +47,11 @@ def check_premise(cluster_id: int, record: Record, other: Report) -> Verdict:
     """
     if other.cluster_id == cluster_id:
         return Verdict.GO_ON
-    histories = [other.history, *(other.record.histories if other.record else ())]
+    other_record = other.record.in_force if other.record else None
+    histories = [other.history, *(other_record.histories if other_record else ())]
     if other.has_leader and (other.revision or 0) >= record.revision and any(map(record.names, histories)):
         return Verdict.FENCE
-    is_rival = other.cluster_id in record.cluster_ids or _are_siblings(record, other.record)
+    is_rival = other.cluster_id in record.cluster_ids or _are_siblings(record, other_record)
     return Verdict.REFUSE if is_rival else Verdict.GO_ON
 
 

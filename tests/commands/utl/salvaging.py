@@ -86,7 +86,9 @@ def accounts() -> list[bytes]:
     ]
 
 
-def append(data: Path, entries: Sequence[bytes], *, later_terms: int = 0) -> None:
+def append(
+    data: Path, entries: Sequence[bytes], *, later_terms: int = 0, kind: EntryType = EntryType.NORMAL
+) -> None:
     """Append entries to a stopped member's log, without committing them."""
     layout = resolve_layout(str(data), "")
     member = read_member(layout)
@@ -95,7 +97,7 @@ def append(data: Path, entries: Sequence[bytes], *, later_terms: int = 0) -> Non
     term = member.hard_state.term + later_terms
     first = log.last_index + 1
     encoded = [
-        (index, codec.encode_entry(Entry(term, index, EntryType.NORMAL, entry)))
+        (index, codec.encode_entry(Entry(term, index, kind, entry)))
         for index, entry in enumerate(entries, first)
     ]
     log.append(

@@ -30,7 +30,9 @@ from etcdpy.operations.fencing.files import (
 )
 from etcdpy.operations.fencing.records import History, LogTail
 from etcdpy.proto.etcdserver_pb2 import Metadata
+from etcdpy.proto.raft_pb2 import ConfChange, ConfChangeRemoveNode
 from etcdpy.proto.rpc_pb2 import PutRequest
+from etcdpy.raft.messages import EntryType
 from etcdpy.server.apply.requests import encode_request
 from etcdpy.server.core.stored_id import encode_id
 from etcdpy.server.startup.bootstrap import DataDirectoryError, check_is_usable, lock_data_directory
@@ -40,13 +42,15 @@ from etcdpy.testing.ports import free_ports
 from tests.commands.utl import salvaging
 from tests.commands.utl.conftest import Utl, our_environment
 from tests.commands.utl.in_place_checks import IN_PLACE, Volumes, check_crashes, check_full_disks, files_of
-from tests.commands.utl.outages import digest_of_files, stored_keys
+from tests.commands.utl.outages import describe, digest_of_files, stored_keys
 from tests.commands.utl.salvaging import DATABASE, append, copy, put, segment
 from tests.operations.backup import archives
 from tests.support.backups import sample_snapshot
 from tests.support.small_disk import NAMESPACE
 
 BILLION = 10**9
+# For a snapshot, the default depends on the clock.
+BUMP = f"--bump-revision={BILLION}"
 NEW_MEMBER = ("--name=new", "--initial-advertise-peer-urls=http://127.0.0.1:1")
 
 
@@ -109,17 +113,64 @@ def test_the_member_keeps_its_name_and_fences_the_old_ids_but_a_drill_does_not(u
     assert b"last" in salvaging.serve(data).keys
 
 
-def test_each_attempt_begins_above_all_replaced_data_and_fences_it(utl, data):
-    first = in_place(utl, "file")
+def record_of(data):
+    return read_notes(data / "member/wal", int(cluster_of(data), 16)).record
+
+
+@pytest.mark.parametrize("place", ["own copy", "own, set aside", "copy of another", "described copy"])
+def test_a_cluster_that_the_host_has_left_is_not_named(utl, data, place):
+    own = int(cluster_of(data), 16)
+    left = utl.directory / "left"
+    utl.run_ok("snapshot", "restore", "file", "--data-dir=left", "--bump-revision=0")
+    other = copy(data, utl.directory / "other")
+    words = ["data"]
+    if place == "own, set aside":
+        shutil.rmtree(data)
+        left.rename(data)
+        utl.run_ok("recover", "--data-dir=data", "--set-aside")
+        words = ["other", "--name=m1"]
+    elif place == "own copy":
+        (left / "member").rename(data / "member.before-1")
+    else:
+        (left / "member").rename(other / "member.before-1")
+        words.append(
+            f"--other-member={describe(utl, other, 'other.json') if 'described' in place else other}"
+        )
+    result = in_place(utl, *words)
+    assert (record_of(data).cluster_ids, result["copies"]) == ({own}, [])
+    assert "http://localhost:2380" not in record_of(data).peer_urls
+
+
+@pytest.mark.parametrize("is_source", [False, True])
+def test_the_cluster_of_a_removed_member_is_named_only_if_its_data_is_a_source(utl, data, is_source):
+    identity = read_member(resolve_layout(str(data), "")).identity
+    removal = ConfChange(id=1, type=ConfChangeRemoveNode, node_id=identity.member_id)
+    append(data, [removal.SerializeToString()], kind=EntryType.CONF_CHANGE)
+    result = in_place(utl, "data" if is_source else "file", *NEW_MEMBER)
+    assert result["replaces"] == (["data"] if is_source else [])
+
+
+def test_skip_peer_check_leaves_a_record_that_only_reports_and_a_later_recovery_keeps_it_so(utl, data):
+    production = int(cluster_of(data), 16)
+    result = in_place(utl, "data", "--skip-peer-check")
+    assert (record_of(data).cluster_ids, record_of(data).only_reports) == ({production}, True)
+    assert (result["fenced_members"], "does not fence them" in result["next_steps"][0]) == ([], True)
+    in_place(utl, "data")
+    assert record_of(data).in_force.cluster_ids == {int(result["cluster_id"], 16)}
+
+
+def test_each_attempt_begins_above_all_old_data_and_fences_that_which_was_in_use(utl, data):
+    first = in_place(utl, "file", BUMP)
     assert "data may be ahead of the choice" in first["warnings"][0]
     assert b"last" not in stored_keys(data / DATABASE), "the directory is a source only if it is listed"
-    second = in_place(utl, "file")
+    second = in_place(utl, "file", BUMP)
     assert "data is ahead of the choice" in second["warnings"][0]
     (data / "member").rename(data / "member.before")
-    third = in_place(utl, "file")
+    third = in_place(utl, "file", BUMP)
     assert any("member.before is ahead of the choice" in warning for warning in third["warnings"])
     assert [result["new_revision"] // BILLION for result in (first, second, third)] == [1, 2, 3]
-    assert (third["name"], len(third["fenced_members"])) == ("m1", 4)
+    assert [len(result["fenced_members"]) for result in (first, second, third)] == [2, 3, 0]
+    assert third["name"] == "m1"
     (data / "member.before/snap/db").write_bytes(b"damage")
     assert "member.before cannot be read" in in_place(utl, "file")["warnings"][-1]
 
@@ -142,7 +193,7 @@ def test_the_data_of_etcd_counts_too(utl, data):
     utl.run_ok("export", "--from=data", "--data-dir=of-etcd")
     shutil.rmtree(data)
     (utl.directory / "of-etcd").rename(data)
-    result = in_place(utl, "file")
+    result = in_place(utl, "file", BUMP)
     assert (result["name"], result["new_revision"] // BILLION, len(result["fenced_members"])) == ("m1", 2, 3)
     assert result["warnings"][0].startswith("data is ahead of the choice")
 
@@ -189,7 +240,7 @@ def test_a_recovery_at_another_address_is_a_copy_although_the_cluster_is_silent(
     result = in_place(utl, "production", *NEW_MEMBER)
     assert (result["replaces"], result["copies"], result["fenced_members"]) == ([], ["production"], [])
     assert not (data / "member/wal/recovery").exists()
-    assert "A copy does not fence them" in result["next_steps"][0]
+    assert "does not fence them" in result["next_steps"][0]
     output = utl.run_ok("recover", "production", *IN_PLACE, "--skip-peer-check")
     assert "replaces the cluster of data." in output
     assert "only a copy of production" in output
@@ -512,7 +563,7 @@ def test_a_crash_at_each_step_leaves_the_old_data_or_the_new(tmp_path, original,
 def test_an_empty_member_stays_stopped_until_the_repeated_command_has_finished(tmp_path, original):
     volumes = Volumes(tmp_path, original, "")
     volumes.load({volumes.layout.data_dir: None, volumes.layout.lock.parent: None})
-    words = (original / "file", *NEW_MEMBER)
+    words = (original / "file", *NEW_MEMBER, BUMP)
     result, images = volumes.crashes(*words)
     begun = [image for image in images if volumes.layout.data_dir / "etcdpyutl.tmp" in image]
     unfinished = [image for image in begun if volumes.layout.wal_dir / "origin" not in image]

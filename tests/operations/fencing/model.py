@@ -55,6 +55,7 @@ class Data:
         base: the writes that a restore or a recovery has taken from its source.
         origin: tells restores apart; 0 after a bootstrap.
         replaced: the truth about which cluster ids a recovery has replaced.
+        is_copy: the truth about whether that recovery had `--skip-peer-check`.
     """
 
     cluster: int
@@ -66,6 +67,7 @@ class Data:
     log: tuple = ()
     record: Record | None = None
     replaced: frozenset = frozenset()
+    is_copy: bool = False
     is_fenced: bool = False
 
     @property
@@ -164,7 +166,7 @@ class World:
             steps += [("recover", host, source) for source in self._sources(host)]
             steps += [("go_back", host, cluster) for cluster in self._ways_back(host)]
             if self._is_ours(host):
-                steps.append(("set_aside", host))
+                steps += [("set_aside", host), ("make_copy", host)]
                 steps += [("force", host)] * (bool(self.data[host].log) and not self.data[host].is_fenced)
             elif not self.data[host]:
                 steps += [("join", host, leader) for leader in writers if self._can_join(host, leader)]
@@ -231,39 +233,45 @@ class World:
         self._change(host, members={host: self.data[host].member_id})
         self.start(host)
 
-    def recover(self, host, source):
+    def make_copy(self, host):
+        """`--skip-peer-check`, with which a member's own data can be recovered beside its running cluster."""
+        self.recover(host, host, is_copy=True)
+
+    def recover(self, host, source, *, is_copy=False):
         """Report what the result lacks of the source and of the exchanged data, and record those as read."""
         self.enabled -= {host}
         chosen, read = self._read_source(source)
-        own = [data for data in (self.data[host], *self.copies[host]) if data]
-        compared = [read, *own[:1]]
+        own = self._exchanged(host, read)
+        compared = [read, *self._own_data(host)[:1]]
         self.reported = self.reported.union(*(data.writes - chosen.writes for data in compared))
         named = [data for data in (read, *own) if data is not self.snapshot]
-        earlier = [data.record for data in named if data.record]
+        earlier = [data.record if is_copy else data.record.in_force for data in named if data.record]
         histories = {data.history for data in named}.union(*(record.histories for record in earlier))
         member_ids = {member_id for data in named for member_id in data.members.values()}
         if source == "snapshot" and member_ids.isdisjoint(read.members.values()):
             histories.add(UNKNOWN_HISTORY)
-        logs = [data.tail(self.settings.described) for data in compared if data is not self.snapshot]
-        logs += [log for data in compared if data.record for log in data.record.logs]
+        logs = [data.tail(self.settings.described) for data in named]
+        logs += [log for data in named if data.record for log in data.record.logs]
         urls = {str(member) for data in (read, *own) for member in data.members}
         record = Record(
             revision=chosen.revision,
             histories=frozenset(histories),
             logs=tuple(logs),
-            peer_urls=tuple(sorted(urls.union(*(record.peer_urls for record in earlier)))),
+            peer_urls=() if is_copy else tuple(sorted(urls.union(*(record.peer_urls for record in earlier)))),
             archived=self._archived(named) if source in ("archive", "point in time") else {},
             member_ids=frozenset(member_ids).union(
                 read.members.values(), *(old.member_ids for old in earlier)
             ),
+            only_reports=is_copy,
         )
-        replaced = frozenset().union(*({data.cluster} | data.replaced for data in (read, *own)))
-        revision = max(data.revision for data in (read, *own)) + BUMP
+        inherited = [data.replaced for data in (read, *own) if is_copy or not data.is_copy]
+        replaced = frozenset(data.cluster for data in (read, *own)).union(*inherited)
+        revision = max(data.revision for data in (read, *self._own_data(host))) + BUMP
         self._keep(host)
         self.marked -= {host}
         new_id = self._new_id()
         self.data[host] = Data(
-            new_id, new_id, {host: new_id}, chosen.writes, revision, new_id, (), record, replaced
+            new_id, new_id, {host: new_id}, chosen.writes, revision, new_id, (), record, replaced, is_copy
         )
 
     def set_aside(self, host):
@@ -310,6 +318,17 @@ class World:
     def _own_data(self, host):
         return [data for data in (self.data[host], *self.copies[host]) if data]
 
+    def _exchanged(self, host, source):
+        """Return the data that a member uses, or has set aside if that is of the source's cluster."""
+        latest = self._own_data(host)[:1]
+        return [
+            data
+            for data in latest
+            if data is self.data[host]
+            or (data.cluster == source.cluster and source is not self.snapshot)
+            or set(data.members.values()) & set(source.members.values())
+        ]
+
     def _is_listening(self, host, datas):
         others = {other for data in datas for other in data.members}
         return any(self._reaches(host, other) for other in others & self.running)
@@ -321,12 +340,12 @@ class World:
         directories = [other for other in self.hosts if self._is_ours(other) and other not in self.running]
         sources = [*directories, "snapshot", *(["archive", "point in time"] if self.archive else [])]
         read = {name: self._read_source(name)[1] for name in sources}
-        own = self._own_data(host)
+        own = {name: self._exchanged(host, data) for name, data in read.items()}
         return [
             name
             for name, data in read.items()
-            if (host in data.members or any(old.cluster == data.cluster for old in own))
-            and not self._is_listening(host, [*own, data])
+            if (host in data.members or any(old.cluster == data.cluster for old in own[name]))
+            and not self._is_listening(host, [*own[name], data])
         ]
 
     def _read_source(self, source):
@@ -335,7 +354,7 @@ class World:
             return self.snapshot, self.snapshot
         if source in self.hosts:
             return self.data[source], self.data[source]
-        latest = replace(self.archive[max(self.archive)], record=None, replaced=frozenset())
+        latest = replace(self.archive[max(self.archive)], record=None, replaced=frozenset(), is_copy=False)
         return (latest if source == "archive" else replace(latest, log=latest.log[:-1])), latest
 
     def _archived(self, named):
@@ -404,7 +423,9 @@ class World:
 
     def _bootstrap(self, host):
         peers = [self.data[other] for other in self._dialled(host, self.hosts)]
-        if host in self.marked or any(peer.record and ORIGINAL in peer.record.cluster_ids for peer in peers):
+        if host in self.marked or any(
+            peer.record and ORIGINAL in peer.record.in_force.cluster_ids for peer in peers
+        ):
             self.errors[host] = ("must join",)
         elif any(peer.log and peer.members.get(host) == host + 1 for peer in peers):
             self.errors[host] = ("already bootstrapped",)
@@ -490,6 +511,9 @@ class World:
         named = [other for other, verdict in verdicts.items() if verdict is not Verdict.GO_ON]
         if unrelated := [other for other in named if not self._is_ours(other)]:
             raise Violation("unrelated", f"host {host} does not start because of {unrelated}")
+        copies = [other for other in named if self.data[other].is_copy]
+        if copies := [other for other in copies if self.data[other].cluster not in data.replaced]:
+            raise Violation("copy", f"host {host} does not start because of the copies {copies}")
         revisions = {str(timeline): end.revision for timeline, end in self.archive.items()}
         if Verdict.FENCE in verdicts.values() or rule.find_grown_timeline(data.record, revisions):
             return ("fenced",)
@@ -507,6 +531,8 @@ class World:
                 tail = data.tail(self.settings.described)
                 verdict = rule.check_old_member(tail, report, has_had_leader=host in self.served)
                 if verdict is Verdict.FENCE:
+                    if self.data[other].is_copy:
+                        raise Violation("copy", f"the copy on host {other} fences host {host}")
                     if stranded := data.writes - self.data[other].writes - self.reported:
                         raise Violation("stranded", f"the fence of host {host} strands {sorted(stranded)}")
                     self._refuse(host, ("fenced",))

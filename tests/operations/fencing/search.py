@@ -33,6 +33,7 @@ WEIGHTS = {
     "restore": 0.3,
     "reuse": 0.3,
     "force": 0.3,
+    "make_copy": 0.5,
 }
 SETTINGS = (
     Settings(),

@@ -18,7 +18,7 @@ def previous(tmp_path):
     return extracted(PREVIOUS_RELEASE, tmp_path / "release").command
 
 
-def recover_beside(site, command):
+def recover_beside(site, command, *words):
     """Recover the first member of a cluster whose other members run another program."""
     recovered, *old = site.members
     site.boot(recovered)
@@ -28,7 +28,24 @@ def recover_beside(site, command):
         site.enable_auth(recovered)
     site.write(recovered, "first")
     site.kill_all()
-    site.recover(recovered)
+    site.recover(recovered, *words)
+
+
+def test_a_copy_with_skip_peer_check_stops_no_member_of_the_previous_release(tmp_path, previous):
+    with Site(tmp_path) as site:
+        staging, returning, other = site.members
+        recover_beside(site, previous, site.data(staging), "--skip-peer-check")
+        site.serve(staging)
+        site.boot(returning, command=previous)
+        site.wait_for(staging, REPORTED)
+        site.serve(other, command=previous)
+        site.write(returning, "still")
+
+        # Nor does it keep the previous release from starting a recovery of its own.
+        site.kill_all()
+        site.recover(returning)
+        site.serve(staging)
+        site.serve(returning, command=previous)
 
 
 @pytest.mark.parametrize("release", ["3.7", "3.5"])

@@ -121,6 +121,30 @@ def test_with_unread_writes_they_go_on_and_both_sides_report_it(site):
     )
 
 
+def test_the_growing_archive_does_not_fence_a_copy_with_skip_peer_check(tmp_path):
+    site, url = with_archive(tmp_path)
+    with site:
+        staging, _, running = site.members
+        site.begin()
+        wait_for_archive(url, 2)
+        site.kill(staging)
+        site.recover(staging, site.data(staging), url, "--skip-peer-check")
+        site.write(running, "since")
+        wait_for_archive(url, 3)
+        site.kill_all()
+        site.serve(staging)
+        assert site.count(staging, "since") == 0
+
+
+def test_a_returning_member_is_not_fenced_by_a_copy_with_skip_peer_check(site):
+    staging, returning, other = site.members
+    recover_and_serve(site, staging, site.data(staging), "--skip-peer-check")
+    site.boot(returning)
+    site.wait_for(returning, REPORTED)
+    site.serve(other)
+    site.write(returning, "still")
+
+
 def test_members_that_have_had_a_leader_are_not_stopped(site):
     recovered, *old = site.members
     recover_and_serve(site, recovered)

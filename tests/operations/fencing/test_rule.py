@@ -21,6 +21,7 @@ OF_SNAPSHOT = Record(50, frozenset({UNKNOWN_HISTORY}), member_ids=READ.members)
 LEADING = Report(OLD, 2, "m2", ("http://old:2380",), revision=50, has_leader=True)
 RECOVERED = Report(History(NEW_ID, 6), 9, revision=10**9, has_leader=True, is_restored=True, record=RECORD)
 SIBLING = replace(RECOVERED, history=History(3, 7))
+OF_COPY = replace(RECORD, peer_urls=(), archived={}, only_reports=True)
 
 
 def tail(first_index, writes, terms, **fields):
@@ -45,6 +46,7 @@ def tail(first_index, writes, terms, **fields):
             Verdict.GO_ON,
             id="an unrelated recovery",
         ),
+        pytest.param(replace(SIBLING, record=OF_COPY), Verdict.GO_ON, id="a copy with --skip-peer-check"),
         pytest.param(RECOVERED, Verdict.GO_ON, id="itself"),
     ],
 )
@@ -115,6 +117,18 @@ def test_a_leader_spares_an_old_member_and_only_a_leader_fences_one():
     assert rule.check_old_member(READ, RECOVERED, has_had_leader=True) is Verdict.GO_ON
     for peer in (replace(RECOVERED, has_leader=False), replace(RECOVERED, record=None)):
         assert rule.check_old_member(READ, peer, has_had_leader=False) is Verdict.GO_ON
+
+
+def test_the_record_of_a_copy_is_reported_and_fences_nobody():
+    copy = codec.load_report(codec.dump_report(replace(RECOVERED, record=OF_COPY)))
+    assert copy.record == OF_COPY
+    assert rule.check_old_member(READ, copy, has_had_leader=False) is Verdict.GO_ON
+    assert rule.are_rivals(LEADING, copy)
+
+
+def test_the_record_of_a_copy_names_no_cluster_in_the_fields_that_0_9_0_knows():
+    fields = codec.encode(OF_COPY)
+    assert [fields[name] for name in ("histories", "member_ids", "peer_urls", "archived")] == [[]] * 4
 
 
 def test_member_ids_make_rivals_only_if_the_cluster_id_is_unknown():

@@ -185,7 +185,7 @@ class Recovery:
         # The report prints the command that starts the new member. With `--from-wal-dir`, the member's usual
         # `--wal-dir` would lead to its old log, so the command has to name the new one.
         wal_dir = str(self._layout.wal_dir) if options.texts("from-wal-dir") else options.text("wal-dir")
-        fenced = removed if scope is not None and scope.replaced else None
+        fenced = removed if scope is not None and scope.fences else None
         client_url = urls[0] if urls else ""
         return NewMember(options.text("data-dir"), wal_dir, cluster, client_url, revision, has_auth, fenced)
 
@@ -478,7 +478,7 @@ class Recovery:
             checks_peers=not self._options.is_set("skip-peer-check"),
         )
         self._report.warnings += scope.warnings
-        self._report.show_scope(scope.replaced_names, scope.copied_names)
+        self._report.show_scope(scope.replaced_names, scope.copied_names, fences=scope.fences)
         return scope
 
     def _check_stopped(self) -> None:

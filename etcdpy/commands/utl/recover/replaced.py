@@ -1,7 +1,6 @@
 """Reads the data that `--in-place` replaces, and its earlier copies.
 
-Clients have seen their revisions, and other machines may still have data of their clusters. So both count,
-even if the operator takes no key from them.
+Clients have seen their revisions, so both count even if the operator takes no key from them.
 """
 
 from __future__ import annotations
@@ -117,6 +116,13 @@ class Replaced:
             self.other_data.append(source.data)
             self.other_sources.append(source)
         self.others += source.copies.values()
+
+    @property
+    def latest(self) -> list[OldData]:
+        """What each member uses, or has set aside and not yet replaced. Its other copies are older."""
+        waiting = "" if self._own is None else str(self._own.data_dir)
+        own = [old for old in self.all if old is self.current or old.facts.name == waiting]
+        return [*own, *self.other_data]
 
     @property
     def members(self) -> OldMembers:

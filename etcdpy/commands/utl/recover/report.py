@@ -52,7 +52,7 @@ class NewMember:
     Attributes:
         wal_dir: empty unless its start needs that flag.
         client_url: empty if it is unknown.
-        fenced: the ids that it lists as removed; None for a copy.
+        fenced: the ids that it lists as removed; None for a copy, and if its record only reports.
     """
 
     data_dir: str
@@ -116,13 +116,17 @@ class Report:
         self._note(decision)
         self._print("", f"The choice is {decision.chosen}: {decision.reason}.")
 
-    def show_scope(self, replaced: Sequence[str], copied: Sequence[str]) -> None:
+    def show_scope(self, replaced: Sequence[str], copied: Sequence[str], *, fences: bool) -> None:
         """Say which data belongs to clusters that `--in-place` replaces, and which does not."""
         self._fields |= {"replaces": replaced, "copies": copied}
         if replaced:
             more = f", and of {len(replaced) - 3} more copies and sources" if len(replaced) > 4 else ""
             named = replaced[:3] if more else replaced
             self._print(f"This recovery replaces the cluster of {' and of '.join(named)}{more}.")
+        if replaced and not fences:
+            self._advise(
+                "With --skip-peer-check, neither side is fenced. Logs and doctor report if they meet."
+            )
         if copied:
             self._print(
                 f"It is only a copy of {' and of '.join(copied)}, whose cluster does not list this member's "
@@ -328,8 +332,8 @@ def _next_steps(member: NewMember) -> list[str]:
         join += " CLIENT-URL is this member's --advertise-client-urls."
     if member.fenced is None:
         steps = [
-            "In a drill, do only the next step. Otherwise keep all old members stopped. A copy does not "
-            f"fence them. {set_aside}",
+            "In a drill, do only the next step. Otherwise keep all old members stopped. This member "
+            f"does not fence them. {set_aside}",
             f"{start} In a drill, give it URLs of its own and no --backup-url.",
         ]
     else:

@@ -1,7 +1,10 @@
 """Finds the clusters that `--in-place` replaces, and describes them in the record for `operations.fencing`.
 
-It replaces the clusters whose data it exchanges or has set aside, and those that list the new member's peer
-URL. Towards any other cluster, the result is a copy, which neither fences nor is fenced.
+It replaces the clusters whose data it exchanges or sets aside, and the sources' clusters that list the new
+member's peer URL. Towards any other source, the result is a copy, which neither fences nor is fenced.
+
+A host also keeps data of clusters that it has left long ago, and that may live on without it. Naming one of
+those would let it fence the new member. So earlier copies are not named, unless they are sources.
 """
 
 from __future__ import annotations
@@ -34,7 +37,7 @@ class Scope:
 
     Attributes:
         replaced: the data of the clusters that it replaces.
-        replaced_names, copied_names: the names of that data, and of the rest.
+        replaced_names, copied_names: the names of that data, and of the other sources.
     """
 
     def __init__(
@@ -46,19 +49,17 @@ class Scope:
         *,
         checks_peers: bool,
     ) -> None:
-        known = [*target.all, *target.others]
         directories = [source.facts for source in sources if isinstance(source, MemberSource)]
         directories += [source.facts for source in (target.source, *target.other_sources) if source]
         listed = [_describe(source, directories, scratch_dir) for source in sources]
         self.warnings = [warning for old in listed for warning in old.members.warnings]
-        own = known
+        own = _find_own(target.latest, listed)
         if checks_peers:
-            # The host may have left a cluster long ago, which still runs without it.
             own = [old for old in own if old is target.current or not _runs_elsewhere(old, new_urls)]
         evidence = [*own, *(old for old in listed if lists_any(old.members, new_urls))]
         self.replaced = [*own, *(old for old in listed if _belongs_to(old, evidence))]
         self.replaced_names = _names(self.replaced)
-        others = [old for old in (*known, *listed) if old.facts.name not in self.replaced_names]
+        others = [old for old in listed if old.facts.name not in self.replaced_names]
         self.copied_names = _names(others)
         self._checks_peers = checks_peers
         self._archives = [source for source in sources if isinstance(source, ArchiveSource)]
@@ -68,6 +69,11 @@ class Scope:
                 self.warnings.append(
                     f"a source's cluster still runs at {listening}. It is not fenced, so there are two"
                 )
+
+    @property
+    def fences(self) -> bool:
+        """Whether old members that return can be fenced."""
+        return bool(self.replaced) and self._checks_peers
 
     @property
     def member_ids(self) -> frozenset[int]:
@@ -83,6 +89,8 @@ class Scope:
         if not self.replaced:
             return None
         earlier = [old.record for old in self.replaced if old.record is not None]
+        if self._checks_peers:
+            earlier = [record.in_force for record in earlier]
         urls = {url for old in self.replaced for url in old.members.urls}
         urls.update(*(record.peer_urls for record in earlier))
         histories = frozenset(self._histories()).union(*(record.histories for record in earlier))
@@ -92,8 +100,11 @@ class Scope:
             histories=histories,
             logs=tuple(log for number, log in enumerate(logs) if log not in logs[:number]),
             peer_urls=tuple(sorted(urls)) if self._checks_peers else (),
-            archived=self._archived({history.cluster_id for history in histories}),
+            archived=self._archived({history.cluster_id for history in histories})
+            if self._checks_peers
+            else {},
             member_ids=self.member_ids,
+            only_reports=not self._checks_peers,
         )
 
     def _histories(self) -> Iterator[History]:
@@ -132,6 +143,25 @@ def _describe(source: Source, directories: Sequence[Facts], scratch_dir: Path | 
     return OldData(
         source.identified(directories) if isinstance(source, ArchiveSource) else source.facts, members
     )
+
+
+def _find_own(latest: Sequence[OldData], sources: Sequence[OldData]) -> list[OldData]:
+    """Return the members' data whose clusters they still belong to, or that is a source.
+
+    Data that was set aside before counts only beside other data of its cluster, as after an interruption.
+    """
+    listed = {(old.facts.cluster_id, old.facts.member_id) for old in sources}
+    latest = [
+        old
+        for old in latest
+        if (old.facts.cluster_id, old.facts.member_id) in listed or not _was_removed(old.facts)
+    ]
+    used = [old for old in latest if old.in_use]
+    return [old for old in latest if old.in_use or _belongs_to(old, [*used, *sources])]
+
+
+def _was_removed(facts: Facts) -> bool:
+    return bool(facts.members) and facts.member_id not in facts.members and not facts.damage
 
 
 def _belongs_to(old: OldData, clusters: Sequence[OldData]) -> bool:
