@@ -16,12 +16,13 @@ from typing import TYPE_CHECKING, Any
 
 from etcdpy.config import removed_flags
 from etcdpy.config.flags import EMPTY_IS_SET, FLAGS
-from etcdpy.config.hints import key_hint, value_hint
+from etcdpy.config.hints import key_hint, meant_keys, value_hint
+from etcdpy.config.protections import PROTECTIONS, Written
 from etcdpy.config.value_types import BOOL, DURATION, BadValue, ConfigError, WrongType, json_type
 from etcdpy.config.yaml_text import SYNTAX_HINT, UNDECODABLE, Document, parse_document, syntax_hint
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterator, Mapping
 
     from etcdpy.config.value_types import ValueType
 
@@ -73,19 +74,23 @@ class FileWarning:
 
 @dataclass(frozen=True, slots=True)
 class ConfigFile:
-    """A config file's values, keyed by flag name, and the warnings about the file."""
+    """A config file's values, keyed by flag name, its warnings, and the protections that it asks for."""
 
     values: dict[str, Any] = field(default_factory=dict)
     warnings: list[FileWarning] = field(default_factory=list)
+    protections: list[Written] = field(default_factory=list)
 
 
 def read_file(path: str) -> ConfigFile:
     """Read a config file. Raises ConfigError with the path, the line and the remedy."""
     try:
-        return _read_document(parse_document(_read_bytes(path)))
+        document = parse_document(_read_bytes(path))
+        found = _read_document(document)
     except ConfigError as error:
         error.path = path
         raise
+    found.protections.extend(_written_protections(document, path))
+    return found
 
 
 def _read_bytes(path: str) -> bytes:
@@ -138,6 +143,47 @@ def _read_block(block: Mapping[object, object], prefix: str, document: Document,
         else:
             text = wrong_type_message(json_type(value), key, BLOCKS[key])
             raise ConfigError(text, hint=f"this is a block: {SYNTAX_HINT}", line=line)
+
+
+def _written_protections(document: Document, path: str) -> Iterator[Written]:
+    """Yield each key that asks for a protection, also from the parts of the file that are not read."""
+    for content in (document.content, *document.unread):
+        for key, value in _leaves(content, ""):
+            if not (flags := _protections_of(key, value)):
+                continue
+            cause = (
+                f"{key.rpartition('/')[2]} asks for a protection, but this key of the config file is ignored"
+            )
+            if content is document.content:
+                yield Written(flags, cause, key_hint(key, BLOCKS), path, document.lines.get(key, 0))
+            else:
+                yield Written(flags, cause, "write each block once, and all in one YAML document", path)
+
+
+def _leaves(content: object, prefix: str) -> Iterator[tuple[str, object]]:
+    """Yield `(block/key, value)` for each value that is no block."""
+    if isinstance(content, dict):
+        for written, value in content.items():
+            yield from _leaves(value, f"{prefix}/{str(written).lower()}".removeprefix("/"))
+    else:
+        yield prefix, content
+
+
+def _protections_of(key: str, value: object) -> tuple[str, ...]:
+    """Return the protective flags that a key may stand for, if its value turns them on."""
+    if not value or str(value).lower() == "false":
+        return ()
+    block, _, written = key.rpartition("/")
+    if written == "ca-file":  # etcd's former name
+        key = f"{block}/trusted-ca-file".removeprefix("/")
+    name, keys = (None, [key]) if key in KEYS else meant_keys(key, BLOCKS)
+    flags = [KEYS[known][0] for known in keys if known in KEYS]
+    if not block and name in flags:  # the name of a flag decides between the ports
+        flags = [name]
+    is_switch = str(value).lower() == "true"
+    return tuple(
+        flag for flag in flags if flag in PROTECTIONS and (FLAGS[flag].value_type is BOOL) == is_switch
+    )
 
 
 def _load_value(key: str, value_type: ValueType[Any], value: object, line: int) -> Any:

@@ -78,21 +78,27 @@ def key_hint(key: str, blocks: Iterable[str]) -> str:
         return OBSOLETE_KEYS[written]
     if written.startswith("proxy") or written in removed_flags.IGNORED:
         return REMOVED
-    # Map each name that the user may have meant (a flag name or a bare key) to its full config file keys.
+    name, meant = meant_keys(key, blocks)
+    if name is None:
+        return "remove it or correct its name; `etcdpy --help` lists the settings"
+    if not meant:
+        return f"--{name} exists only as a flag and a variable, which a config file disables"
+    if meant[0].rpartition("/")[0] == block:
+        return f"did you mean {meant[0].rpartition('/')[2]}?"
+    return f"did you mean {' or '.join(map(_place, meant))}?"
+
+
+def meant_keys(key: str, blocks: Iterable[str]) -> tuple[str | None, list[str]]:
+    """Return the flag name or bare key that an unknown `block/key` resembles, and its config file keys."""
+    block, _, written = key.rpartition("/")
     meanings: dict[str, list[str]] = {}
     for known in [*blocks, *(flag.file_key for flag in FLAGS.values() if flag.file_key)]:
         meanings.setdefault(known.rpartition("/")[2], []).append(known)
     for flag in FLAGS.values():
         meanings.setdefault(flag.name, [flag.file_key] if flag.file_key else [])
     name = closest(written, meanings)
-    if name is None:
-        return "remove it or correct its name; `etcdpy --help` lists the settings"
-    if not meanings[name]:
-        return f"--{name} exists only as a flag and a variable, which a config file disables"
-    here = [known for known in meanings[name] if known.rpartition("/")[0] == block]
-    if here:
-        return f"did you mean {here[0].rpartition('/')[2]}?"
-    return f"did you mean {' or '.join(map(_place, meanings[name]))}?"
+    keys = [] if name is None else meanings[name]
+    return name, [known for known in keys if known.rpartition("/")[0] == block] or keys
 
 
 def _place(key: str) -> str:

@@ -21,13 +21,14 @@ from etcdpy.config.flags import (
     variable_of,
 )
 from etcdpy.config.hints import closest, flag_hint, text_hint
+from etcdpy.config.protections import PROTECTIONS, Written, check_written
 from etcdpy.config.settings import PEER_TIMEOUT_MIN_S, Config
 from etcdpy.config.value_types import BOOL, REPEATED, STRING, BadValue, ConfigError, ValueType
 from etcdpy.foundation.redaction import hide_in_arguments, hide_in_setting, looks_secret
 from etcdpy.foundation.text_input import BOM, as_argument, unwrap
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from etcdpy.state.cluster.urls import Url
 
@@ -43,6 +44,7 @@ EMPTY_IS_DEFAULT = ("cors", "initial-cluster-state", "self-signed-cert-validity"
 # Cluster and member ids are derived from these flags, so they must be read exactly as etcd reads them.
 TOKEN_FLAGS = ("initial-cluster-token", "discovery-token")
 ENVIRONMENT_FILE_HINT = "save the environment file with LF line ends, and without quotes if Docker reads it"
+BOM_HINT = "save the environment file as UTF-8 without a byte order mark"
 
 # The value type for ignored flags, which can be given with any value or without one.
 IGNORED: ValueType[str] = ValueType("", str, str, str, is_bool=True)
@@ -92,6 +94,8 @@ def load(
 ) -> Config:
     """Load the settings. Each value is validated on its own; combinations are not checked here.
 
+    Raises ConfigError if a setting that restricts who may connect would be ignored.
+
     Args:
         messages: the list to which log messages are appended.
         default_host: returns this machine's address, which replaces `localhost` in advertised URLs.
@@ -111,11 +115,13 @@ def load(
         if values.get(name) or environment.get(flag.variable) or environment.get(bom + flag.variable)
     )
     path = values.get(CONFIG_FILE) or variable_text(CONFIG_FILE, environment, messages)
+    requests = list(_protections_beside_file(values, environment)) if path else []
+    requests += _protections_after_bom(environment)
     if path:
         ignored = [f"--{name}" for name in values if name != CONFIG_FILE]
         variables = (variable_of(name) for name in all_names() if name not in COMMAND_FLAGS)
         ignored += filter(environment.get, variables)
-        values = from_file(path, ignored, messages)
+        values = from_file(path, ignored, messages, requests)
     else:
         values = {**values, **from_environment(values.keys(), environment, messages)}
         values.pop(CONFIG_FILE, None)
@@ -145,14 +151,46 @@ def load(
     attributes["has_detected_peer_url"] = values.get("initial-advertise-peer-urls") != given_peer_urls
     attributes["ignored"] = written - explicit
     empty = (name for name, flag in FLAGS.items() if not unwrap(environment.get(flag.variable, "unset")))
-    return Config(**attributes, explicit=explicit, empty_variables=frozenset(empty) - explicit)
+    config = Config(**attributes, explicit=explicit, empty_variables=frozenset(empty) - explicit)
+    check_written(config, requests)
+    return config
 
 
-def from_file(path: str, ignored: Sequence[str], messages: list[DeferredLog]) -> dict[str, Any]:
-    """Return a config file's values by flag name, and warn about the `ignored` flags and variables."""
+def _protections_beside_file(values: Mapping[str, Any], environment: Mapping[str, str]) -> Iterator[Written]:
+    """Yield the protections that the flags and variables ask for, which a config file disables."""
+    for name in PROTECTIONS:
+        flag = FLAGS[name]
+        if values.get(name) or _is_on(environment.get(flag.variable, "")):
+            source = f"--{name}" if values.get(name) else flag.variable
+            block, _, key = str(flag.file_key).partition("/")
+            cause = f"{source} asks for a protection, but the config file disables flags and variables"
+            yield Written((name,), cause, f"move it into the file, as {key} in the block {block}")
+
+
+def _protections_after_bom(environment: Mapping[str, str]) -> Iterator[Written]:
+    """Yield the protection in the first line of an environment file whose byte order mark hides it."""
+    for name in PROTECTIONS:
+        variable = FLAGS[name].variable
+        if _is_on(environment.get(as_argument(BOM) + variable, "")):
+            cause = f"{variable} asks for a protection, but its name starts with a byte order mark"
+            yield Written((name,), cause, BOM_HINT)
+
+
+def _is_on(text: str) -> bool:
+    return unwrap(text).lower() not in ("", "0", "f", "false")
+
+
+def from_file(
+    path: str, ignored: Sequence[str], messages: list[DeferredLog], requests: list[Written]
+) -> dict[str, Any]:
+    """Return a config file's values by flag name, and warn about the `ignored` flags and variables.
+
+    The protections that the file asks for are appended to `requests`.
+    """
     from etcdpy.config.file import read_file  # PyYAML is slow to import
 
     found = read_file(path)
+    requests += found.protections
     loaded = (
         "loaded server configuration, other configuration command line flags and environment "
         "variables will be ignored if provided"
@@ -314,7 +352,7 @@ def variable_text(name: str, environment: Mapping[str, str], messages: list[Defe
 def variable_hint(variable: str) -> dict[str, str]:
     """Return a `hint` log field for an unrecognized variable, or an empty dict."""
     if variable.startswith(BOM):
-        return {"hint": "save the environment file as UTF-8 without a byte order mark"}
+        return {"hint": BOM_HINT}
     meant = closest(variable, map(variable_of, [*FLAGS, CONFIG_FILE]))
     return {} if meant in (None, variable) else {"hint": f"did you mean {meant}?"}
 

@@ -34,6 +34,8 @@ REPEATED_LETTERS_MAX = 4 << 20
 # What a node counts besides its text, so that empty nodes are limited too.
 _NODE_LETTERS = 32
 _KEY_OR_COMMENT = re.compile(r"^\s*(#|-|$)|:(\s|$)", re.ASCII)
+# PyYAML raises built-in exceptions if a value does not match its tag, such as `!!bool x`.
+_YAML_ERRORS = (yaml.YAMLError, ValueError, LookupError, AttributeError, RecursionError)
 
 
 class _Loader(yaml.SafeLoader):
@@ -86,11 +88,13 @@ class Document:
     Attributes:
         lines: the line number of each key, indexed by lower-case `block/key`.
         ignored: the line number and a hint for each part of the file that has no effect.
+        unread: the content of each repeated top-level key's earlier value, and of further documents.
     """
 
     content: object = None
     lines: dict[str, int] = field(default_factory=dict)
     ignored: list[tuple[int, str]] = field(default_factory=list)
+    unread: list[object] = field(default_factory=list)
 
 
 def parse_document(data: bytes) -> Document:
@@ -105,17 +109,19 @@ def parse_document(data: bytes) -> Document:
         _check_aliases(root)
         # Collect the keys first, because constructing the document merges `<<` keys into the nodes.
         keys = list(_keys(root, ""))
-        document = Document(loader.construct_document(root))
+        replaced = _replaced(root)
+        document = Document(
+            loader.construct_document(root), unread=list(map(loader.construct_document, replaced))
+        )
     except ConfigError:
         raise
-    except (yaml.YAMLError, ValueError, LookupError, AttributeError, RecursionError) as error:
-        # PyYAML raises built-in exceptions if a value does not match its tag, such as `!!bool x`.
+    except _YAML_ERRORS as error:
         return _parse_json(text, _syntax_error(error, text))
     for key, line in keys:
         if key in document.lines:
             document.ignored.append((document.lines[key], f"{key} is set again in line {line}; remove one"))
         document.lines[key] = line
-    if line := _second_document(loader, text):
+    if line := _read_further_documents(loader, text, document.unread):
         document.ignored.append((line, "only the first YAML document is read; remove the line `---`"))
     return document
 
@@ -182,16 +188,28 @@ def _keys(node: Any, prefix: str) -> Iterator[tuple[str, int]]:
             yield from _keys(value, f"{prefix}{key.value.lower()}/")
 
 
-def _second_document(loader: Any, text: str) -> int:
-    """Return the line on which a second non-empty document starts, or 0 if there is none."""
+def _replaced(root: Any) -> list[Any]:
+    """Return a mapping node for each top-level key that a later one of the same name replaces."""
+    if not isinstance(root, yaml.MappingNode):
+        return []
+    pairs = [(key, value) for key, value in root.value if isinstance(key, yaml.ScalarNode)]
+    last = {key.value: key for key, _ in pairs}
+    return [yaml.MappingNode(root.tag, [(key, value)]) for key, value in pairs if last[key.value] is not key]
+
+
+def _read_further_documents(loader: Any, text: str, contents: list[object]) -> int:
+    """Append the other non-empty documents to `contents`. Return the line of the first, or 0."""
+    line = 0
     try:
         while loader.check_node():
             node = loader.get_node()
             if node.value != "":
-                return int(node.start_mark.line) + 1
-    except (yaml.YAMLError, RecursionError) as error:
-        return _line_of(error, text) or 1
-    return 0
+                line = line or int(node.start_mark.line) + 1
+                _check_aliases(node)
+                contents.append(loader.construct_document(node))
+    except _YAML_ERRORS as error:
+        return line or _line_of(error, text) or 1
+    return line
 
 
 def _line_of(error: Exception, text: str) -> int:

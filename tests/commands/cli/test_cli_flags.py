@@ -89,6 +89,7 @@ VALUES = {
     "auto-compaction-mode": "revision",
     "auto-compaction-retention": "7",
     "v2-deprecation": "gone",
+    "v2-allow-anonymous": "true",
     "cert-file": "x",
     "key-file": "x",
     "client-cert-file": "x",
