@@ -10,9 +10,9 @@ reported the leader gone. etcd ignores the context: it treats the request like a
 get no early votes.
 
 A leader that is wrongly presumed dead may keep acting as leader for two more election timeouts. If it runs
-etcd or an earlier etcdpy release, it also renews leases during that time. The new leader must allow for this
-(`RawNode.is_elected_early`). The new leader also postpones leadership transfers by one election timeout, so
-that its successor cannot take over too soon.
+etcd, it also renews leases during that time. The new leader must allow for this (`RawNode.is_elected_early`).
+The new leader also postpones leadership transfers by one election timeout, so that its successor cannot take
+over too soon.
 
 A firewall that resets and refuses all connections of a running leader causes such a false report.
 """

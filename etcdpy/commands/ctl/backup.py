@@ -52,7 +52,7 @@ def _make_base(client: CommandClient) -> MakeBaseResponse:
         except EtcdError as error:
             errors[endpoint] = error
     problems = [
-        f"{endpoint} is etcd, a proxy, an earlier release, or has no --backup-url"
+        f"{endpoint} is etcd, a proxy, or has no --backup-url"
         if isinstance(error, Unimplemented)
         else f"{endpoint}: {go_error_text(error)}"
         for endpoint, error in errors.items()

@@ -84,7 +84,7 @@ class Record:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """What a member says about itself. Of etcd and earlier releases, little more than the ids is known.
+    """What a member says about itself. Of etcd, little more than the ids is known.
 
     Attributes:
         is_restored: whether its cluster began with a restore or a recovery, and not empty.

@@ -115,7 +115,7 @@ async def _has_data(client: HttpClient, stored: StoredCluster, voter: MemberReco
             return False
         if report.cluster_id:
             return report.cluster_id == cluster_id
-        # etcd and early etcdpy releases send no founding report, so use their member list.
+        # etcd sends no founding report, so use its member list.
         if (running := await fetch_members(client, [url], REQUEST_TIMEOUT_S)) is not None:
             return running.cluster_id == cluster_id
     return None

@@ -7,7 +7,7 @@ comparison goes into the Raft log.
 
     trail          the revision and a running digest after each applied entry; compared every second or two
     sum_scans      a digest of all stored checksums, for what was applied before a start or a snapshot
-    hashes         HashKV, for etcd, for earlier releases, and where the checksums cannot be compared
+    hashes         HashKV, for etcd, and where the checksums cannot be compared
     comparison     the task that runs these comparisons; `peer` has its state for each peer
     standing       collects their results, begins an urgent scrub, and makes the member step aside
     disagreement   the known differences, and their file

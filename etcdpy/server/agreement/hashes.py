@@ -1,4 +1,4 @@
-"""Compares all keys with peers through `/members/hashkv`, which etcd and earlier releases serve too."""
+"""Compares all keys with peers through `/members/hashkv`, which etcd serves too."""
 
 from __future__ import annotations
 

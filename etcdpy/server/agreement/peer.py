@@ -53,7 +53,7 @@ class Peer:
 
     @property
     def is_foreign(self) -> bool:
-        """Whether it runs etcd or an earlier release, which can be compared only by HashKV."""
+        """Whether it runs etcd, which can be compared only by HashKV."""
         return self.answer is not None and self.answer.report is None
 
     @property

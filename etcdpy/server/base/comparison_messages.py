@@ -86,7 +86,7 @@ class Question:
 class Answer:
     """The response to a `Question`. A member that is behind the asker sends its latest mark.
 
-    etcd and earlier releases do not know the question. Their answer has no report.
+    etcd does not know the question. Its answer has no report.
 
     Attributes:
         has_sums: whether it is worth asking this member for the digests of a span.

@@ -37,9 +37,9 @@ REPAIR_CONTEXT: Final = b"repair"
 class Health(IntEnum):
     """What a member tells its peers about its database, best first. Only the names are sent.
 
-    UNKNOWN is that of etcd and of releases before 0.4.0. DISPUTED data differs from a peer's, and it is not
-    known which is right. BEHIND is a healthy database that lacks entries which the asking member had applied
-    before it found its damage, such as that of a new learner.
+    UNKNOWN is that of etcd. DISPUTED data differs from a peer's, and it is not known which is right. BEHIND
+    is a healthy database that lacks entries which the asking member had applied before it found its damage,
+    such as that of a new learner.
     """
 
     HEALTHY = auto()

@@ -51,7 +51,7 @@ class PeerHealth:
     """A peer's response to GET /etcdpy/damage.
 
     Attributes:
-        stall_s: the length of its longest recent stall, or 0. None for etcd and releases before 0.6.0.
+        stall_s: the length of its longest recent stall, or 0. None if it reports none, like etcd.
     """
 
     health: Health

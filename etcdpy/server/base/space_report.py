@@ -1,7 +1,7 @@
 """The space usage reports that members exchange.
 
-etcdpy members respond to `GET /etcdpy/space` on the peer port. etcd and earlier etcdpy releases do not serve
-that path, so their size and quota are read from the metrics on their client port.
+etcdpy members respond to `GET /etcdpy/space` on the peer port. etcd does not serve that path, so its size
+and quota are read from the metrics on its client port.
 """
 
 from __future__ import annotations

@@ -191,9 +191,9 @@ class Member:
     def lease_extension_s(self) -> float:
         """The time that a new leader adds to all leases, because the old leader may still renew them.
 
-        A deposed leader running this release stops renewing within one election timeout
-        (`server.core.quorum_contact`). etcd and earlier etcdpy releases need two timeouts. In a normal (not
-        early) election, one timeout has already passed.
+        A deposed leader running etcdpy stops renewing within one election timeout
+        (`server.core.quorum_contact`). etcd needs two timeouts. In a normal (not early) election, one timeout
+        has already passed.
         """
         return (2 if self.node.is_elected_early else 1) * self.config.election_timeout_ms / 1000
 

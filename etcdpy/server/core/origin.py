@@ -6,7 +6,7 @@ So a restore records an *origin*, a digest of the restored content (`commands.ut
 
 An origin causes a refusal only while the restored member is *strict*, which `server.core.history_id` decides.
 Later it cannot be strict, because members of its own cluster may lack the origin: those that were imported
-from etcd, or that received their snapshot from etcd or an earlier release.
+from etcd, or that received their snapshot from etcd.
 Such a member and one that is restored late refuse each other. If it leads, the operator has to move the
 leadership, or let the late member join.
 
@@ -35,7 +35,7 @@ class Lineage(NamedTuple):
     Attributes:
         history_id: 0 while it is unknown.
         origin: `NO_ORIGIN` for data that is not known to come from a restore. None for a member that has
-            neither an origin nor a request in its log, and for etcd and earlier releases.
+            neither an origin nor a request in its log, and for etcd.
         is_strict: whether the member refuses data of another origin, or of none.
     """
 

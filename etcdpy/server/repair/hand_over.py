@@ -38,7 +38,7 @@ class Stall:
     """What a stalled leader knows from its own `RecentStalls` and those of its peers.
 
     Attributes:
-        peers_s: each peer's longest recent stall, or 0. etcd and releases before 0.6.0 are missing.
+        peers_s: each peer's longest recent stall, or 0. Peers that report none, like etcd, are missing.
     """
 
     held_s: float

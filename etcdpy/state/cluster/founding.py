@@ -1,6 +1,6 @@
 """The report (GET /etcdpy/founding) that members started with `--join` exchange to bootstrap a cluster.
 
-etcd and earlier etcdpy releases answer this path with 404, and are then assumed to have existing data.
+etcd answers this path with 404, and is then assumed to have existing data.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ class Stage(StrEnum):
     FOUNDED = "founded"
     """The member's log has only the initial membership. It has not voted or stored a leader's entries."""
     USED = "history"
-    """The member has, or may have, data beyond the initial membership. Earlier releases expect this value."""
+    """The member has, or may have, data beyond the initial membership. Peers expect this value."""
 
 
 @dataclass(frozen=True, slots=True)

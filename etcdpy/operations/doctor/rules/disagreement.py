@@ -22,7 +22,7 @@ _CHOOSE: Final = (
 CHOOSE_AND_REPLACE: Final = (
     f"{_CHOOSE} Then stop the members that differ, and delete their member/snap/disagreement. Move only the "
     "wrong one's member/snap/db away, and start them without --auto-maintenance=false. If it still differs, "
-    "or runs etcd or an earlier release, remove it, and add it again without data, as --join does."
+    "or runs etcd, remove it, and add it again without data, as --join does."
 )
 _CHOOSE_FOR_OUTVOTED: Final = (
     f"{_CHOOSE} To read this member, stop it, and start the result of `etcdpyutl salvage DATA-DIR "

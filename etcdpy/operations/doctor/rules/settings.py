@@ -41,7 +41,7 @@ def _compare(members: list[SeenMember]) -> Iterator[Finding | Unchecked]:
         for name, value in _shared_flags(member).items():
             values[name][value].append(member)
         if member.metrics is not None and not member.metrics.flags.keys() >= SHARED_FLAGS.keys():
-            yield Unchecked("some flags", "etcd and earlier releases do not report all", member.label)
+            yield Unchecked("some flags", "etcd and other releases do not report all", member.label)
     for name, by_value in values.items():
         if len(by_value) > 1:
             groups = sorted(by_value.items(), key=lambda pair: -len(pair[1]))
