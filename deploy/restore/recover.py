@@ -390,6 +390,10 @@ class Recovery:
         for source, losses in result.get("gives_up", {}).items():
             line = f"  {source} would give up {'; '.join(losses) or 'no write that another source shows'}."
             print(line.replace(self._settings["ETCD_DATA_DIR"], pod))
+        if result.get("code") == "salvage":
+            raise Stop(
+                f"the Job has built nothing. To accept these losses, pass --volume={pod} --choose=volume"
+            )
         if result.get("exit_code"):
             raise Stop(f"the Job has built nothing, for the reason above{self._advice}")
         return result

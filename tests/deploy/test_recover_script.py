@@ -11,7 +11,7 @@ import pytest
 from deploy.restore.recover import Namespace, Stop, parse_arguments
 from tests.commands.utl.lost_cluster import assert_one_cluster_at_most, cluster_of, lost  # noqa: F401 - a fixture
 from tests.commands.utl.outages import digest_of_files, stored_keys
-from tests.commands.utl.salvaging import DATABASE, append, copy, overwrite, put
+from tests.commands.utl.salvaging import DATABASE, append, copy, overwrite, put, replace_in, segment
 from tests.deploy.fake_namespace import FakeNamespace, Interrupted, ended
 
 # ruff: noqa: F811
@@ -284,6 +284,18 @@ def test_damaged_volume_is_not_taken_unless_it_is_named(tmp_path, lost):
     overwrite(space.data_of(1) / DATABASE, 0, bytes(8192))
     with pytest.raises(Stop, match="pass --volume=etcd-1"):
         space.recover("--choose=volume")
+
+
+def test_a_salvage_with_losses_moves_nothing_until_it_is_chosen(tmp_path, lost, capsys):
+    space = FakeNamespace(tmp_path, *lost.volumes[:2])
+    append(space.data_of(1), [put(b"damaged", b"damaged value"), put(b"last", b"last")])
+    replace_in(segment(space.data_of(1)), b"damaged value", b"DAMAGED VALUE")
+    with pytest.raises(Stop, match="pass --volume=etcd-1 --choose=volume"):
+        space.recover("--volume=etcd-1")
+    assert "writes whose keys are unknown" in capsys.readouterr().out
+    assert not list(tmp_path.rglob("member.before-*"))
+    space.recover("--volume=etcd-1", "--choose=volume")
+    assert recovered_keys(space) == lost.keys | {b"last"}
 
 
 def test_later_term_does_not_win_over_a_write_that_may_be_acknowledged(tmp_path, lost, capsys):

@@ -170,7 +170,8 @@ def test_forced_member_whose_log_has_lost_the_forced_entries_is_undecided(scene,
     refused = recover(utl, data, scene.archive, scene.key)
     assert "too damaged to tell which writes it has" in refused.fields["reason"]
     assert refused.fields["sources"][0]["condition"] == "damaged"
-    assert b"forced" in recover(utl, data).keys
+    assert recover(utl, data).fields["code"] == "salvage"
+    assert b"forced" in recover(utl, data, f"--choose={data}").keys
 
 
 @pytest.mark.parametrize("part", ["record", "index", "database", "log"])

@@ -68,7 +68,12 @@ def compare_descriptions(utl, sources, *, is_one_history):
     def keys_of_choice(keys_by_name):
         done = utl.run("recover", *keys_by_name, "--dry-run", "--allow-missing-log", "-w", "json")
         assert done.output, done.errors
-        return keys_by_name.get(json.loads(done.output)["chosen"])
+        fields = json.loads(done.output)
+        if (
+            fields["code"] == "salvage"
+        ):  # this question comes after the choice, and needs the directory itself
+            return keys_by_name[fields["reason"].partition(" is damaged")[0]]
+        return keys_by_name.get(fields["chosen"])
 
     described = {}
     for number, (source, keys) in enumerate(sources.items()):
