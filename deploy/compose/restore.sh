@@ -75,7 +75,7 @@ print_input() {
     [ -z "$snapshot" ] || cat -- "$snapshot"
 }
 
-advice="If it has listed choices, run one of them. To accept data without authentication, add --without-login."
+advice="If it has listed choices, run one of them. To accept data whose authentication was disabled, add --without-login."
 [ $mode != recover ] || advice="$advice If the private key is lost, --choose a volume."
 [ $mode = archive ] || advice="$advice If the archive is lost, pass --without=archive."
 [ $mode != recover ] || advice="$advice Then also pass a --bump-revision above every revision that clients have seen."
@@ -106,8 +106,7 @@ print_input | docker compose run --rm --no-TTY $mounts --env "MODE=$mode" --env 
         archive) set -- "$@" "--choose=$archive" && : "${ETCD_BACKUP_URL:?is not in backup.env}" ;;
         snapshot) set -- "$@" --choose=/dev/stdin ;;
     esac
-    from_dotenv=${ETCDPY_DOTENV_ETCD_ROOT_PASSWORD_FILE:-}${ETCDPY_DOTENV_ETCD_ROOT_PASSWORD:-}
-    if [ -n "$CHECKS_LOGIN" ] && [ -n "${ETCD_ROOT_PASSWORD_FILE:-}${ETCD_ROOT_PASSWORD:-}$from_dotenv" ]; then
+    if [ -n "$CHECKS_LOGIN" ] && [ -n "${ETCD_ROOT_PASSWORD_FILE:-}${ETCD_ROOT_PASSWORD:-}" ]; then
         set -- "$@" --require-auth
     fi
 

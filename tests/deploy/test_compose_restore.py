@@ -75,14 +75,17 @@ def clusters(project):
     return [cluster_of(project / member) for member in MEMBERS]
 
 
-def write_archive(stage, project, *flags, has_login=False):
+def write_archive(stage, project, *flags, has_login=False, had_login=False):
     """Write an archive and `backup.db`. The archive is in the volume of m1, which a member allows."""
     url = (project / "m1/archive").as_uri()
     server = stage.server(f"--backup-url={url}", "--backup-interval=100ms", *flags)
     with Client(server.endpoint, timeout=30) as client:
         client.put("key", "value")
-        if has_login:
+        if has_login or had_login:
             enable_auth(client)
+    if had_login:
+        with Client(server.endpoint, user="root", password=PASSWORD, timeout=30) as client:
+            client.auth_disable()
     login = [f"--user=root:{PASSWORD}"] if has_login else []
     assert stage.ctl("backup", "now", f"--endpoints={server.endpoint}", *PATIENT, *login)[0] == 0
     snapshot = str(project / "backup.db")
@@ -180,15 +183,24 @@ def test_refusals_change_nothing(project, lost):
         ("--revision=999", {}, "nothing was deleted"),
         ("--snapshot=missing.db", {}, "missing.db, and nothing was deleted"),
         ("--recover", {"RUNNING": "m1"}, "the cluster is running"),
-        ("--recover", {"ETCD_ROOT_PASSWORD_FILE": "secret"}, "authentication"),
-        (f"--snapshot={lost.snapshot}", {"ETCD_ROOT_PASSWORD": "secret"}, "add --without-login"),
         ("--go-back=abc", {}, "no member has data of cluster abc"),
     ):
         done = restore(project, source=flag, ETCD_BACKUP_URL=lost.archive, **variables)
         assert done.returncode == 1
         assert reason in done.stderr
         assert listing(project) == before
-    done = restore(project, "--without-login", ETCD_BACKUP_URL=lost.archive, ETCD_ROOT_PASSWORD="secret")
+    done = restore(project, ETCD_BACKUP_URL=lost.archive, ETCD_ROOT_PASSWORD="secret")
+    assert done.returncode == 0, done.stderr  # the password will enable authentication
+
+
+def test_data_with_disabled_authentication_does_not_open_a_cluster_unasked(own_stage, project):
+    write_archive(own_stage, project, had_login=True)
+    before = listing(project)
+    refused = restore(project, source=SNAPSHOT, ETCD_ROOT_PASSWORD="secret")
+    assert "`auth disable` has turned it off" in refused.stderr
+    assert "add --without-login" in refused.stderr
+    assert listing(project) == before
+    done = restore(project, "--without-login", source=SNAPSHOT, ETCD_ROOT_PASSWORD="secret")
     assert done.returncode == 0, done.stderr
 
 
@@ -259,7 +271,7 @@ def test_secure_cluster_accepts_data_with_authentication(own_stage, project):
 
 @pytest.mark.slow
 def test_recovery_takes_the_newest_volume(own_stage, project):
-    server = write_archive(own_stage, project)
+    server = write_archive(own_stage, project, had_login=True)  # so that each attempt is refused
     for member in ("m2", "m3"):
         shutil.rmtree(project / member)
         copy(server.data_directory, project / member)

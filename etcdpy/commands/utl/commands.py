@@ -185,7 +185,7 @@ RECOVER_FLAGS = (
         (),
         "Description of another member, or its directory to set aside or go back too (repeatable)",
     ),
-    Flag("require-auth", False, "Build nothing if the data has no authentication"),
+    Flag("require-auth", False, "Build nothing if the cluster would have no authentication"),
     Flag("resume-command", "", "For scripts: the command that members name after an interruption"),
     Flag(
         "script", "", "For scripts: the command to print with --choose, --timeline, --go-back and --recover"

@@ -11,6 +11,7 @@ member replaces an old one, whose data is *set aside*. `--go-back` undoes that.
 
 from __future__ import annotations
 
+import os
 import sqlite3
 import sys
 import tempfile
@@ -52,6 +53,7 @@ from etcdpy.commands.utl.revision_bump import REVISION_MARGIN, Bump, clock_revis
 from etcdpy.commands.utl.salvage.accounts import with_root_password
 from etcdpy.commands.utl.salvage.command import check_source, read_root_password
 from etcdpy.commands.utl.verify import is_bbolt
+from etcdpy.config.image_variables import PASSWORD, PASSWORD_FILE
 from etcdpy.foundation.advice import SEE_RECOVERY
 from etcdpy.operations.backup.errors import BackupError, DamagedError, NotRestorableError, SettingError
 from etcdpy.operations.fencing.files import Notes, write_notes
@@ -258,11 +260,14 @@ class Recovery:
 
     def _check_auth(self, data: MemberData) -> bool:
         """Return whether the data has authentication. Raises CommandError if `--require-auth` needs it."""
-        has_auth = dict(data.contents.items(Bucket.AUTH)).get(ENABLED_KEY) == b"\x01"
-        if self._options.is_set("require-auth") and not has_auth:
+        switch = dict(data.contents.items(Bucket.AUTH)).get(ENABLED_KEY)
+        has_auth = switch == b"\x01"
+        will_have_auth = switch is None and any(map(os.environ.get, (PASSWORD, PASSWORD_FILE)))
+        if self._options.is_set("require-auth") and not (has_auth or will_have_auth):
+            cause = f"{PASSWORD} is not set" if switch is None else "`auth disable` has turned it off"
             raise CommandError(
-                "this data has no authentication, so anyone could use the cluster, and nothing was built. "
-                f"Add a login first. {SEE_RECOVERY}"
+                f"this data has no authentication, and {cause}. Anyone could use the cluster, so nothing was "
+                f"built. {SEE_RECOVERY}"
             )
         return has_auth
 
