@@ -49,6 +49,7 @@ class Machine:
             "--unsafe-no-fsync",
             f"--backup-url={self.url}",
             "--backup-interval=100ms",
+            "--refuse-empty-bootstrap=false",
             *flags,
         )
         self.server.start()

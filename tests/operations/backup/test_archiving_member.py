@@ -175,7 +175,7 @@ def test_a_hanging_store_delays_neither_writes_nor_the_stop(tmp_path, monkeypatc
     monkeypatch.setattr(DirectoryStore, "folders", lambda _: released.wait() and [])
 
     async def run():
-        async with running(tmp_path, joins_jobs=False) as (server, client):
+        async with running(tmp_path, joins_jobs=False, refuse_empty_bootstrap=False) as (server, client):
             assert [await put(client) for _ in range(3)] == [2, 3, 4]
             assert server.backup.archiver.unarchived_age_s > 0
         assert not [one for one in asyncio.all_tasks() if "Archiver" in one.get_coro().__qualname__]

@@ -19,7 +19,8 @@ def test_an_archive_that_cannot_be_written_and_a_missing_login_are_named(own_sta
         return errors
 
     (tmp_path / "archive").write_text("not a directory")
-    server = own_stage.server(f"--backup-url={tmp_path}/archive", "--backup-interval=100ms")
+    flags = ("--backup-interval=100ms", "--refuse-empty-bootstrap=false")
+    server = own_stage.server(f"--backup-url={tmp_path}/archive", *flags)
     assert f"{tmp_path}/archive" in errors()
     eventually(lambda: "Uploads fail on" in str(own_stage.doctor(server.endpoint)["notes"]))
 

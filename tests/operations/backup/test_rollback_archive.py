@@ -164,7 +164,8 @@ def test_the_archive_of_another_cluster_or_timeline_is_refused(
 def test_the_timeline_of_the_cluster_is_chosen(start, candidate, tmp_path):
     url = (tmp_path / "archive").as_uri()
     for number, name in enumerate(("first", "second"), 1):
-        scene = start(Server(candidate, tmp_path / name, (*QUICK, OFTEN, f"--backup-url={url}")))
+        flags = (*QUICK, OFTEN, f"--backup-url={url}", "--refuse-empty-bootstrap=false")
+        scene = start(Server(candidate, tmp_path / name, flags))
         eventually(lambda number=number: len(Catalog(Archive(open_store(url))).timelines) == number)
         wait_until_archived(url, 1)
         then = scene.put(a=name)

@@ -240,7 +240,7 @@ def test_a_leftover_member_does_not_stop_a_restored_majority(site):
     site.lose_data(*restored)
     for member in restored:
         flags = [f"--name={member.name}", f"--initial-advertise-peer-urls={member.peer_url}"]
-        flags += [f"--data-dir={site.data(member)}", site.initial(*site.members)]
+        flags += [f"--data-dir={site.data(member)}", site.initial(*site.members), "--bump-revision=0"]
         assert etcdpyutl(["snapshot", "restore", str(site.directory / "snapshot"), *flags]) == 0
     site.serve(*restored)
     site.boot(leftover)
