@@ -33,7 +33,6 @@ for argument; do
         --without-login) checks_login= ;;
         --recover) mode=recover ;;
         --without=?*) without="$without ${argument#*=} " ;;
-        --choose=/mnt/*/member) member=${argument%/member} && set -- "$@" "--choose=${member##*/}" ;; # as up to 0.8.0
         --go-back=?* | --choose=* | --allow-missing-log | --skip-hash-check | --timeline=*) set -- "$@" "$argument" ;;
         --new-disk | --time=* | --revision=* | --index=* | --bump-revision=* | --retry-timeout=*) set -- "$@" "$argument" ;;
         *) fail "cannot use $argument. The first lines of this script show its arguments" ;;
@@ -110,13 +109,10 @@ print_input | docker compose run --rm --no-TTY $mounts --env "MODE=$mode" --env 
         set -- "$@" --require-auth
     fi
 
-    # The image may be older than this script.
-    if etcdpyutl recover --help | grep -q -e --script; then set -- "$@" "--script=$SCRIPT"; fi
-
     # The names of stopped containers can resolve to other hosts. The locks of the volumes show who runs.
     exec 4<&0
     printf "%s\n" "$keys" | tr "\f" "\n" | etcdpyutl recover "$@" --data-dir=m1 --in-place --skip-peer-check \
-        --name=m1 --initial-advertise-peer-urls="$ETCD_INITIAL_ADVERTISE_PEER_URLS" 3<&0 <&4
+        "--script=$SCRIPT" --name=m1 --initial-advertise-peer-urls="$ETCD_INITIAL_ADVERTISE_PEER_URLS" 3<&0 <&4
 ' restore "$@" "--resume-command=$resume" || fail "it has failed, and nothing was deleted. $advice"
 case $mode in
     back) echo "If it has a quorum, start the cluster: docker compose up --wait" ;;
