@@ -97,7 +97,7 @@ async def exchange(client: HttpClient, url: str, own: Report) -> Report | None:
 def _describe(other: Report, record: Record) -> str:
     place = f"at {other.peer_urls[0]}"
     if other.revision is None:
-        return f"etcd or an earlier etcdpy {place} belongs to the old cluster {other.cluster_id:x}"
+        return f"etcd {place} belongs to the old cluster {other.cluster_id:x}"
     rivals = [
         old for old in record.histories - {other.history} if old.cluster_id == other.cluster_id and all(old)
     ]

@@ -73,7 +73,7 @@ def test_a_recovered_member_does_not_start_beside_them(tmp_path, is_secure):
         recovered, *old = site.members
         recover_beside(site, command)
         site.serve(*old, command=command)
-        site.check_refused(recovered, "etcd or an earlier etcdpy")
+        site.check_refused(recovered, "etcd at ")
         site.write(old[0], "still")
 
 
