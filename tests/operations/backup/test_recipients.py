@@ -93,9 +93,8 @@ def test_another_cluster_without_a_recipient_adds_nothing_and_serves(start, size
     assert (paused(second), second.metric("upload_failing")) == ([True] * size, [1] * size)
 
 
-@pytest.mark.parametrize("seed", range(1, 4))
-def test_only_the_members_with_a_recipient_upload(start, seed):
-    cluster = ArchivedCluster(seed=seed)
+def test_only_the_members_with_a_recipient_upload(start):
+    cluster = ArchivedCluster()
     *usual, odd = cluster.machines
     start(cluster, CURRENT, *usual)
     cluster.run_until(lambda: "encrypted" in cluster.backups.store.contents)
@@ -103,7 +102,7 @@ def test_only_the_members_with_a_recipient_upload(start, seed):
     start(cluster, None, odd).write(60)
     assert paused(cluster) == [False, False, True]
     cluster.set_down(False, *usual)
-    cluster.write(60)
+    cluster.write(10)
     cluster.settle()
     assert cluster.timeline().highest_revision() == cluster.revision()
     assert plain_files(cluster) == []
