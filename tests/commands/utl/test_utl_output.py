@@ -97,9 +97,9 @@ version --help
 SESSION = """
 snapshot status snapshot.db
 snapshot status snapshot.db -w table
-snapshot restore snapshot.db
-snapshot restore snapshot.db
-snapshot restore snapshot.db --name new --initial-cluster new=http://localhost:2380 --data-dir other
+snapshot restore snapshot.db --bump-revision 0
+snapshot restore snapshot.db --bump-revision 0
+snapshot restore snapshot.db --bump-revision 0 --name new --initial-cluster new=http://localhost:2380
 snapshot restore snapshot.db --data-dir later --bump-revision 1000 --mark-compacted
 hashkv snapshot.db
 hashkv snapshot.db -w json
@@ -109,7 +109,7 @@ hashkv snapshot.db -w protobuf
 hashkv snapshot.db --rev 1
 hashkv snapshot.db --rev 100000
 hashkv default.etcd/member/snap/db
-hashkv other/member/snap/db
+hashkv new.etcd/member/snap/db
 hashkv later/member/snap/db
 snapshot status data/member/snap/db
 snapshot status data/member/snap/db -w json
