@@ -52,6 +52,10 @@ def go_by_address(cluster_id, record, other):
     return Verdict.REFUSE if is_listed else check_premise(cluster_id, record, other)
 
 
+def name_for_a_copy_too(record, history):
+    return any(map(history.is_same, record.histories))
+
+
 def name_by_cluster_id(record, history):
     return history.cluster_id in record.cluster_ids
 
@@ -64,7 +68,7 @@ def name_by_cluster_id(record, history):
         ([(rule, "is_read", ignore_forks)], "stranded"),
         ([(rule, "is_read", ignore_forks), (Record, "names", name_by_cluster_id)], "stranded"),
         ([(rule, "check_premise", go_by_address)], "unrelated"),
-        ([(Record, "in_force", property(lambda record: record))], "copy"),
+        ([(Record, "names", name_for_a_copy_too)], "copy"),
         ([(rule, "are_rivals", lambda *_: False)], "unreported"),
         ([(rule, "find_grown_timeline", lambda record, _: next(iter(record.archived), ""))], "stuck"),
     ],
