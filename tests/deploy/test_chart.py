@@ -121,7 +121,8 @@ def test_websocket_clients_may_send_the_names_of_the_services_as_their_origin(ha
     pages = WebPages(load([], environment(container_of(rendered), "etcd-1"), []))
 
     def is_allowed(origin, host):
-        return pages.check(SimpleNamespace(headers={"origin": origin}, host=host, is_secure=has_tls)) is None
+        request = SimpleNamespace(method="POST", headers={"origin": origin}, host=host, is_secure=has_tls)
+        return pages.check(request) is None
 
     for name in ("etcd-client", "etcd", "etcd-1.etcd"):
         for domain in ("", ".ns", ".ns.svc", ".ns.svc.cluster.local"):

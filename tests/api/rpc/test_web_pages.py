@@ -36,7 +36,7 @@ BROWSER = {"Accept-Language": "en"}
 
 
 def is_allowed(origin, host, *flags, is_secure=False):
-    request = SimpleNamespace(headers={"origin": origin}, host=host, is_secure=is_secure, remote="10.0.0.7")
+    request = SimpleNamespace(method="POST", headers={"origin": origin}, host=host, is_secure=is_secure)
     return WebPages(load(list(flags), {}, [])).check(request) is None
 
 
@@ -131,7 +131,7 @@ def test_pages_with_tls(origin, host, expected):
 
 def test_an_embedding_program_can_list_origins():
     pages = WebPages(Config(cors=("https://app.example:443",)))
-    request = SimpleNamespace(headers={"origin": "https://app.example"})
+    request = SimpleNamespace(method="POST", headers={"origin": "https://app.example"})
     assert pages.check(request) is None
 
 
