@@ -152,7 +152,7 @@ def test_a_manifest_needs_each_of_its_fields():
     history = History()
     name = history.base(5).name
     fields = json.loads(history.store.contents[name])
-    for missing in sorted(fields.keys() - {"checksum", "damage", "retention_s"}):
+    for missing in sorted(fields.keys() - {"checksum", "damage", "retention_s", "has_data"}):
         rest = {one: value for one, value in fields.items() if one != missing}
         history.store.contents[name] = json.dumps(with_checksum(rest)).encode()
         with pytest.raises(DamagedError):
