@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import struct
 from base64 import b64encode
+from contextlib import suppress
 from hashlib import sha1
 from typing import TYPE_CHECKING
 
 from wsproto.connection import Connection, ConnectionState, ConnectionType
-from wsproto.events import BytesMessage, CloseConnection, Ping, TextMessage
+from wsproto.events import BytesMessage, CloseConnection, Ping, Pong, TextMessage
 from wsproto.utilities import LocalProtocolError, RemoteProtocolError
 
 if TYPE_CHECKING:
@@ -17,6 +19,7 @@ if TYPE_CHECKING:
     from etcdpy.net.http1.http1_request import Http1Request
 
 _KEY_SUFFIX = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"  # RFC 6455, section 1.3
+_FINAL_TEXT = 0x81
 TOO_LARGE = 1009
 
 
@@ -38,6 +41,7 @@ class WebSocket:
         self._close_seconds = close_seconds
         self._protocol = Connection(ConnectionType.SERVER)
         self._closed = asyncio.Event()
+        self._writing = asyncio.Lock()
         self.kept_bytes = 0
         """The bytes of earlier messages that the caller still holds. The caller sets this."""
 
@@ -70,17 +74,16 @@ class WebSocket:
                 self._protocol.receive_data(data or None)
                 for event in self._protocol.events():
                     if isinstance(event, Ping):
-                        self._request.write_raw(self._protocol.send(event.response()))
+                        await self._send_control(event.response())
                         await self._request.drain()
                     elif isinstance(event, CloseConnection):
                         self._closed.set()
-                        if self._protocol.state is not ConnectionState.CLOSED:
-                            self._request.write_raw(self._protocol.send(event.response()))
+                        await self._send_control(event.response())
                         return
                     elif isinstance(event, TextMessage | BytesMessage):
                         message += event.data.encode() if isinstance(event, TextMessage) else event.data
                         if len(message) > self._message_bytes_max:
-                            self._send_close(TOO_LARGE)
+                            await self._send_control(CloseConnection(TOO_LARGE))
                             return
                         if event.message_finished:
                             yield bytes(message)
@@ -90,7 +93,7 @@ class WebSocket:
                 body.kept_bytes = self.kept_bytes + len(message)
             except RemoteProtocolError as error:
                 if isinstance(error.event_hint, CloseConnection):
-                    self._send_close(error.event_hint.code)
+                    await self._send_control(CloseConnection(error.event_hint.code))
                 return
 
     async def _receive(self) -> bytes | None:
@@ -106,35 +109,47 @@ class WebSocket:
             except TimeoutError:
                 if self._protocol.state is not ConnectionState.OPEN:
                     return None
-                self._request.write_raw(self._protocol.send(Ping()))
+                await self._send_control(Ping())
 
     async def send(self, *parts: str) -> None:
-        """Send a text message as one frame per part, then wait until the write buffer has drained.
+        """Send the parts as one text message, then wait until the write buffer has drained.
+
+        Some clients, such as Vitastor's, take each frame for a whole message. So a message is one frame, as
+        in etcd. `wsproto` would need all of it in one step, so the frame is written here, part by part.
 
         Raises:
             ConnectionError: the WebSocket is closed.
         """
-        for number, part in enumerate(parts, 1):
-            if number > 1:
+        size = sum(len(part) if part.isascii() else len(part.encode()) for part in parts)
+        async with self._writing:
+            if self._protocol.state is not ConnectionState.OPEN:
+                raise ConnectionResetError("the WebSocket is closed")
+            self._request.write_raw(_text_header(size) + parts[0].encode())
+            for part in parts[1:]:
                 await asyncio.sleep(0)
-            frame = TextMessage(part, message_finished=number == len(parts))
-            try:
-                self._request.write_raw(self._protocol.send(frame))
-            except LocalProtocolError as error:
-                raise ConnectionResetError("the WebSocket is closed") from error
+                self._request.write_raw(part.encode())
         await self._request.drain()
 
-    def _send_close(self, code: int) -> None:
-        try:
-            self._request.write_raw(self._protocol.send(CloseConnection(code)))
-        except LocalProtocolError:
-            pass  # already closed
+    async def _send_control(self, event: Ping | Pong | CloseConnection) -> None:
+        """Send a control frame after the frame that is being written, unless the WebSocket is closed."""
+        async with self._writing:
+            with suppress(LocalProtocolError):
+                self._request.write_raw(self._protocol.send(event))
 
     async def close(self, code: int = 1000) -> None:
         """Send a close frame and wait for the client's reply. Another task must keep reading `messages`."""
-        self._send_close(code)
+        await self._send_control(CloseConnection(code))
         try:
             async with asyncio.timeout(self._close_seconds):
                 await self._closed.wait()
         except TimeoutError:
             pass
+
+
+def _text_header(size: int) -> bytes:
+    """Return the header of an unmasked, final text frame (RFC 6455, section 5.2)."""
+    if size < 126:
+        return struct.pack(">BB", _FINAL_TEXT, size)
+    if size <= 0xFFFF:
+        return struct.pack(">BBH", _FINAL_TEXT, 126, size)
+    return struct.pack(">BBQ", _FINAL_TEXT, 127, size)
