@@ -81,9 +81,20 @@ class Compactions:
     def when_finished(self, done: Callable[[Exception | None], None]) -> None:
         """Call `done` when all scheduled compactions have finished, or with an error if they never will."""
         if self._member.state.store.compactor.is_pending:
-            self._callbacks.append(done)
+            self._callbacks.append(partial(self._flush_removals, done))
         else:
-            done(None)
+            self._flush_removals(done, None)
+
+    def _flush_removals(self, done: Callable[[Exception | None], None], error: Exception | None) -> None:
+        """Flush before calling `done`, because `dbSizeInUse` counts removals only after their flush.
+
+        Tools such as etcd-defrag read that size right after a physical compaction. A flush that fails or
+        lacks space does not undo the compaction, so its error is not passed on.
+        """
+        if error is None:
+            self._member.state.backend.flush_unless_full(lambda _: done(None))
+        else:
+            done(error)
 
     def tick(self, now: float) -> None:
         """Resume a delayed compaction. On the leader, propose an automatic compaction if one is due."""

@@ -66,14 +66,15 @@ def test_an_explicit_interval_and_a_near_quota_end_the_wait(tmp_path, settings):
     run(scenario())
 
 
-def test_a_compaction_lowers_the_size_in_use_but_not_the_size(tmp_path):
+def test_a_physical_compaction_lowers_the_size_in_use_at_once_but_not_the_size(tmp_path):
     async def scenario():
-        async with running(tmp_path) as (backend, client):
+        async with running(tmp_path, backend_batch_interval_s=3600) as (backend, client):
             for _ in range(10):
                 await client.put("key", bytes(50_000))
+            backend.flush_sync()
             status = await client.status()
             await client.compact(status.header.revision, physical=True)
-            await wait_until(lambda: backend.live_bytes < 100_000)
+            assert (await client.status()).db_size_in_use < 100_000
             assert backend.quota_bytes >= status.db_size
 
     run(scenario())
