@@ -132,6 +132,7 @@ def test_a_cluster_that_the_host_has_left_is_not_named(utl, data, place):
     elif place == "own copy":
         (left / "member").rename(data / "member.before-1")
     else:
+        shutil.rmtree(other / "member")
         (left / "member").rename(other / "member.before-1")
         words.append(
             f"--other-member={describe(utl, other, 'other.json') if 'described' in place else other}"
