@@ -21,10 +21,14 @@ class Limits:
     """Maximum decoded size of a header list (SETTINGS_MAX_HEADER_LIST_SIZE). Tokens take a few KiB."""
     header_fields_max: int = 256
     """Maximum fields per header list. One byte can encode a field, so a byte limit alone is not enough."""
-    header_block_bytes_max: int = 64 * 1024
-    """Maximum compressed size of a header block, which is buffered until END_HEADERS arrives."""
+    header_block_bytes_max: int = 128 * 1024
+    """Maximum compressed size of a header block, which is buffered until END_HEADERS arrives.
+
+    A block that is not decoded leaves the HPACK table out of sync, so a larger one closes the connection.
+    This is twice the limit of the list, so that a request that merely exceeds that limit fails alone.
+    """
     continuation_frames_max: int = 16
-    """Maximum CONTINUATION frames per header block, to stop floods. Five full frames hold 64 KiB."""
+    """Maximum CONTINUATION frames per header block, to stop floods. Eight full frames hold 128 KiB."""
     header_table_bytes: int = 4096
     """Size of the decoder's dynamic table (SETTINGS_HEADER_TABLE_SIZE). This is RFC 7541's default."""
     encoder_table_bytes_max: int = 4096

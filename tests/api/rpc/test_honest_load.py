@@ -87,6 +87,23 @@ def test_the_gateway_takes_the_largest_txn_with_a_large_head():
     run_on("asyncio", scenario)
 
 
+def test_the_gateway_takes_as_many_operations_as_max_txn_ops_allows(tmp_path):
+    config = Config.for_test(tmp_path)
+    config.max_txn_ops = 51_000
+    puts = [{"request_put": {"key": f"{number:08}", "value": "AAAA"}} for number in range(51_000)]
+    body = json.dumps({"failure": puts}).encode()
+    head = b"POST /v3/kv/txn HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n" % len(body)
+
+    async def scenario():
+        async with embed.member(config) as server:
+            peer = await Peer.connect(server.client_urls[0])
+            status, text = await peer.http_request(head + body)
+            peer.close()
+            assert (status, json.loads(text).get("succeeded")) == (200, True)
+
+    run_on("asyncio", scenario)
+
+
 @pytest.mark.slow
 def test_a_thousand_passwords_wait_together(tmp_path):
     config = Config.for_test(tmp_path)

@@ -171,8 +171,19 @@ def test_number_of_continuation_frames_is_limited(piece: bytes) -> None:
 def test_size_of_a_header_block_is_limited() -> None:
     client = Client()
     client.send(request(flags=0))
-    client.send(*[frame(CONTINUATION, 0, 1, b"x" * 16_384)] * 3)
+    client.send(*[frame(CONTINUATION, 0, 1, b"x" * 16_384)] * 7)
     expect_connection_error(client, CALM, frame(CONTINUATION, 0, 1, b"x" * 16_384))
+
+
+def test_header_block_above_the_list_limit_fails_only_its_stream() -> None:
+    client = Client()
+    block = encode_static([("x", "v" * 120_000)])
+    pieces = [block[start : start + 16_384] for start in range(0, len(block), 16_384)]
+    client.send(request(flags=0), *(frame(CONTINUATION, 0, 1, piece) for piece in pieces))
+    response = client.send(frame(CONTINUATION, END_HEADERS, 1, b""))
+    assert [(one.kind, one.number) for one in response] == [(RST_STREAM, CALM)]
+    client.send(request(3))
+    assert 3 in client.headers
 
 
 def test_duration_of_a_header_block_is_limited() -> None:

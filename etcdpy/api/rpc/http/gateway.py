@@ -56,6 +56,8 @@ JSON_PER_BYTE = 2
 # Maximum number of JSON values per message, estimated by counting commas. Each value takes about a
 # microsecond to parse. A Txn within the usual limits contains fewer than a tenth as many values.
 VALUES_MAX = 100_000
+# A large `--max-txn-ops` raises that limit. A Txn has three lists, whose items have at most 16 fields each.
+VALUES_PER_TXN_OP = 3 * 16
 # An RPC is cancelled this long after the client half-closes its connection. TCP cannot distinguish a
 # half-close from a disconnect, so a watch or lock would otherwise wait forever.
 HALF_CLOSED_SECONDS = 1.0
@@ -110,8 +112,9 @@ class Route:
 class Gateway:
     """The JSON gateway, which serves requests under `/v3/`."""
 
-    def __init__(self, router: Router, receive_bytes_max: int) -> None:
+    def __init__(self, router: Router, receive_bytes_max: int, txn_ops_max: int = 0) -> None:
         self._router = router
+        self._values_max = max(VALUES_MAX, VALUES_PER_TXN_OP * txn_ops_max)
         self._receive_bytes_max = receive_bytes_max
         self.message_bytes_max = JSON_PER_BYTE * receive_bytes_max
         self._routes = dict(_routes(router))
@@ -205,8 +208,8 @@ class Gateway:
 
     def decode_request(self, route: Route, text: bytes) -> bytes:
         """Convert a request from JSON to protobuf bytes. Raises RpcError."""
-        if text.count(b",") > VALUES_MAX:
-            raise RpcError(Code.INVALID_ARGUMENT, f"a message may have {VALUES_MAX} values at most")
+        if text.count(b",") > self._values_max:
+            raise RpcError(Code.INVALID_ARGUMENT, f"a message may have {self._values_max} values at most")
         message = route.request_type()
         try:
             decode(text, message)

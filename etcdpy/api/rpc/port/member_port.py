@@ -64,7 +64,9 @@ def member_listeners(
     set_up_request_log = partial(log_requests, router, config, log, is_always_timed=is_extensive)
     set_up_request_log()
     limits = limits or port_limits(config)
-    gateway = Gateway(router, limits.receive_bytes_max) if config.enable_grpc_gateway else None
+    gateway = (
+        Gateway(router, limits.receive_bytes_max, config.max_txn_ops) if config.enable_grpc_gateway else None
+    )
     health = HealthEndpoints(member, lambda: listeners.is_started, awaited_voters)
     calls = partial(router.metrics.families, extensive=is_extensive)
     metrics = MetricsEndpoint((families, lambda: listeners.port.families(), calls, health.families))
