@@ -4,9 +4,16 @@ from __future__ import annotations
 
 import pytest
 
-from etcdpy.api.rpc.grpc.router import LEADERLESS_CHECKS_MAX, Kind, Router
+from etcdpy.api.rpc.grpc.router import (
+    CHECKED_STREAMS_MAX,
+    LEADERLESS_CHECKS_MAX,
+    Kind,
+    Router,
+    TrackedStreams,
+)
 from etcdpy.api.rpc.services import Health, make_router
 from etcdpy.proto.rpc_pb2 import PutRequest, RangeRequest, StatusRequest
+from etcdpy.server.base.proposals import Result
 from tests.api.rpc.fakes import FakeMember, FakeSnapshot, RecordingCall
 
 NOT_CAPABLE = "etcdserver: not capable"
@@ -154,3 +161,26 @@ def test_malformed_requests_are_an_internal_error(router: Router) -> None:
             assert int(call.error.code) == 13
             reason = "proto: cannot parse invalid wire-format data"
             assert call.error.message == f"grpc: error unmarshalling request: {reason}"
+
+
+def test_ended_streams_are_forgotten_a_part_at_a_time() -> None:
+    streams = TrackedStreams()
+    calls = [RecordingCall() for _ in range(2 * CHECKED_STREAMS_MAX)]
+    for call in calls:
+        streams.add(call)
+    for call in calls[1:]:
+        call.cancel()
+    streams.forget_some_ended()
+    assert len(streams.calls) == CHECKED_STREAMS_MAX + 1
+    streams.forget_some_ended()
+    assert streams.calls == calls[:1]
+
+
+def test_a_client_counts_its_logins_until_their_results(member: FakeMember, router: Router) -> None:
+    """The overload report looks at a connection's calls only if it has many."""
+    results = []
+    member.authenticate = lambda request, done, caller: results.append(done)
+    call = start(router, "/etcdserverpb.Auth/Authenticate")
+    assert call.client.logins == 1
+    results[0](Result())
+    assert (call.client.logins, call.is_finished) == (0, True)

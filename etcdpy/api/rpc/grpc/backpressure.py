@@ -114,6 +114,7 @@ class Client(Lane):
         reply_bytes: the expected size of the next write's response.
         receiving_bytes: the size of large requests that are being received or waiting to be proposed.
         waiting: the waiting RPCs for each resource.
+        logins: the number of logins without a result yet.
         watches: None until the connection opens a Watch stream.
     """
 
@@ -129,6 +130,7 @@ class Client(Lane):
         self.reply_bytes = FIRST_REPLY_BYTES
         self.receiving_bytes = 0
         self.waiting: dict[Need, dict[Waiter, None]] = {}
+        self.logins = 0
         self.watches: WatchConnection | None = None
         self._spare_slots: SpareSlots | None = None  # created on first use; most connections never need them
 

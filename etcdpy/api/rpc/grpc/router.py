@@ -42,6 +42,8 @@ LEADERLESS_CHECKS_MAX: Final = 3
 # So a tracker also drops its ended streams whenever its size exceeds twice that after the last cleanup, plus
 # this number.
 ENDED_STREAMS_MAX: Final = 256
+# Looking at 100,000 streams would hold up all requests for 20 ms, so each check looks only at this many.
+CHECKED_STREAMS_MAX: Final = 8192
 
 
 class Kind(Enum):
@@ -95,6 +97,29 @@ class Method:
 Observe = Callable[[Method, Call, bytes], Observation | None]
 
 
+class TrackedStreams:
+    """The calls of streams, of which some may have ended."""
+
+    def __init__(self) -> None:
+        self.calls: list[Call] = []
+        self._calls_max = ENDED_STREAMS_MAX
+
+    def add(self, call: Call) -> None:
+        self.calls.append(call)
+        if len(self.calls) > self._calls_max:
+            self.forget_ended()
+
+    def forget_ended(self) -> None:
+        self.calls = [call for call in self.calls if not call.closed]
+        self._calls_max = 2 * len(self.calls) + ENDED_STREAMS_MAX
+
+    def forget_some_ended(self) -> None:
+        """Drop the ended streams among those that were looked at longest ago."""
+        still_open = [call for call in self.calls[:CHECKED_STREAMS_MAX] if not call.closed]
+        self.calls = self.calls[CHECKED_STREAMS_MAX:] + still_open
+        self._calls_max = min(self._calls_max, 2 * len(self.calls) + ENDED_STREAMS_MAX)
+
+
 class LeaderRequirement:
     """Ends streams with `hasleader` in their metadata when this member has had no leader for some time.
 
@@ -104,23 +129,19 @@ class LeaderRequirement:
 
     def __init__(self, member: RoutedMember) -> None:
         self._member = member
-        self._calls: set[Call] = set()
-        self._calls_max = ENDED_STREAMS_MAX
+        self._streams = TrackedStreams()
         self._checks_without_leader = 0
 
     def add(self, call: Call) -> None:
         """Track a stream that requires a leader. It is dropped automatically after it ends."""
-        self._calls.add(call)
-        if len(self._calls) > self._calls_max:
-            self.forget_ended()
+        self._streams.add(call)
 
     def forget_ended(self) -> None:
-        self._calls = {call for call in self._calls if not call.closed}
-        self._calls_max = 2 * len(self._calls) + ENDED_STREAMS_MAX
+        self._streams.forget_ended()
 
     def check(self) -> None:
         """Abort the tracked streams if there is still no leader. Call this once per election timeout."""
-        self.forget_ended()
+        self._streams.forget_some_ended()
         if self._member.leader_id:
             self._checks_without_leader = 0
             return
@@ -128,7 +149,7 @@ class LeaderRequirement:
         if self._checks_without_leader < LEADERLESS_CHECKS_MAX:
             return
         error = to_rpc_error(NoLeader())
-        calls, self._calls = self._calls, set()
+        calls, self._streams.calls = self._streams.calls, []
         for call in calls:
             call.abort(error)
 
@@ -142,8 +163,7 @@ class DataStreams:
 
     def __init__(self, member: RoutedMember) -> None:
         self._member = member
-        self._calls: list[Call] = []
-        self._calls_max = ENDED_STREAMS_MAX
+        self._streams = TrackedStreams()
 
     def track(self, method: Method) -> Method:
         """Return the method, with a handler that registers its calls if they are streams of data."""
@@ -152,21 +172,18 @@ class DataStreams:
         return replace(method, handler=partial(self._start, method.handler))
 
     def _start(self, handler: Callable[[Call, bytes], None], call: Call, data: bytes) -> None:
-        self._calls.append(call)
-        if len(self._calls) > self._calls_max:
-            self.forget_ended()
+        self._streams.add(call)
         handler(call, data)
 
     def forget_ended(self) -> None:
-        self._calls = [call for call in self._calls if not call.closed]
-        self._calls_max = 2 * len(self._calls) + ENDED_STREAMS_MAX
+        self._streams.forget_ended()
 
     def check(self) -> None:
         """Forget the streams that have ended, and abort the others if the member refuses requests."""
-        self.forget_ended()
+        self._streams.forget_some_ended()
         refusal = self._member.guard.refusal
         if refusal is not None:
-            for call in self._calls:
+            for call in self._streams.calls:
                 call.abort(to_rpc_error(refusal))
 
 

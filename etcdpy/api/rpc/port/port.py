@@ -329,7 +329,8 @@ class Port:
         queued: dict[Client, list[Call]] = {}
         for connection in self.connections:
             grpc = connection.grpc if isinstance(connection, Connection) else None
-            if grpc is not None and len(grpc.calls) >= QUEUED_CALLS_MIN:
+            # Open watch streams are calls too, and looking at 100,000 of them takes 30 ms.
+            if grpc is not None and max(grpc.client.waiting_steps, grpc.client.logins) >= QUEUED_CALLS_MIN:
                 has_steps = grpc.client.waiting_steps >= QUEUED_CALLS_MIN
                 calls: list[Call] = [call for call in grpc.calls.values() if has_steps or call.path == _LOGIN]
                 if len(calls) >= QUEUED_CALLS_MIN:

@@ -21,6 +21,7 @@ from etcdpy.storage.bolt.page import KEY_BYTES_MAX
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
+    from etcdpy.server.base.proposals import Result
 
 # Methods whose request is proposed unchanged, each mapped to its field in InternalRaftRequest.
 PROPOSED = {
@@ -60,7 +61,12 @@ class Auth(Service):
     def authenticate(self, call: Call, data: bytes) -> None:
         """Check a password and respond with a token."""
         request = decode_request(pb.AuthenticateRequest, data)
-        self._member.authenticate(request, partial(self.send_result, call), call)
+        call.client.logins += 1
+        self._member.authenticate(request, partial(self._end_login, call), call)
+
+    def _end_login(self, call: Call, result: Result) -> None:
+        call.client.logins -= 1
+        self.send_result(call, result)
 
     def user_add(self, call: Call, data: bytes) -> None:
         """Add a user. The password may be empty, or disabled with the `no_password` option."""
