@@ -21,7 +21,7 @@ from etcdpy.net.tls.settings import OPENSSL_NAMES, SUITES_OF_TLS13, BadTls
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.cluster.urls import Url
 from etcdpy.testing.ports import free_ports
-from tests.api.rpc.grpc_wire import pack_message
+from tests.api.rpc.grpc_wire import MemoryClient, pack_message
 from tests.api.rpc.listening import (
     STATUS,
     WATCH,
@@ -729,8 +729,7 @@ async def test_http_only_listeners_can_use_tls(
         (url,), (http_url,) = listeners.urls, listeners.http_urls
         both = authority.trust(alpn=["h2", "http/1.1"])
         assert await grpc_status(url, both) == 0
-        peer = await Peer.connect(http_url, both)
-        assert peer.writer.get_extra_info("ssl_object").selected_alpn_protocol() == "http/1.1"
+        peer = await Peer.connect(http_url, authority.trust(alpn=["http/1.1"]))
         assert (await peer.http_request())[0] == 200
         peer = await GrpcPeer.connect(url, both)
         peer.send_preface()
@@ -738,3 +737,45 @@ async def test_http_only_listeners_can_use_tls(
         block = wire.encode_static(pairs)
         peer.write(wire.frame(wire.HEADERS, wire.END_HEADERS | wire.END_STREAM, 1, block))
         assert (await peer.response(1)).trailers[":status"] == "415"
+
+
+@pytest.mark.parametrize("setting", ["listen_client_http_urls", "listen_metrics_urls"])
+@on_both_loops
+async def test_http_only_listeners_serve_http2_but_no_grpc(tmp_path, authority, server, setting):
+    async with client_port(tmp_path, URL, **{setting: (Url(URL),)}, **tls_settings(server)) as listeners:
+        (url,) = listeners.http_urls or listeners.metrics_urls
+        peer = await GrpcPeer.connect(url, authority.trust(alpn=["h2", "http/1.1"]))
+        assert peer.writer.get_extra_info("ssl_object").selected_alpn_protocol() == "h2"
+        peer.send_preface()
+        assert (await http2_request(peer, "/health"))[0] == "200"
+        assert (await http2_request(peer, "/version"))[0] == ("200" if listeners.http_urls else "404")
+        for _ in range(3):  # repeated headers take the engine's fast path
+            stream_id = peer.next_id
+            peer.next_id += 2
+            head = MemoryClient.headers_frame(stream_id, (), "/etcdserverpb.KV/Range")
+            peer.write(head + wire.body(stream_id, pack_message(b"\n\x01k"), end=True))
+            assert (await peer.response(stream_id)).headers[":status"] == "404"
+
+
+@on_both_loops
+async def test_100_continue_is_sent_once_over_http2(tmp_path, authority, server):
+    async with client_port(tmp_path, URL, **tls_settings(server)) as listeners:
+        peer = await GrpcPeer.connect(listeners.urls[0], authority.trust(alpn=["h2"]))
+        peer.send_preface()
+
+        async def next_status():
+            while (frame := await peer.read_frame()).kind != wire.HEADERS:
+                pass
+            response = peer.responses[frame.stream_id]
+            return (response.trailers or response.headers)[":status"]
+
+        for stream_id, path, status in ((1, "/nowhere", "404"), (3, "/v3/kv/range", "100")):
+            pairs = [(":method", "POST"), (":scheme", "https"), (":path", path), (":authority", "x")]
+            block = wire.encode_static([*pairs, ("expect", "100-Continue")])
+            peer.write(wire.frame(wire.HEADERS, wire.END_HEADERS, stream_id, block))
+            assert await next_status() == status
+        peer.write(wire.body(3, b'{"key":') + wire.frame(wire.PING, 0, 0, bytes(8)))
+        while (frame := await peer.read_frame()).kind != wire.PING:
+            assert frame.kind != wire.HEADERS
+        peer.write(wire.body(3, b'"YQ=="}', end=True))
+        assert await next_status() == "200"

@@ -301,7 +301,8 @@ class Connection(asyncio.Protocol):
         self._first_bytes = first
         if self._is_delayed:
             return
-        if self._protocols is ServedProtocols.HTTP or not PREFACE.startswith(first[: len(PREFACE)]):
+        has_http2 = self._is_secure or self._protocols is not ServedProtocols.HTTP
+        if not has_http2 or not PREFACE.startswith(first[: len(PREFACE)]):
             if self._protocols is ServedProtocols.GRPC:
                 self.transport.abort()
                 return
@@ -320,7 +321,7 @@ class Connection(asyncio.Protocol):
         A refused client reconnects at once, and gRPC retries a call only once. The delay keeps the new
         connection from being ready, so that the retry goes to another member (see `redirection`).
         """
-        if self._port.router.sends_clients_away:
+        if self._port.router.sends_clients_away and self._protocols is not ServedProtocols.HTTP:
             self._is_delayed = True
             self.transport.pause_reading()
             self._loop.call_later(PREFACE_DELAY_S, self._end_delay)
@@ -340,8 +341,9 @@ class Connection(asyncio.Protocol):
         grpc = GrpcConnection(port, peer_name(self.transport), self.schedule_flush)
         self.grpc = grpc
         grpc.transport = self.transport
+        grpc.serves_grpc = self._protocols is not ServedProtocols.HTTP
         if self._is_secure:
-            grpc.serves_http = self._protocols is ServedProtocols.ALL
+            grpc.serves_http = self._protocols is not ServedProtocols.GRPC
             grpc.certificate_name = self._certificate_name
         limits = port.http2_limits
         if grpc.serves_http:

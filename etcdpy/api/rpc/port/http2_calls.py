@@ -72,6 +72,7 @@ class GrpcConnection:
         "request_bytes",
         "router",
         "schedule_flush",
+        "serves_grpc",
         "serves_http",
         "shared",
         "transport",
@@ -103,6 +104,8 @@ class GrpcConnection:
         self.abandoned_bytes = 0
         """The part of `request_bytes` that those abandoned calls still hold."""
         self.http = Http2Requests()
+        self.serves_grpc = True
+        """False on the ports for HTTP and metrics, where every request goes to the HTTP handlers."""
         # TLS connections also serve HTTP. The connection sets these after the handshake.
         self.serves_http = False
         self.certificate_name: str | None = None
@@ -112,6 +115,9 @@ class GrpcConnection:
 
     def on_headers(self, stream_id: int, headers: RequestHeaders, end_stream: bool) -> None:
         """Start an RPC or a plain HTTP request."""
+        if not self.serves_grpc:
+            self.http.start(self, stream_id, headers, end_stream)
+            return
         route, timeout_s = self._find_route(headers)
         if route.refusal is not None:
             if route.is_http and self.serves_http:
@@ -151,6 +157,7 @@ class GrpcConnection:
         size = len(data) - PREFIX_BYTES
         if (
             method is None
+            or not self.serves_grpc
             or method.kind is Kind.BIDI_STREAM
             or timeout_s == 0.0
             or not 0 <= size <= self.receive_bytes_max

@@ -80,7 +80,16 @@ class Http2Requests:
 class Http2Request(MultiplexedRequest):
     """An HTTP request on an HTTP/2 stream."""
 
-    __slots__ = ("_body_bytes", "_connection", "_drained", "_has_ended", "_head_bytes", "_stream_id", "_task")
+    __slots__ = (
+        "_body_bytes",
+        "_connection",
+        "_drained",
+        "_has_ended",
+        "_head_bytes",
+        "_must_continue",
+        "_stream_id",
+        "_task",
+    )
 
     def __init__(
         self, connection: GrpcConnection, stream_id: int, headers: RequestHeaders, target: str, size: int
@@ -97,6 +106,7 @@ class Http2Request(MultiplexedRequest):
         self._head_bytes = size
         self._body_bytes = 0
         self._has_ended = False
+        self._must_continue = fields.get("expect", "").lower() == "100-continue"
         self._drained = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
@@ -154,6 +164,12 @@ class Http2Request(MultiplexedRequest):
 
     # Called by the handler.
 
+    def send_continue(self) -> None:
+        """Send status 100, if the client waits for it before it sends the body (RFC 9110, section 10.1.1)."""
+        if self._must_continue and not self.status and not self._has_ended:
+            self._must_continue = False
+            self._connection.engine.sender.send_headers(self._stream_id, [(":status", "100")])
+
     def _send_head(self, status: int, headers: Mapping[str, str], body: bytes | None) -> None:
         if self._has_ended:
             return
@@ -195,6 +211,8 @@ class Http2Request(MultiplexedRequest):
 
 
 def _resume_body(connection: GrpcConnection, stream_id: int) -> None:
-    """Reopen a stream's window. This is not a method, to avoid a cycle between request and body."""
+    """Let the client send more of a body. This is not a method, to avoid a cycle between request and body."""
+    if stream_id in connection.http.running:
+        connection.http.running[stream_id].send_continue()
     connection.engine.windows.resume_reading(stream_id)
     connection.schedule_flush()

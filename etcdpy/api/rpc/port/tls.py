@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 ALPN_PROTOCOLS = {
     ServedProtocols.ALL: ("h2", "http/1.1"),
     ServedProtocols.GRPC: ("h2",),
-    ServedProtocols.HTTP: ("http/1.1",),
+    ServedProtocols.HTTP: ("h2", "http/1.1"),
 }
 # Maximum rejections logged per second. Anyone can cause a rejection, and must not be able to flood the log.
 REJECTIONS_LOGGED_PER_S = 10
