@@ -20,10 +20,11 @@ from typing import TYPE_CHECKING
 
 from etcdpy.foundation.advice import SEE_RECOVERY
 from etcdpy.proto.wire.key_values import key_of
-from etcdpy.proto.wire.kv_requests import keys_read, ranges_read
+from etcdpy.proto.wire.kv_requests import TARGET_VALUE, DecodedTxn, keys_read, nested_txns, ranges_read
+from etcdpy.server.apply.compares import RangeCompares
 from etcdpy.server.base.damage import Phase
 from etcdpy.server.base.errors import Damaged, DataLoss, FlushStalled, Outvoted, UnreadableResponse
-from etcdpy.state.mvcc.errors import Finding
+from etcdpy.state.mvcc.errors import Compacted, Finding
 from etcdpy.state.mvcc.index_scan import range_bound
 from etcdpy.state.mvcc.key_index import BAD_ENTRY, entry_at
 from etcdpy.state.mvcc.records import REVISION_BYTES, main_of
@@ -96,7 +97,7 @@ class Guard:
 
         Args:
             values: the ranges whose current values are read.
-            keys: the ranges whose index entries are read: all if damage is known, otherwise the first ones.
+            keys: the ranges whose index entries are read. Single keys are read only if damage is known.
         """
         done(None)
 
@@ -202,7 +203,18 @@ class DamageGuard(Guard):
             self.check_keys(keys_read(request))
         if bad_keys:  # `check_keys` misses them once there are too many findings
             raise _damaged_entry(bad_keys[0])
-        self.check_write(values, (read if damage.is_found else compared) + written, done)
+        keys = (read if damage.is_found else []) + written
+
+        def check_rest(error: Exception | None) -> None:
+            if error is None:
+                self.check_write(values, keys, done)
+            else:
+                done(error)
+
+        if isinstance(request, DecodedTxn) and any(range_end for _, range_end in compared):
+            self._check_some(store, _compare_ranges(store, request), check_rest)
+        else:
+            self.check_write(values, keys, done)
 
     def check_write(self, values: list[KeyRange], keys: list[KeyRange], done: Checked) -> None:
         state = self._member.state
@@ -210,14 +222,13 @@ class DamageGuard(Guard):
         steps: Iterator[int] = (
             rows for key_range in _without_overlaps(values) for rows in store.check_values(*key_range)
         )
-        if state.damage.is_found:
-            steps = chain(
-                steps, (1 for key_range in _without_overlaps(keys) for _ in store.index_rows(*key_range))
-            )
-        else:
-            # A scan notices a damaged row at its borders. Reading only the first page keeps long ranges fast.
-            steps = chain(steps, (PIECE_ROWS_MIN + store.count_rows(key, end, 1) for key, end in keys if end))
-        self._check_some(store, steps, done)
+        if not state.damage.is_found:
+            keys = [(key, range_end) for key, range_end in keys if range_end]
+        # A scan notices a damaged row at the borders of each page, and during the apply that would halt the
+        # member. So read all pages now, and the first one of each range, which may begin inside another.
+        first_pages = (PIECE_ROWS_MIN + store.count_rows(key, end, 1) for key, end in keys if end)
+        all_rows = (1 for key_range in _without_overlaps(keys) for _ in store.index_rows(*key_range))
+        self._check_some(store, chain(steps, first_pages, all_rows), done)
 
     def check_revoke(self, lease_id: int, done: Checked) -> None:
         store = self._member.state.store
@@ -236,6 +247,21 @@ class DamageGuard(Guard):
             done(self.explain(error))
         else:
             done(None)
+
+
+def _compare_ranges(store: Store, request: DecodedTxn) -> Iterator[int]:
+    """Evaluate the range compares of numbers as the apply will, so that the same rows are page borders."""
+    compares = [compare for txn in nested_txns(request) for compare in txn.compares()]
+    steps = RangeCompares(compare for compare in compares if compare.target != TARGET_VALUE).steps(store)
+    while True:
+        ranges = store.metrics.ranges
+        try:
+            rows = next(steps)
+        except (StopIteration, Compacted):  # a read that delays a compaction for too long is ended
+            return
+        finally:
+            store.metrics.ranges = ranges  # the apply will count them
+        yield rows
 
 
 def _without_overlaps(ranges: list[KeyRange]) -> Iterator[KeyRange]:

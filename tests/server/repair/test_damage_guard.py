@@ -25,6 +25,7 @@ from etcdpy.server.repair.damage_guard import DamageGuard
 from etcdpy.state.mvcc.errors import Finding
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage.backend import Bucket
+from etcdpy.storage.backend.reader import PIECE_ROWS_MIN
 from tests.api.rpc.harness import CallFailed, Client, run_async
 from tests.support.inprocess import cluster, leader_of, put
 from tests.support.waiting import wait_until
@@ -274,6 +275,32 @@ async def test_a_single_member_grants_no_lock_whose_row_has_another_name(tmp_pat
             "nested create": ("Txn", pb.TxnRequest(success=[{"request_txn": create}])),
             "value": ("Txn", pb.TxnRequest(compare=[{"key": b"c", "target": "VALUE"}], failure=put)),
             "range compare": ("Txn", pb.TxnRequest(compare=[{**prefix, "target": "CREATE"}], success=put)),
+            "delete range": ("DeleteRange", pb.DeleteRangeRequest(**prefix)),
+        }[first]
+        for _ in range(2):
+            assert (await scene.expect_error(KV + method, request))[0] == Code.DATA_LOSS
+        await scene.put(b"a")  # it has not halted
+
+
+# A compare reads two small pages first. A delete reads only one, and its second page has all other rows.
+@pytest.mark.parametrize(
+    ("first", "renamed"),
+    [("range compare", b"b%03d" % (2 * PIECE_ROWS_MIN - 1)), ("range compare", b"c"), ("delete range", b"c")],
+)
+@run_async
+async def test_a_single_member_survives_a_renamed_row_at_a_later_page_of_a_range(tmp_path, first, renamed):
+    async with damaged(tmp_path) as scene:
+        puts = [{"request_put": {"key": b"b%03d" % number}} for number in range(2 * PIECE_ROWS_MIN + 10)]
+        for half in puts[::2], puts[1::2]:
+            await scene.send(KV + "Txn", pb.TxnRequest(success=half), pb.TxnResponse)
+        backend = scene.member.state.backend
+        backend.put(Bucket.INDEX, renamed + b"x", backend.get(Bucket.INDEX, renamed))
+        backend.delete(Bucket.INDEX, renamed)
+        await result_of(backend.flush)
+        prefix = {"key": b"b000", "range_end": b"c"}
+        exists = {**prefix, "target": "CREATE", "result": "GREATER"}
+        method, request = {
+            "range compare": ("Txn", pb.TxnRequest(compare=[exists], success=puts[:1])),
             "delete range": ("DeleteRange", pb.DeleteRangeRequest(**prefix)),
         }[first]
         for _ in range(2):
