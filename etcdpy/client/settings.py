@@ -289,14 +289,15 @@ def proxy_for(settings: Settings, endpoint: Endpoint) -> WebProxy | None:
 
 def _fetch_certificate(settings: Settings, endpoint: Endpoint) -> str:
     """Return a server's certificate as PEM, without verifying it. Raises OSError."""
+    from etcdpy.net.dialing import dial_blocking  # imported here because it is rarely needed
+
     proxy = proxy_for(settings, endpoint)
-    if proxy is None:
-        return ssl.get_server_certificate((endpoint.host, endpoint.port), timeout=settings.dial_timeout)
+    connect = dial_blocking if proxy is None else proxy.connect
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
     with (
-        proxy.connect(endpoint.host, endpoint.port, settings.dial_timeout) as plain,
+        connect(endpoint.host, endpoint.port, settings.dial_timeout) as plain,
         context.wrap_socket(plain, server_hostname=endpoint.host) as connection,
     ):
         return ssl.DER_cert_to_PEM_cert(connection.getpeercert(binary_form=True) or b"")

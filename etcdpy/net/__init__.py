@@ -4,6 +4,8 @@
     http1               an HTTP/1.1 server and client on asyncio, and WebSocket
     tls                 certificate files, their verification by Go's rules, and TLS contexts
     connection_memory   the memory budget of a port's connections
+    dialing             outgoing TCP connections, which try all addresses of a name
+    name_lookups        DNS lookups that cannot delay each other
     srv_records         SRV records in DNS
     web_proxy           connections through the proxy in `HTTPS_PROXY`
 

@@ -9,13 +9,15 @@ import base64
 import ipaddress
 import os
 import re
-import socket
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
-from typing import Final
+from typing import TYPE_CHECKING, Final
 from urllib.parse import quote, unquote, urlsplit
 
 from etcdpy.foundation.text_input import split_list, unwrap
+
+if TYPE_CHECKING:
+    import socket
 
 HEAD_BYTES_MAX: Final = 16 * 1024
 _ALWAYS_DIRECT: Final = ("localhost", "127.0.0.0/8", "::1")
@@ -56,9 +58,11 @@ class WebProxy:
 
     def connect(self, host: str, port: int, timeout_s: float) -> socket.socket:
         """Return a connection to a server behind the proxy. Blocks. Raises OSError."""
+        from etcdpy.net.dialing import dial_blocking  # imported here because it is rarely needed
+
         try:
             with ExitStack() as stack:
-                connection = stack.enter_context(socket.create_connection((self.host, self.port), timeout_s))
+                connection = stack.enter_context(dial_blocking(self.host, self.port, timeout_s))
                 self._request(connection, _authority(host, port))
                 stack.pop_all()
         except (OSError, UnicodeError) as error:

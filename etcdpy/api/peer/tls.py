@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from etcdpy.foundation.memory import memory_bytes
 from etcdpy.foundation.systems.sockets import detach, serve_tls
 from etcdpy.net.http1.listening import join_host_port
-from etcdpy.net.http1.name_lookups import find_addresses, find_names
+from etcdpy.net.name_lookups import find_addresses, find_names
 from etcdpy.net.tls.certificates import BadCertificate
 from etcdpy.net.tls.contexts import Connection, ReloadingContext, remote_address
 from etcdpy.net.tls.host_names import is_host_name

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.net.http1.name_lookups import find_addresses
+from etcdpy.net.name_lookups import find_addresses
 from etcdpy.server.startup import peer_url
 from etcdpy.state.cluster.urls import valid_urls
 

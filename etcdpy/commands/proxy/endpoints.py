@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.parser import Flag
 from etcdpy.config.logs.logger import error_text
+from etcdpy.net.dialing import dial
 from etcdpy.net.srv_records import DnsResolver, LookupFailed, find_client_endpoints
 from etcdpy.net.tls.contexts import ReloadingContext
 from etcdpy.net.tls.settings import Setup
@@ -121,7 +123,8 @@ async def _find_problem(url: str, domain: str, context: ReloadingContext) -> str
     host, _, port = address.rpartition(":")
     try:
         async with asyncio.timeout(VERIFICATION_TIMEOUT_S):
-            _, writer = await asyncio.open_connection(host, int(port), ssl=context, server_hostname=domain)
+            open_tls = partial(asyncio.open_connection, ssl=context, server_hostname=domain)
+            _, writer = await dial(open_tls, host, int(port))
     except OSError as error:  # includes TimeoutError and ssl.SSLError
         return f'"{url}" failed to dial ({error_text(error)})'
     writer.transport.abort()

@@ -18,6 +18,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.config.logs.logger import error_text
+from etcdpy.net.dialing import dial
 from etcdpy.net.http1.listening import bind, enable_keepalive, start_listeners
 
 if TYPE_CHECKING:
@@ -141,7 +142,7 @@ class Forwarder:
 async def _open(target: Target, protocol: Callable[[], asyncio.Protocol]) -> asyncio.BaseTransport:
     async with asyncio.timeout(CONNECT_TIMEOUT_S):
         loop = asyncio.get_running_loop()
-        transport, _ = await loop.create_connection(protocol, target.host, target.port)
+        transport, _ = await dial(partial(loop.create_connection, protocol), target.host, target.port)
         return transport
 
 

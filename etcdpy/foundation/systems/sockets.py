@@ -35,6 +35,12 @@ def check_unix_sockets() -> None:
         raise OSError(needs_unix("a unix socket"))
 
 
+def check_port(port: int) -> None:
+    """Raise OSError if a port is out of range. uvloop would use its lowest 16 bits."""
+    if not 0 <= port <= 0xFFFF:
+        raise OSError(f"address {port}: invalid port")
+
+
 def limit_unsent(connection: Any, size_bytes: int) -> None:
     """Limit the bytes that wait in the kernel. Raises OSError or AttributeError if the system cannot."""
     option = _LINUX_TCP_NOTSENT_LOWAT if sys.platform == "linux" else socket.TCP_NOTSENT_LOWAT

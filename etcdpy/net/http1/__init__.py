@@ -12,5 +12,4 @@ Bodies are never decompressed.
     websocket            the server side of WebSocket
     client               outgoing requests, with a connection pool
     listening            binding and closing of listening sockets, TCP keepalive
-    name_lookups         DNS lookups that cannot delay each other
 """

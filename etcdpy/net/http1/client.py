@@ -6,15 +6,16 @@ import asyncio
 import ssl
 from collections import Counter, defaultdict, deque
 from contextlib import suppress
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from httptools import HttpParserError, HttpResponseParser
 
 from etcdpy.foundation.systems.sockets import check_unix_sockets, error_reason
+from etcdpy.net.dialing import dial
 from etcdpy.net.http1.flow_control import FlowControl
-from etcdpy.net.http1.listening import check_port, enable_keepalive
-from etcdpy.net.http1.name_lookups import find_addresses
+from etcdpy.net.http1.listening import enable_keepalive
 from etcdpy.net.tls.alerts import explain
 
 if TYPE_CHECKING:
@@ -226,26 +227,9 @@ class HttpClient:
                 lambda: _ClientConnection(self._open), address, **options
             )
             return protocol
-        if self._local_address is not None:
-            options["local_addr"] = (self._local_address, 0)
-        check_port(int(port))
-        errors: list[OSError] = []
-        for ip in await find_addresses(host):
-            try:
-                _, protocol = await loop.create_connection(
-                    lambda: _ClientConnection(self._open), ip, int(port), **options
-                )
-            except ssl.SSLError:
-                raise
-            except OSError as error:
-                errors.append(error)
-            else:
-                errors.clear()  # break a reference cycle through the tracebacks
-                return protocol
-        # Prefer "connection refused", which is more useful than an error about the address family.
-        errors.sort(key=lambda error: not isinstance(error, ConnectionRefusedError))
-        del errors[1:]
-        raise errors.pop()
+        create = partial(loop.create_connection, lambda: _ClientConnection(self._open), **options)
+        _, protocol = await dial(create, host, int(port), local_address=self._local_address)
+        return protocol
 
     def _release(self, url: str, connection: _ClientConnection) -> None:
         """Return a connection to the pool, or close it if it is not reusable or the pool is full."""

@@ -13,7 +13,13 @@ from itertools import combinations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from etcdpy.foundation.systems.sockets import BINDS_ADDRESS_TWICE, error_reason, has_accepted, stop_accepting
+from etcdpy.foundation.systems.sockets import (
+    BINDS_ADDRESS_TWICE,
+    check_port,
+    error_reason,
+    has_accepted,
+    stop_accepting,
+)
 from etcdpy.state.cluster.urls import is_ip
 
 if TYPE_CHECKING:
@@ -89,12 +95,6 @@ async def bind(
     for listening in server.sockets:
         enable_keepalive(listening)  # accepted sockets inherit it
     return server
-
-
-def check_port(port: int) -> None:
-    """Raise OSError if a port is out of range. uvloop would use its lowest 16 bits."""
-    if not 0 <= port <= 0xFFFF:
-        raise OSError(f"address {port}: invalid port")
 
 
 @contextmanager

@@ -15,9 +15,11 @@ import ssl
 import tempfile
 import threading
 from concurrent.futures import Future
+from functools import partial
 from typing import TYPE_CHECKING
 
 from etcdpy.foundation.systems.sockets import HAS_ABSTRACT_SOCKETS, error_reason, is_foreign
+from etcdpy.net.dialing import dial
 from etcdpy.net.tls.alerts import explain
 from etcdpy.net.tls.contexts import ReloadingContext
 
@@ -134,10 +136,9 @@ class Tunnel:
             if self._proxy is not None:
                 plain = await asyncio.to_thread(self._proxy.connect, *address, self._timeout_s)
                 return await asyncio.open_connection(sock=plain, ssl=context, server_hostname=self._name)
-            try:
-                return await asyncio.open_connection(*address, ssl=context, server_hostname=self._name)
-            except UnicodeError as error:  # a DNS label is empty or too long
-                raise OSError(f"invalid host name: {error}") from error
+            return await dial(
+                partial(asyncio.open_connection, ssl=context, server_hostname=self._name), *address
+            )
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writers = [writer]

@@ -12,12 +12,13 @@ import re
 import socket
 import ssl
 import time
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from email.utils import mktime_tz, parsedate_tz
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client.settings import Endpoint, Tls, proxy_for
+from etcdpy.net.dialing import dial_blocking
 from etcdpy.operations.doctor import threads
 from etcdpy.operations.doctor.causes import Cause, ConnectionFailed, error_reason
 from etcdpy.operations.doctor.certificates import server_certificates, unverified_context, verify
@@ -25,9 +26,10 @@ from etcdpy.operations.doctor.observations import ClockOffset, TlsPort
 from etcdpy.state.cluster.urls import is_loopback
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Sequence
 
     from etcdpy.client.settings import Settings
+    from etcdpy.net.dialing import AddressInfo
     from etcdpy.net.web_proxy import WebProxy
 
 # Even with --metrics=extensive, etcd's metrics are smaller than 1 MB.
@@ -91,48 +93,40 @@ class Dialer:
                 return self._proxy.connect(self.endpoint.host, self.endpoint.port, self.timeout_s)
             except OSError as error:
                 raise ConnectionFailed(Cause.NO_ROUTE, str(error)) from error
-        errors: list[OSError] = []
-        for family, address in self._addresses():
-            connection = None
-            try:
-                connection = socket.socket(family)
-                connection.settimeout(self.timeout_s)
-                connection.connect(address)
-            except OSError as error:
-                errors.append(error)
-                if connection is not None:
-                    connection.close()
-            else:
-                return connection
-        # Prefer "connection refused" to errors from address families that this machine does not support.
-        closed = [error for error in errors if isinstance(error, ConnectionRefusedError | FileNotFoundError)]
-        raise ConnectionFailed(
-            Cause.CLOSED_PORT if closed else Cause.NO_ROUTE, error_reason((closed or errors)[0])
-        )
+        endpoint = self.endpoint
+        found = [] if endpoint.is_unix else self._look_up()
+        if endpoint.is_unix and not hasattr(socket, "AF_UNIX"):
+            raise ConnectionFailed(Cause.NO_ROUTE, "this system has no Unix sockets")
+        try:
+            if endpoint.is_unix:
+                return self._connect_unix()
+            return dial_blocking(endpoint.host, endpoint.port, self.timeout_s, found)
+        except OSError as error:
+            is_closed = isinstance(error, ConnectionRefusedError | FileNotFoundError)
+            cause = Cause.CLOSED_PORT if is_closed else Cause.NO_ROUTE
+            raise ConnectionFailed(cause, error_reason(error)) from error
 
-    def _addresses(self) -> Iterator[tuple[int, str | tuple[object, ...]]]:
-        """Yield the addresses to try, until twice the timeout has passed."""
-        if self.endpoint.is_unix:
-            if not hasattr(socket, "AF_UNIX"):
-                raise ConnectionFailed(Cause.NO_ROUTE, "this system has no Unix sockets")
-            yield socket.AF_UNIX, self.endpoint.path
-            return
+    def _connect_unix(self) -> socket.socket:
+        with ExitStack() as stack:
+            connection = stack.enter_context(socket.socket(socket.AF_UNIX))
+            connection.settimeout(self.timeout_s)
+            connection.connect(self.endpoint.path)
+            stack.pop_all()
+        return connection
+
+    def _look_up(self) -> Sequence[AddressInfo]:
+        """Return the endpoint's addresses. Raises ConnectionFailed."""
         lookup = threads.start(
             socket.getaddrinfo, self.endpoint.host, self.endpoint.port, 0, socket.SOCK_STREAM
         )
         try:
-            found = lookup.result(self.timeout_s)
+            return lookup.result(self.timeout_s)
         except OSError as error:
             raise ConnectionFailed(
                 Cause.UNKNOWN_NAME, error_reason(error) or "DNS does not respond"
             ) from error
         except ValueError as error:
             raise ConnectionFailed(Cause.UNKNOWN_NAME, "it is not a valid name") from error
-        end = time.monotonic() + 2 * self.timeout_s
-        for family, _, _, _, address in found:
-            yield family, address
-            if time.monotonic() > end:
-                return
 
     def connect_tls(self, *, verifies: bool, shows_certificate: bool, protocol: str) -> ssl.SSLSocket:
         """Connect and complete the TLS handshake. Raises OSError, including ConnectionFailed and BadTls."""

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.client.settings import BadEndpoint, Endpoint
 from etcdpy.net.http1.listening import is_local
-from etcdpy.net.http1.name_lookups import find_addresses
+from etcdpy.net.name_lookups import find_addresses
 from etcdpy.state.cluster.urls import is_loopback
 
 if TYPE_CHECKING:

@@ -13,6 +13,7 @@ from etcdpy.client.transport.routes import TunneledTls
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.systems.sockets import check_unix_sockets
 from etcdpy.foundation.text_input import read_password_file
+from etcdpy.net.dialing import dial
 from etcdpy.net.http1.listening import is_wildcard
 from etcdpy.net.tls.files import read_authorities, read_key_pair
 from etcdpy.net.tls.setups import LoggingObserver
@@ -219,7 +220,7 @@ async def _connect(url: Url) -> None:
     opening = (
         asyncio.open_unix_connection(url.address)
         if url.is_unix
-        else asyncio.open_connection(url.host, url.port)
+        else dial(asyncio.open_connection, url.host, url.port)
     )
     try:
         _, writer = await asyncio.wait_for(opening, CONNECT_TIMEOUT_S)

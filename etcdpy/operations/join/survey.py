@@ -14,7 +14,7 @@ from urllib.parse import quote
 
 from etcdpy.api.peer.calls import try_urls
 from etcdpy.api.peer.initial_cluster import fetch_members
-from etcdpy.net.http1.name_lookups import find_addresses
+from etcdpy.net.name_lookups import find_addresses
 from etcdpy.operations.join.addresses import is_elsewhere, means_own_machine
 from etcdpy.operations.join.cluster_api import describe_denial, describe_failures, is_denial
 from etcdpy.operations.join.decision import MemberList, Seen

@@ -184,7 +184,7 @@ def test_a_new_handshake_replaces_the_oldest_at_the_limit(run, authority, identi
 def test_all_names_of_an_address_are_found(tmp_path, monkeypatch):
     hosts = tmp_path / "hosts"
     hosts.write_text("# ours\n10.0.0.1 pod.client pod\nbad line\n10.0.0.2 other\n10.0.0.1\ta.etcd # peer\n")
-    monkeypatch.setattr("etcdpy.net.http1.name_lookups.HOSTS_FILE", hosts)
+    monkeypatch.setattr("etcdpy.net.name_lookups.HOSTS_FILE", hosts)
     monkeypatch.setattr("socket.getnameinfo", lambda *arguments: ("pod.client", "0"))
     monkeypatch.setattr("dns.resolver.resolve_address", lambda address: ["pod.client.", "b.etcd."])
     assert asyncio.run(Resolver().names("10.0.0.1")) == ["pod.client", "pod", "a.etcd"]

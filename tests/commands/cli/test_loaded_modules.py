@@ -19,7 +19,7 @@ pytestmark = pytest.mark.cluster
 # The packages that etcdpy depends on, by their import names, and those that every member loads.
 DEPENDENCIES = {
     *("bcrypt", "cryptography", "dns", "google", "google_crc32c", "grpc", "httptools", "jwt", "lmdb"),
-    *("mypy_extensions", "sortedcontainers", "uvloop", "wsproto", "yaml"),
+    *("aiohappyeyeballs", "mypy_extensions", "sortedcontainers", "uvloop", "wsproto", "yaml"),
 }
 NEEDED = {"google", "google_crc32c", "httptools", "lmdb", "mypy_extensions", "uvloop"}
 # Modules of the standard library that take long to import.

@@ -9,7 +9,7 @@ from unittest.mock import patch
 import pytest
 
 from etcdpy.net.http1.client import HttpClient
-from etcdpy.net.http1.name_lookups import find_addresses
+from etcdpy.net.name_lookups import find_addresses
 from tests.api.rpc.listening import on_both_loops
 from tests.net.http1.echoing import SECONDS, echo
 from tests.net.http1.serving import serving

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 from google.protobuf.message import DecodeError
 
 from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.net.dialing import dial_blocking
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.errors import RaftError
 from etcdpy.raft.messages import ConfChangeType, EntryType
@@ -120,7 +121,7 @@ def _accepts(url: Url) -> bool:
                 connection.settimeout(CONNECT_TIMEOUT_S)
                 connection.connect(url.host)
         else:
-            socket.create_connection((url.host, url.port), CONNECT_TIMEOUT_S).close()
+            dial_blocking(url.host, url.port, CONNECT_TIMEOUT_S).close()
     except (OSError, ValueError, OverflowError):
         return False
     return True

@@ -106,6 +106,6 @@ def _run(resolve: Callable[[str], list[str]], name: str, result: Future[list[str
     except OSError as error:
         result.set_exception(error)
     except ValueError as error:  # the name cannot be encoded
-        result.set_exception(OSError(f"lookup {name}: {error}"))
+        result.set_exception(OSError(f"lookup {name}: invalid host name: {error}"))
     else:
         result.set_result(found)
