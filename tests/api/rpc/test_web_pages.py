@@ -85,6 +85,9 @@ def server(tmp_path_factory, metrics_endpoint):
         ("http://[fd00::1]:2379", "[fd00::1]:2379", "", True),
         ("http://etcd:2379", "ETCD:2379", "", True),
         ("ws://etcd", "etcd:80", "", True),
+        ("10.0.0.1:2379", "10.0.0.1:2379", "", True),
+        ("10.0.0.2:2379", "10.0.0.1:2379", "", False),
+        ("null", "null", "", False),
         (
             "http://m1.example:12379",
             "m1.example:12379",

@@ -74,7 +74,8 @@ class WebPages:
         return parse_origin(origin) in self._origins
 
     def _check_origin(self, request: Request, text: str) -> Response | None:
-        origin = parse_origin(text)
+        # Some WebSocket clients send only the address. A browser's only origin without a scheme is "null".
+        origin = parse_origin(text if text == "null" or "://" in text else f"http://{text}")
         if self._allows_all or (origin is not None and self._is_allowed(request, origin)):
             return None
         remedy = f"--cors={origin or WILDCARD} allows it"
