@@ -14,7 +14,7 @@ from contextlib import suppress
 from copy import copy
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
-from etcdpy.foundation.systems.sockets import check_port, error_reason
+from etcdpy.foundation.systems.sockets import check_port, connect_timeout, error_reason
 from etcdpy.net.name_lookups import find_addresses
 
 if TYPE_CHECKING:
@@ -32,7 +32,9 @@ NEXT_ADDRESS_S: Final = 0.3
 async def dial(
     open_connection: Callable[..., Awaitable[T]], host: str, port: int, *, local_address: str | None = None
 ) -> T:
-    """Connect to a host, and return the result of `open_connection`. The caller limits the time.
+    """Connect to a host, and return the result of `open_connection`.
+
+    The caller limits the time, with `connect_timeout` if its limit is short.
 
     Args:
         open_connection: `asyncio.open_connection` or the loop's `create_connection`, with all arguments
@@ -66,7 +68,7 @@ def dial_blocking(host: str, port: int, timeout_s: float, found: Sequence[Addres
         try:
             # The default loop of Windows would tie the socket to its completion port.
             with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
-                result.set_result(runner.run(_Race(None).run(found, timeout_s)))
+                result.set_result(runner.run(_Race(None).run(found, connect_timeout(timeout_s))))
         except Exception as error:  # noqa: BLE001  # raised again by `result`
             if isinstance(error, OSError) and (error.errno or 0) > 0:
                 error.strerror = error_reason(error)  # asyncio says "Connect call failed" for every cause

@@ -1,4 +1,4 @@
-"""Every dial tries a name's next address while the first is silent."""
+"""Every dial tries a name's next address while the first is silent, and waits for a slow refusal."""
 
 import asyncio
 import gc
@@ -11,6 +11,7 @@ import pytest
 
 from etcdpy.client.settings import Endpoint
 from etcdpy.commands.proxy import tcp_forwarding
+from etcdpy.foundation.systems import sockets
 from etcdpy.net.dialing import dial
 from etcdpy.net.http1.client import HttpClient
 from etcdpy.operations.doctor.causes import Cause, ConnectionFailed
@@ -156,3 +157,26 @@ async def test_failed_attempts_leave_no_reference_cycle(resolve_to, silence, add
             gc.set_debug(0)
             gc.garbage.clear()
         assert errors == []
+
+
+def test_dials_wait_for_the_slow_refusal_of_windows(resolve_to, monkeypatch):
+    connect = asyncio.SelectorEventLoop.sock_connect
+
+    async def refuse_slowly(*arguments):
+        try:
+            await connect(*arguments)
+        except ConnectionRefusedError:
+            await asyncio.sleep(2.05)
+            raise
+
+    async def scenario(port):
+        in_thread = asyncio.to_thread(asyncio.run, doctor(port, timeout_s=2))
+        return await asyncio.gather(peer(port), join(port), in_thread, return_exceptions=True)
+
+    monkeypatch.setattr(asyncio.SelectorEventLoop, "sock_connect", refuse_slowly)
+    monkeypatch.setattr(sockets, "REFUSAL_S_MAX", 60.0)
+    resolve_to(CLOSED)
+    with socket.create_server((OPEN, 0)) as reserved:
+        of_peer, of_join, of_doctor = asyncio.run(scenario(reserved.getsockname()[1]))
+    assert (type(of_peer), type(of_join)) == (ConnectionRefusedError, ConnectionRefusedError)
+    assert of_doctor.failure.cause is Cause.CLOSED_PORT

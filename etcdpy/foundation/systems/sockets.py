@@ -24,6 +24,9 @@ BINDS_ADDRESS_TWICE: Final[bool] = sys.platform == "linux"
 RECEIVES_BYTEARRAYS: Final[bool] = sys.platform == "win32"
 # Windows keeps the settings of its resolver in the registry.
 HAS_RESOLV_CONF: Final[bool] = sys.platform != "win32"
+# Windows repeats a refused connection attempt, so it reports a closed port only after just over 2 s. A
+# name's further addresses start later still.
+REFUSAL_S_MAX: Final[float] = 3.5 if sys.platform == "win32" else 0.0
 # A Python that was built for an old glibc, such as conda's, has no name for this option.
 _LINUX_TCP_NOTSENT_LOWAT: Final = 25
 _CREDENTIALS: Final = struct.Struct("iII")
@@ -39,6 +42,11 @@ def check_port(port: int) -> None:
     """Raise OSError if a port is out of range. uvloop would use its lowest 16 bits."""
     if not 0 <= port <= 0xFFFF:
         raise OSError(f"address {port}: invalid port")
+
+
+def connect_timeout(seconds: float) -> float:
+    """Return a timeout of at least `seconds` in which a closed port is not mistaken for a silent host."""
+    return max(seconds, REFUSAL_S_MAX)
 
 
 def limit_unsent(connection: Any, size_bytes: int) -> None:

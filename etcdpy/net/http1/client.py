@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from httptools import HttpParserError, HttpResponseParser
 
-from etcdpy.foundation.systems.sockets import check_unix_sockets, error_reason
+from etcdpy.foundation.systems.sockets import check_unix_sockets, connect_timeout, error_reason
 from etcdpy.net.dialing import dial
 from etcdpy.net.http1.flow_control import FlowControl
 from etcdpy.net.http1.listening import enable_keepalive
@@ -200,7 +200,7 @@ class HttpClient:
                 return connection, False
         self._dials[url] += 1
         try:
-            async with asyncio.timeout(CONNECT_SECONDS):
+            async with asyncio.timeout(connect_timeout(CONNECT_SECONDS)):
                 return await self._dial(url), True
         except TimeoutError as error:
             raise TimeoutError(f"dial {_dial_address(url)}: i/o timeout") from error

@@ -11,7 +11,7 @@ from etcdpy.client.errors import AuthFailed, DeadlineExceeded, EtcdError, Permis
 from etcdpy.client.transport.retry import is_token_refused
 from etcdpy.client.transport.routes import TunneledTls
 from etcdpy.config.value_types import ConfigError
-from etcdpy.foundation.systems.sockets import check_unix_sockets
+from etcdpy.foundation.systems.sockets import check_unix_sockets, connect_timeout
 from etcdpy.foundation.text_input import read_password_file
 from etcdpy.net.dialing import dial
 from etcdpy.net.http1.listening import is_wildcard
@@ -222,10 +222,11 @@ async def _connect(url: Url) -> None:
         if url.is_unix
         else dial(asyncio.open_connection, url.host, url.port)
     )
+    timeout_s = connect_timeout(CONNECT_TIMEOUT_S)
     try:
-        _, writer = await asyncio.wait_for(opening, CONNECT_TIMEOUT_S)
+        _, writer = await asyncio.wait_for(opening, timeout_s)
     except TimeoutError:
-        raise TimeoutError(f"no connection within {CONNECT_TIMEOUT_S:g} s") from None
+        raise TimeoutError(f"no connection within {timeout_s:g} s") from None
     writer.close()
 
 
