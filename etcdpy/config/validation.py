@@ -43,8 +43,8 @@ _DEFAULT_FLAGS = {
     DEFAULT_NAME: "name",
     DEFAULT_DATA_DIR: "data-dir",
 }
-# Apart from `--join`, these tell a member without data what its cluster is.
-_CLUSTER_SOURCES = ("initial-cluster", "discovery-srv", "discovery-endpoints")
+# These tell a member without data what its cluster is.
+_CLUSTER_SOURCES = ("join", "initial-cluster", "discovery-srv", "discovery-endpoints")
 # etcd warnings that almost every member logs.
 ROUTINE = (SINGLE_PORT, SIMPLE_TOKEN)
 
@@ -135,16 +135,15 @@ def _check_no_lost_source(config: Config) -> None:
     """Refuse the default cluster of one if the setting that names the real one is empty or ignored."""
     if config.has_initial_cluster or config.join:
         return
-    empty = [FLAGS[name].variable for name in _CLUSTER_SOURCES if name in config.empty_variables]
-    if config.is_set("join"):
-        empty.insert(0, "--join or ETCD_JOIN")
-    for name in ("join", *_CLUSTER_SOURCES):
-        _check_not_ignored(config, name, "this member would create a separate cluster of its own")
-    if empty:
-        raise ConfigError(
-            f"{empty[0]} is empty, so this member would create a separate cluster of its own; give it a "
-            "value, or remove it to create a cluster of one"
-        )
+    consequence = "this member would create a separate cluster of its own"
+    for name in _CLUSTER_SOURCES:
+        _check_not_ignored(config, name, consequence)
+        is_empty_flag = config.is_set(name) and not getattr(config, FLAGS[name].attribute)
+        if is_empty_flag or name in config.empty_variables:
+            raise ConfigError(
+                f"--{name} or {FLAGS[name].variable} is empty, so {consequence}; give it a value, or remove "
+                "it to create a cluster of one"
+            )
 
 
 def check_new_data_directory(config: Config) -> None:

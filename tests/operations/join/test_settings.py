@@ -169,6 +169,9 @@ def test_an_embedded_read_replica_neither_joins_nor_requests_its_promotion(tmp_p
         ([], {}, "join:"),
         ([], {"ETCD_INITIAL_CLUSTER": ""}, ""),
         ([], {"ETCD_DISCOVERY_SRV": ""}, ""),
+        (["--discovery-srv="], {}, ""),
+        ([], {}, 'discovery-srv: ""'),
+        (["--discovery-endpoints=", "--discovery-token="], {}, ""),
         ([], {"ETCD_DISCOVERY_ENDPOINTS": "", "ETCD_DISCOVERY_TOKEN": ""}, ""),
     ],
 )
