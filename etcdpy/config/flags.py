@@ -567,7 +567,8 @@ class BackupFlags:
     refuse_empty_bootstrap: bool = flag(
         BOOL,
         True,
-        "Create no cluster while the archive has data or cannot be read. Joining is not affected.",
+        "Create no cluster while the archive has data or cannot be read, nor one without authentication if "
+        "--join has a password. Joining is not affected.",
     )
 
 

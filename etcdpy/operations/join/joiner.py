@@ -84,13 +84,20 @@ async def find_place(
                 break
             await wait_or_refuse(obstacle, log)
     if isinstance(place, Found):
+        _check_not_open(config, root_password)
         log.info("founding a cluster; no initial member has a history", **_ids(place.cluster))
-    if isinstance(place, Found) and (config.join_password or config.join_password_file) and not root_password:
-        log.warn(
-            "--join has a password, but the new cluster has no users and no authentication",
-            hint=f"enable authentication, or recover from a backup if the data was lost. {SEE_RECOVERY}",
-        )
     return place
+
+
+def _check_not_open(config: Config, root_password: str) -> None:
+    """Refuse to replace a cluster that needs a login with an empty one that everyone can use."""
+    has_login = config.join_password or config.join_password_file
+    if has_login and not root_password and config.refuse_empty_bootstrap:
+        raise BootstrapError(
+            "--join has a password, but no member has data, and a new cluster would have no authentication. "
+            "If the data is lost, recover it. To start empty, set ETCD_ROOT_PASSWORD, or "
+            f"--refuse-empty-bootstrap=false to serve without a login. {SEE_RECOVERY}"
+        )
 
 
 async def promote(member: Member, log: Logger, root_password: str) -> None:

@@ -162,14 +162,34 @@ def test_member_that_joined_later_prevents_a_second_founding(cluster):
     assert not cluster.has_data(founder)
 
 
+@pytest.mark.parametrize("remedy", ["ETCD_ROOT_PASSWORD=secret", "ETCD_REFUSE_EMPTY_BOOTSTRAP=false"])
+def test_members_with_only_a_join_password_create_no_open_cluster(cluster, remedy):
+    """This is a cluster whose authentication was enabled by hand, after the loss of all its disks."""
+    founders = cluster.members[:2]
+
+    def start(*variables):
+        command = ("env", "ETCD_JOIN_PASSWORD=secret", *variables, *etcdpy_command())
+        for member in founders:
+            cluster.run(member, cluster.join(*founders), cluster.initial(*founders), command=command)
+
+    start()
+    eventually(lambda: any(cluster.has_data(one) or not one.is_running for one in founders), 60)
+    assert any("would have no authentication" in cluster.log(one) for one in founders)
+    for member in founders:
+        cluster.kill(member)
+        assert not cluster.has_data(member)
+    start(remedy)
+    cluster.ready(*founders)
+
+
 def test_later_member_is_remembered_and_found_at_an_optional_url(cluster):
     """The survivor stops calling when it is stopped, and when it is forced."""
     *founders, later = cluster.members
     flags = (cluster.join(*founders), cluster.initial(*founders), f"--join-optional-urls={later.url}")
     first, second = founders
     for member in founders:
-        cluster.run(member, *flags, command=("env", "ETCD_JOIN_PASSWORD=unused", *etcdpy_command()))
-    cluster.wait_for(first, "the new cluster has no users and no authentication")
+        cluster.run(member, *flags)
+    cluster.ready(first)
     cluster.run(later, cluster.join(first))
     cluster.ready(*cluster.members)
     with cluster.connect(later) as client:
