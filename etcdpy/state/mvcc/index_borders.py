@@ -3,9 +3,9 @@
 The keys of INDEX have no checksums. A flipped bit renames a row, and can mislead the search for other rows.
 The key then seems absent, so a lock that is held would be granted again.
 
-A binary search ends between two rows that it has compared with its key. If both are what was written, no key
-lies between them. Each row's entry names a record, which repeats the key. So a miss is proved by those two
-records, and a page of a scan by those of the row before it and the row at which it stops.
+The backend checks the order of the rows where a search ends (`row_order`). That leaves a row that is still in
+order under its new name. Each entry names a record, which repeats the key. So a miss reads the record of a
+neighbour whose key is nearly the missing one, and a scan those of the rows on both sides of its range.
 """
 
 from typing import Final

@@ -158,7 +158,9 @@ def describes(entry: bytes, record: bytes, data: bytes) -> bool:
 def check_version(entry: bytes, data: bytes) -> None:
     """Raise BackendCorrupt if a live entry's revision has led to the record of another version."""
     try:
-        if has_version(data, read_u64(entry, REVISION_BYTES), read_u64(entry, REVISION_BYTES + 8)):
+        version = read_u64(entry, REVISION_BYTES + 8)
+        is_only_record = version == 1 and (len(entry) == LIVE_BYTES or len(entry) == LEASED_BYTES)
+        if is_only_record or has_version(data, read_u64(entry, REVISION_BYTES), version):
             return
     except (IndexError, OverflowError, ValueError):
         pass

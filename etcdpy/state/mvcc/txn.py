@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.wire.key_values import encode_deleted, encode_key_value
-from etcdpy.state.mvcc.index_borders import live_entry
+from etcdpy.state.mvcc.index_borders import check_absent, live_entry
 from etcdpy.state.mvcc.key_index import (
     TOMBSTONE_BYTES,
     KeyMeta,
@@ -48,6 +48,7 @@ class WriteTxn:
     """
 
     __slots__ = (
+        "_absent_key",
         "_backend",
         "_changes",
         "_digest",
@@ -71,6 +72,8 @@ class WriteTxn:
         self._digest = self._main & _DIGEST_MASK
         self._metrics = store.metrics
         self._operations = 0
+        # A create compares its key and then puts it, which needs no second lookup.
+        self._absent_key: bytes | None = None
         self.read_error: Exception | None = None
 
     @property
@@ -125,10 +128,15 @@ class WriteTxn:
     def current(self, key: bytes) -> KeyMeta | None:
         self._operations += 1
         self._metrics.ranges += 1
-        if self._store.checks_compares:
-            return checked_meta(self._backend, key, live_entry(self._backend, key))
         entry = self._backend.get(_INDEX, key)
-        return None if entry is None or len(entry) == TOMBSTONE_BYTES else decode_meta(entry)
+        is_checked = self._store.checks_compares
+        if entry is not None and len(entry) != TOMBSTONE_BYTES:
+            return checked_meta(self._backend, key, entry) if is_checked else decode_meta(entry)
+        if is_checked:
+            check_absent(self._backend, key, entry)
+        if entry is None:
+            self._absent_key = key
+        return None
 
     def get(self, key: bytes) -> bytes | None:
         self._operations += 1
@@ -162,7 +170,9 @@ class WriteTxn:
         lease_before = 0
         depth = 0
         previous = None
-        entry = backend.get(_INDEX, key)
+        is_absent = self._absent_key is not None and self._absent_key == key
+        self._absent_key = None
+        entry = None if is_absent else backend.get(_INDEX, key)
         if entry is not None:
             if len(entry) == TOMBSTONE_BYTES:
                 depth = depth_of(backend, entry)

@@ -195,7 +195,11 @@ class Layers:
 
     def check_lookup(self, bucket: int, key: bytes, value: bytes | None, check_row: RowCheck) -> None:
         """Like `Reader.check_lookup`. An unflushed change needs no check."""
-        if self._changed_value(bucket, key) is MISSING:
+        if self._open.shelved or self._frozen.shelved:
+            is_changed = self._changed_value(bucket, key) is not MISSING
+        else:  # inlined, because each create runs this
+            is_changed = key in self._open.values[bucket] or key in self._frozen.values[bucket]
+        if not is_changed:
             self._reader.check_lookup(bucket, key, value, check_row)
 
     def check_buckets(self) -> None:

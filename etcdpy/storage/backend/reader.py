@@ -19,6 +19,7 @@ from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.checksums import digest_of, first_damaged, is_intact
 from etcdpy.storage.backend.errors import BackendCorrupt, DamagedRecord
 from etcdpy.storage.backend.long_keys import CHUNK, Row, expand, first_row, rows_end, tail_key
+from etcdpy.storage.backend.row_order import check_gap, check_next, out_of_order
 from etcdpy.storage.backend.seal import Seal, stored_seal
 from etcdpy.storage.backend.tally import table_bytes
 
@@ -36,7 +37,6 @@ PIECE_KEY_BYTES_MAX: Final = 512 << 10
 
 # Appending this byte to a key gives the next possible key.
 AFTER: Final = b"\x00"
-_AFTER_ALL: Final = b"\xff" * 512  # longer than any of LMDB's keys
 
 _KEY: Final = Bucket.KEY.value
 _SUMS: Final = Bucket.SUMS.value
@@ -65,7 +65,6 @@ class Reader:
         "_closed",
         "_cursor",
         "_cursor_db",
-        "_gap",
         "_pages_in_use",
         "_seal",
         "_set_scanning",
@@ -94,8 +93,6 @@ class Reader:
         # Opening a cursor takes as long as a search, so `check_lookup` keeps the last one.
         self._cursor: Any = None
         self._cursor_db: Any = None
-        # The keys of the two rows in that cursor's table that `check_lookup` has last proved adjacent.
-        self._gap = (b"", b"")
         self.read: Callable[..., Any] = self._txn.get
         self.has_long_keys: bool = self._txn.stat(tails)["entries"] > 0
         txn_id: int = self._txn.id()
@@ -156,38 +153,34 @@ class Reader:
         return data
 
     def check_lookup(self, bucket: int, key: bytes, value: bytes | None, check_row: RowCheck) -> None:
-        """Check what `get` has returned for a key: its row, or the two rows between which it would be."""
+        """Check what `get` has returned for a key: its row, or that no damaged row hides it."""
         is_tail = len(key) > CHUNK
-        db = self._tails if is_tail else self.dbs[bucket]
         row_key = tail_key(bucket, key) if is_tail else key
         if value is not None:
             check_row(self, row_key, value, is_tail)
-            return
-        if db is not self._cursor_db:
-            self._cursor = self._txn.cursor(db)
-            self._cursor_db = db
-            self._gap = (b"", b"")
-        # A Txn looks up a key more than once, and new keys often follow each other.
-        if not key or self._gap[0] < row_key < self._gap[1]:
-            return
-        before, after = _neighbours(self._cursor, bucket, row_key)
-        if after is not None:
-            if after[0] == row_key:  # a damaged row has misled `get`
-                raise _out_of_order(bucket)
-            check_row(self, after[0], after[1], is_tail)
-        if before is not None:
-            check_row(self, before[0], before[1], is_tail)
-        self._gap = (b"" if before is None else before[0], _AFTER_ALL if after is None else after[0])
+        elif key:
+            db = self._tails if is_tail else self.dbs[bucket]
+            if db is not self._cursor_db:
+                self._cursor = self._txn.cursor(db)
+                self._cursor_db = db
+            for suspect in check_gap(self._cursor, bucket, row_key):
+                check_row(self, suspect[0], suspect[1], is_tail)
 
     def _seek(self, cursor: Any, bucket: int, row_key: bytes, check_row: RowCheck | None) -> bool:
         """Move a new cursor to the first row from a key on. Return whether there is one."""
+        is_found = bool(cursor.set_range(row_key) if row_key else cursor.first())
         if check_row is None or not row_key:
-            return bool(cursor.set_range(row_key) if row_key else cursor.first())
-        before, after = _neighbours(cursor, bucket, row_key)
-        if before is None:
+            return is_found
+        if is_found and cursor.key() < row_key:
+            raise out_of_order(bucket)
+        if not (cursor.prev() if is_found else cursor.last()):
             return bool(cursor.first())
-        check_row(self, before[0], before[1], False)  # it may be one that belongs after the key
-        return after is not None and bool(cursor.next())
+        before: bytes = cursor.key()
+        if before >= row_key:
+            raise out_of_order(bucket)
+        if before + AFTER != row_key:  # otherwise the scan continues after a row that it has read
+            check_row(self, before, cursor.value(), False)
+        return is_found and bool(cursor.next())
 
     def _is_intact(self, key: bytes, data: bytes | None) -> bool:
         if len(self.dbs) <= _SUMS:
@@ -252,7 +245,7 @@ class Reader:
         Args:
             first_rows: the size of the first list. If it is 0, the lists are also limited by size in bytes.
                 Lists of records always are, and they also end after a long wait for the disk.
-            check_row: checks the row before the first list, and the row at which each list stops.
+            check_row: checks the rows on both sides of the range. It also turns on checks of the order.
         """
         is_sized = bucket == _KEY or (not first_rows and self.overflow_bytes(bucket) > PIECE_BYTES_MAX)
         with self._txn.cursor(self.dbs[bucket]) as cursor:
@@ -272,13 +265,14 @@ class Reader:
                 else:
                     rows = list(islice(iterator, size))
                 more = bool(rows) if is_sized else len(rows) == size
-                if rows and self._cut(rows, high, check_row):
-                    more = False
+                more = bool(rows) and not self._cut(bucket, rows, high, check_row) and more
+                if more and check_row is not None:  # the next page will begin after this key
+                    check_next(cursor, bucket, rows[-1][0])
                 if bucket == _KEY:
                     self._check_records(rows, low, high, not more)
                 if rows:
                     if rows[-1][0] < low:
-                        raise _out_of_order(bucket)
+                        raise out_of_order(bucket)
                     low = rows[-1][0] + AFTER
                 if self.has_long_keys:  # one mark can expand to any number of keys
                     expanded = expand(self._txn, bucket, self._tails, rows, start, end)
@@ -288,15 +282,18 @@ class Reader:
                     yield rows
                 size = min(size * 4, PIECE_ROWS_MAX)
 
-    def _cut(self, rows: list[Row], end: bytes | None, check_row: RowCheck | None) -> bool:
+    def _cut(self, bucket: int, rows: list[Row], end: bytes | None, check_row: RowCheck | None) -> bool:
         """Remove the rows from `end` on, and return whether there were any."""
-        count = len(rows) if end is None or rows[-1][0] < end else bisect_left(rows, end, key=_row_key)
-        is_cut = count < len(rows)
-        if check_row is not None:
-            stop = rows[count if is_cut else -1]
-            check_row(self, stop[0], stop[1], False)
-        if is_cut:
+        is_cut = False
+        if end is not None and rows[-1][0] >= end:
+            count = bisect_left(rows, end, key=_row_key)
+            if check_row is not None:
+                check_row(self, rows[count][0], rows[count][1], False)
             del rows[count:]
+            is_cut = True
+        # A row that has been renamed into the range would pull in the rows before it, also for a delete.
+        if check_row is not None and len(rows) > 1 and rows[-2][0] >= rows[-1][0]:
+            raise out_of_order(bucket)
         return is_cut
 
     def value_page(
@@ -322,15 +319,13 @@ class Reader:
                     # The range ends inside this piece, so read it again with keys to find the end.
                     break
                 if last < low:
-                    raise _out_of_order(bucket)
+                    raise out_of_order(bucket)
                 values += piece
                 position = last + AFTER
+                if check_row is not None:
+                    check_next(cursor, bucket, last)
                 if len(values) == rows_max:
-                    break
-        if check_row is not None and values:
-            check_row(self, position[:-1], values[-1], False)
-        if len(values) == rows_max:
-            return values, position
+                    return values, position
         for rows in self.pieces(bucket, position, end, size, check_row):
             values += [value for _, value in rows]
         return values, None
@@ -414,15 +409,6 @@ class Reader:
         return self._pages_in_use
 
 
-def _neighbours(cursor: Any, bucket: int, row_key: bytes) -> tuple[Row | None, Row | None]:
-    """Return the last row before a key, at which the cursor stays, and the first one from the key on."""
-    after: Row | None = cursor.item() if cursor.set_range(row_key) else None
-    before: Row | None = cursor.item() if (cursor.last() if after is None else cursor.prev()) else None
-    if (before is not None and before[0] >= row_key) or (after is not None and after[0] < row_key):
-        raise _out_of_order(bucket)
-    return before, after
-
-
 def _take(rows: Iterator[Row], rows_max: int) -> list[Row]:
     """Return up to `rows_max` rows, or fewer if their keys are very long."""
     taken: list[Row] = []
@@ -433,11 +419,6 @@ def _take(rows: Iterator[Row], rows_max: int) -> list[Row]:
         if len(taken) == rows_max or key_bytes >= PIECE_KEY_BYTES_MAX:
             break
     return taken
-
-
-def _out_of_order(bucket: int) -> BackendCorrupt:
-    """Return the error for a row before the start of its scan. A scan in pages would otherwise never end."""
-    return BackendCorrupt(f"the bucket {NAMES[Bucket(bucket)].decode()} is out of order")
 
 
 def _read_closed(*_arguments: object) -> None:

@@ -282,20 +282,16 @@ async def test_a_single_member_grants_no_lock_whose_row_has_another_name(tmp_pat
         await scene.put(b"a")  # it has not halted
 
 
-# A compare reads two small pages first. A delete reads only one, and its second page has all other rows.
-@pytest.mark.parametrize(
-    ("first", "renamed"),
-    [("range compare", b"b%03d" % (2 * PIECE_ROWS_MIN - 1)), ("range compare", b"c"), ("delete range", b"c")],
-)
+@pytest.mark.parametrize("first", ["range compare", "delete range"])
 @run_async
-async def test_a_single_member_survives_a_renamed_row_at_a_later_page_of_a_range(tmp_path, first, renamed):
+async def test_a_single_member_survives_a_renamed_row_at_a_later_page_of_a_range(tmp_path, first):
     async with damaged(tmp_path) as scene:
         puts = [{"request_put": {"key": b"b%03d" % number}} for number in range(2 * PIECE_ROWS_MIN + 10)]
         for half in puts[::2], puts[1::2]:
             await scene.send(KV + "Txn", pb.TxnRequest(success=half), pb.TxnResponse)
         backend = scene.member.state.backend
-        backend.put(Bucket.INDEX, renamed + b"x", backend.get(Bucket.INDEX, renamed))
-        backend.delete(Bucket.INDEX, renamed)
+        backend.put(Bucket.INDEX, b"cx", backend.get(Bucket.INDEX, b"c"))
+        backend.delete(Bucket.INDEX, b"c")
         await result_of(backend.flush)
         prefix = {"key": b"b000", "range_end": b"c"}
         exists = {**prefix, "target": "CREATE", "result": "GREATER"}

@@ -91,6 +91,21 @@ def test_no_flipped_bit_in_the_name_of_a_row_hides_a_key(locks):
     assert errors > 60
 
 
+@pytest.mark.parametrize("mask", [1, 2, 4, 8, 16])
+def test_a_flipped_bit_in_the_length_of_a_name_hides_no_key(locks, mask):
+    row = KEYS[1] + locks.backend.get(Bucket.INDEX, KEYS[1])
+    # In LMDB's node, the key follows its length of two bytes, least significant first.
+    with flipped(locks, locks.path.read_bytes().index(row) - 2, mask) as store, pytest.raises(BackendCorrupt):
+        store.get(KEYS[1])
+
+
+def test_a_row_that_is_renamed_into_a_range_adds_no_other_key_to_it(locks):
+    # The search for the end of the range begins in the middle of a page of 64 rows.
+    row = KEYS[32] + locks.backend.get(Bucket.INDEX, KEYS[32])
+    with flipped(locks, locks.path.read_bytes().index(row) + 6, 2) as store, pytest.raises(BackendCorrupt):
+        list(store.index_rows(KEYS[0], KEYS[20]))
+
+
 def test_a_renamed_tombstone_does_not_delete_another_key(locks):
     row = KEYS[70] + locks.backend.get(Bucket.INDEX, KEYS[70])
     with flipped(locks, locks.path.read_bytes().index(row) + 7, 2) as store, pytest.raises(BackendCorrupt):

@@ -87,11 +87,12 @@ class RangeStream(PagedRead):
             reads.observe(self._read_s + clock() - started, success=False)
             raise
         self._read_s += clock() - started
-        self._count_work(total_size(kvs), reader.rows)
+        size = total_size(kvs)
+        self._count_work(size, reader.rows)
         if kvs or reader.at_end:
             reads.observe(self._read_s)
             self._read_s = 0.0
-            self._resize(total_size(kvs), chunk_bytes)
+            self._resize(size, chunk_bytes)
         if reader.at_end and reader.has_more and self._request.sort_target == RangeRequest.KEY:
             # Match etcd's metrics: it runs an extra range to count the keys beyond the limit.
             self._store.metrics.ranges += 1
