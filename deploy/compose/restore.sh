@@ -77,7 +77,6 @@ print_input() {
 advice="If it has listed choices, run one of them. To accept data whose authentication was disabled, add --without-login."
 [ $mode != recover ] || advice="$advice If the private key is lost, --choose a volume."
 [ $mode = archive ] || advice="$advice If the archive is lost, pass --without=archive."
-[ $mode != recover ] || advice="$advice Then also pass a --bump-revision above every revision that clients have seen."
 [ $mode != back ] || advice=
 IFS='
 '

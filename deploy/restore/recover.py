@@ -57,7 +57,7 @@ def parse_arguments(words: list[str]) -> argparse.Namespace:
     source("--go-back", nargs="?", const="previous", metavar="ID", help="return to the replaced cluster")
     add("--timeline", metavar="ID", help="the backup's timeline")
     add("--no-backup", action="store_true", help="do not read the backup")
-    add("--bump-revision", type=int, metavar="N", help="add N to the highest revision, not a billion")
+    add("--bump-revision", type=int, metavar="N", help="add exactly N to the highest revision")
     add("--allow-missing-log", action="store_true", help="accept a volume that has lost its log")
     add("--skip-hash-check", action="store_true", help="accept a copy of a database as the snapshot")
     add("--image", help="for the Jobs (default: that of the pods)")

@@ -268,7 +268,7 @@ def test_revisions_of_a_recovered_cluster_are_not_reused_after_its_only_volume_i
     shutil.rmtree(data)
     space.recover()
     first, second = map(int, re.findall(r"new cluster, at revision (\d+)", capsys.readouterr().out))
-    assert second > first + 10**9 // 2
+    assert second > first + 1
 
 
 def test_no_pod_starts_without_the_recovered_data(tmp_path, lost):

@@ -125,7 +125,12 @@ SALVAGE_FLAGS = (
         "from-wal-dir", "", "Path to the WAL directory of the source (use its data directory if none given)"
     ),
     Flag("allow-missing-log", False, "Go on if the log is lost, without the writes that only it had"),
-    Flag("bump-revision", 1_000_000_000, "How much to increase the last known revision", unsigned=True),
+    Flag(
+        "bump-revision",
+        1_000_000_000,
+        "How much to increase the last known revision; without the flag, also to above earlier restores",
+        unsigned=True,
+    ),
     Flag("root-password-file", "", "File with a new password for the user root, if the old one is lost"),
 )
 
@@ -206,7 +211,8 @@ RECOVER_FLAGS = (
     Flag(
         "bump-revision",
         1_000_000_000,
-        "How much to add to the highest revision of all sources",
+        "How much to add to the highest revision of all sources; without the flag, also to get above earlier "
+        "restores",
         unsigned=True,
     ),
     *(flag for flag in SALVAGE_FLAGS if flag.name in ("allow-missing-log", "root-password-file")),
@@ -254,7 +260,7 @@ BACKUP = Command(
                 Flag(
                     "bump-revision",
                     0,
-                    "How much to increase the restored revision (default: to a billion above all timelines)",
+                    "How much to increase the restored revision (default: above all timelines and restores)",
                     unsigned=True,
                 ),
             ),

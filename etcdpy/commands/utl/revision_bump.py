@@ -41,6 +41,21 @@ class Bump:
 NO_BUMP: Final = Bump()
 
 
+def revision_above(highest: int) -> int:
+    """Return the default revision of `recover`, `salvage` and `backup restore`, from their sources' highest.
+
+    Unlike `Bump.by_clock`, it never jumps by less than the margin. A later `recover` needs that to tell this
+    jump from writes.
+    """
+    return max(highest + REVISION_MARGIN, clock_revision())
+
+
+def suggest_bump(highest: int) -> str:
+    """Return the advice for sources that lack the revisions of an earlier recovery, which may be ahead."""
+    amount = revision_above(highest) + REVISION_MARGIN - highest
+    return f"a --bump-revision that gets above every revision that clients have seen, such as {amount}"
+
+
 def clock_revision() -> int:
     """Return a revision that no cluster has reached which began at an earlier result of this function."""
     return max(time.time_ns() - _CLOCK_START_NS, 0) // _NS_PER_REVISION

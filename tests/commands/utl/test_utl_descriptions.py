@@ -39,6 +39,7 @@ def test_one_command_builds_on_the_right_member_and_names_it_on_the_other(utl, l
     assert stored_keys(members[1] / DATABASE) == lost.keys
 
 
+@pytest.mark.usefixtures("fixed_bump")
 def test_a_description_that_is_not_chosen_raises_the_new_revision(utl, members):
     append(members[1], [put(b"more", b"writes")] * 50)
     newest = json.loads((utl.directory / describe(utl, members[1], "b.json")).read_text())["revision_max"]

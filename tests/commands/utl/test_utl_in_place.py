@@ -189,6 +189,7 @@ def test_the_unknown_revision_of_a_copy_is_reported_unless_it_shares_the_chosen_
     assert "member.before cannot be read" in in_place(utl, "data", "--dry-run")["warnings"][0]
 
 
+@pytest.mark.usefixtures("fixed_bump")
 def test_the_data_of_etcd_counts_too(utl, data):
     in_place(utl, "data")
     utl.run_ok("export", "--from=data", "--data-dir=of-etcd")
@@ -496,6 +497,7 @@ def test_damaged_data_can_be_set_aside_but_not_that_of_a_running_member(utl, dat
     assert files_of(*(data / output.rpartition("--go-back=")[2].split()[0]).iterdir()) == before
 
 
+@pytest.mark.usefixtures("fixed_bump")
 def test_a_fenced_directory_needs_its_successor_or_a_bump(utl, data):
     utl.run_ok("recover", "data", "--data-dir=successor")
     (data / "member/wal/fenced").touch()

@@ -101,6 +101,7 @@ def test_application_lives_through_the_next_steps(scene, utl):
     assert recover(utl, url, scene.key, f"--timeline={old.parent.name}").fields["new_revision"] > 2 * BILLION
 
 
+@pytest.mark.usefixtures("fixed_bump")
 def test_archive_has_what_the_survivor_has_missed(scene, utl):
     result = recover(utl, scene.lagging, scene.old_snapshot, scene.archive, scene.key)
     assert (result.fields["chosen"], result.keys) == (scene.archive, scene.keys)

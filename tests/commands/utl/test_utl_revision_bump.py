@@ -59,6 +59,16 @@ def test_a_watcher_learns_of_each_restore(candidate, utl, command):
             seen = save_and_write(client, str(number))
 
 
+@pytest.mark.parametrize("command", ["recover", "salvage"])
+def test_a_directory_is_recovered_above_earlier_restores_that_left_no_trace(utl, file, command):
+    utl.run_ok("snapshot", "restore", file, "--data-dir=old", "--bump-revision=0")
+    utl.run_ok("snapshot", "restore", file, "--data-dir=0")
+    for target in "12":
+        utl.run_ok(command, "old", f"--data-dir={target}")
+    first, second, third = (revision_of(utl, database(utl, name)) for name in "012")
+    assert first < second < third
+
+
 @pytest.mark.parametrize("now_s", [0, 1_800_000_000])
 def test_a_snapshot_that_is_ahead_of_the_clock_gets_the_margin(monkeypatch, now_s):
     monkeypatch.setattr(revision_bump.time, "time_ns", lambda: now_s * 10**9)

@@ -116,6 +116,7 @@ def remove_checksums(data: Path) -> None:
                 txn.put(b"tally", b"")
 
 
+@pytest.mark.usefixtures("fixed_bump")
 def test_intact_directory_keeps_everything_also_beyond_the_commit_index(
     utl: Utl, data: Path, truth: Served
 ) -> None:
@@ -126,6 +127,7 @@ def test_intact_directory_keeps_everything_also_beyond_the_commit_index(
     assert (result.fates, result.warnings, result.report["isListComplete"]) == ({}, "", True)
 
 
+@pytest.mark.usefixtures("fixed_bump")
 def test_lost_and_older_keys_are_listed(utl: Utl, data: Path, truth: Served) -> None:
     for value in (b"first of 001", b"second of 003", b"value of the long key"):
         replace_in(data / DATABASE, value, value.upper())
@@ -135,7 +137,6 @@ def test_lost_and_older_keys_are_listed(utl: Utl, data: Path, truth: Served) -> 
     older = result.served.keys[b"key/003"]
     assert older.value.startswith(b"first of 003")
     assert older.mod_revision > truth.revision
-    # The manual subtracts the bump, to decide whether a backup has the member's last write.
     assert result.served.revision == truth.revision + 1_000_000_000
     lines = utl.run_ok("salvage", data, "--data-dir=text").splitlines()
     assert lines[0] == 'lost: key "key/001": its value of revision 3 is lost'
@@ -313,6 +314,7 @@ def test_record_without_a_name_is_listed_by_its_revision(utl: Utl, data: Path, t
     assert (result.differences(truth), result.report["isListComplete"]) == ({b"key/001"}, False)
 
 
+@pytest.mark.usefixtures("fixed_bump")
 def test_log_names_the_keys_that_the_database_has_no_trace_of(utl: Utl, data: Path, truth: Served) -> None:
     zero_pages(data, "index", "key", containing=b"recent/10")
     result = salvage(utl, data)

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from etcdpy.api.v2.extension import store_of
+from etcdpy.commands.utl import revision_bump
 from etcdpy.commands.utl.database import open_lmdb
 from etcdpy.commands.utl.main import main
 from etcdpy.operations.backup import names
@@ -39,6 +40,12 @@ BILLION = 1_000_000_000
 def in_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("TMPDIR", str(tmp_path))
+
+
+@pytest.fixture
+def fixed_bump(monkeypatch):
+    """Make a restore add only the margin. The clock would hide the effect of the timelines."""
+    monkeypatch.setattr(revision_bump, "clock_revision", lambda: 0)
 
 
 @pytest.fixture
@@ -156,6 +163,7 @@ def test_text_from_an_archive_is_escaped(recording, points, tmp_path):
         assert (r"\x1b[2J\n" in shown, "\x1b" in shown, "\nThe archive is" in shown) == (True, False, False)
 
 
+@pytest.mark.usefixtures("fixed_bump")
 def test_the_newest_state_starts_as_a_new_cluster_above_all_revisions(url, recording, candidate, tmp_path):
     end, server = recording.points["end"], Server(candidate, tmp_path / "server")
     result = backup_json("restore", url, f"--data-dir={server.data_directory}")
@@ -170,6 +178,12 @@ def test_the_newest_state_starts_as_a_new_cluster_above_all_revisions(url, recor
     assert backup_json("restore", url, "--data-dir=again")["cluster_id"] != result["cluster_id"]
 
 
+def test_a_repeated_restore_begins_above_one_that_left_no_timeline(url):
+    first, second = (backup_json("restore", url, f"--data-dir={name}")["new_revision"] for name in "ab")
+    assert first < second
+
+
+@pytest.mark.usefixtures("fixed_bump")
 def test_revisions_never_go_back(recording, points, tmp_path):
     url = recording.write(tmp_path / "archive", until="leases")
     recording.write(tmp_path / "archive", timeline_id=OTHER)
@@ -186,6 +200,7 @@ def test_revisions_never_go_back(recording, points, tmp_path):
     assert result["warnings"] == [f"the archive has later timelines: {OTHER}"]
 
 
+@pytest.mark.usefixtures("fixed_bump")
 def test_revisions_are_above_those_of_a_timeline_that_has_no_files_yet(url):
     begun = Timeline(
         id=OTHER, cluster_id=1, created_ns=1 << 60, reason="restored", start_revision=3 * BILLION
@@ -441,6 +456,7 @@ def test_a_url_without_an_archive():
         assert "there is no archive at ./none" in refused(*command)
 
 
+@pytest.mark.usefixtures("fixed_bump")
 def test_an_export_is_an_ordinary_private_snapshot(url, points):
     point = points["full"]
     result = backup_json("export", url, "a file", f"--revision={point.mark.revision}")

@@ -116,7 +116,7 @@ def _demand_explicit_flags(url: str, moment: Moment, options: Options) -> None:
     raise CommandError(
         "nothing was restored: a cluster of several members needs --timeline, --revision and "
         "--bump-revision, because members could otherwise restore different states. "
-        "Run each of the printed commands on the machine of its member",
+        "Run each of the printed commands on the machine of its member, and mix none from another run",
         EXIT_BAD_ARGUMENTS,
     )
 

@@ -49,7 +49,7 @@ from etcdpy.commands.utl.recover.scope import Scope
 from etcdpy.commands.utl.recover.snapshot import SnapshotSource
 from etcdpy.commands.utl.recover.source import MemberSource
 from etcdpy.commands.utl.recover.way_back import find_rejected
-from etcdpy.commands.utl.revision_bump import REVISION_MARGIN, Bump, clock_revision
+from etcdpy.commands.utl.revision_bump import REVISION_MARGIN, Bump, revision_above, suggest_bump
 from etcdpy.commands.utl.salvage.accounts import with_root_password
 from etcdpy.commands.utl.salvage.command import check_source, read_root_password
 from etcdpy.commands.utl.verify import is_bbolt
@@ -494,8 +494,8 @@ class Recovery:
         """Refuse if the sources predate an earlier recovery whose cluster may have served clients.
 
         A directory is *fenced* when its member has found that a recovered cluster has replaced its own. That
-        cluster began one bump above the old revisions. If no source has its data, the same bump would use its
-        revisions again.
+        cluster began at least one margin above the old revisions. If no source has its data, its writes are
+        lost, and it may be ahead of the clock.
         """
         for directory in (*self._members_data, *self._unlisted):
             is_known = self._highest_revision() > directory.facts.revision_max + REVISION_MARGIN // 2
@@ -508,8 +508,7 @@ class Recovery:
             if self._replaced is not None and "bump-revision" not in self._options.given:
                 raise CommandError(
                     f"{problem}. Start that cluster and join it, or add its data or its --backup-url as a "
-                    "source. If it is lost for good, pass a --bump-revision above every revision that "
-                    f"clients have seen, such as {clock_revision()}"
+                    f"source. If it is lost for good, pass {suggest_bump(self._highest_revision())}"
                 )
             self._report.warnings.append(problem)
 
@@ -579,8 +578,8 @@ class Recovery:
             is_unknown = source.is_restored and other.revision is None and not is_same
             if is_unknown and is_passed_over and "bump-revision" not in self._options.given:
                 raise CommandError(
-                    f"the last revision of {other.name} is unknown, and a restore may have raised it. Pass a "
-                    "--bump-revision above every revision that clients have seen"
+                    f"the last revision of {other.name} is unknown, and a restore may have raised it. Pass "
+                    f"{suggest_bump(self._highest_revision())}"
                 )
 
     def _new_revision(self, chosen: Source, reached: int) -> int:
@@ -590,15 +589,15 @@ class Recovery:
         chosen.facts = replace(chosen.facts, revision=reached, pending_writes=0)
         self._require_choice(self._decide())
         highest = self._highest_revision()
-        if "bump-revision" not in self._options.given:
+        if "bump-revision" in self._options.given:
+            revision = highest + self._options.number("bump-revision")
+        else:
             # Data that was set aside shows that an earlier recovery has begun a cluster one bump above it.
             # That cluster may have served clients and be lost by now, so stay above its revisions too.
             kept = [source for source in (*self._members_data, *self._unlisted) if not source.in_use]
             highest = max([highest, *(source.facts.revision_max + REVISION_MARGIN for source in kept)])
-        revision = highest + self._options.number("bump-revision")
-        if chosen.facts.kind is Kind.SNAPSHOT and "bump-revision" not in self._options.given:
-            # A snapshot does not show whether it has been restored before.
-            revision = Bump.by_clock().apply_to(highest)
+            is_snapshot = chosen.facts.kind is Kind.SNAPSHOT
+            revision = Bump.by_clock().apply_to(highest) if is_snapshot else revision_above(highest)
         if revision > REVISION_MAX // 2:
             raise CommandError(f"revision {revision} would leave too few revisions", EXIT_BAD_ARGUMENTS)
         return revision

@@ -15,6 +15,7 @@ from etcdpy.commands.utl.data_directory import create_data_directory, resolve_la
 from etcdpy.commands.utl.database import REVISION_MAX, require_exists
 from etcdpy.commands.utl.lock import lock_for_reading
 from etcdpy.commands.utl.new_member import MemberData, alarm_warnings, data_of, write_new_member
+from etcdpy.commands.utl.revision_bump import revision_above, suggest_bump
 from etcdpy.commands.utl.salvage.rebuild import rebuilt
 from etcdpy.commands.utl.salvage.report import Result, write_json, write_text
 from etcdpy.commands.utl.snapshot import read_member_flags
@@ -49,7 +50,6 @@ def salvage(arguments: Sequence[str], options: Options) -> None:
     _check_flags(options, cluster)
     check_source(source, options, has_wal_flag=bool(options.text("from-wal-dir")))
     check_apart(target, (source.data_dir, source.snap_dir, source.wal_dir), "salvage")
-    bump = options.number("bump-revision")
     # The report is printed only when the directory is complete, and the scratch database is gone by then.
     with (
         tempfile.SpooledTemporaryFile(
@@ -61,8 +61,12 @@ def salvage(arguments: Sequence[str], options: Options) -> None:
             create_data_directory(target, [source]) as staging,
             salvaged_data(source, staging.data_dir, options) as (salvaged, data),
         ):
+            if "bump-revision" in options.given:
+                revision = salvaged.highest_revision + options.number("bump-revision")
+            else:
+                revision = revision_above(salvaged.highest_revision)
             # The changes of listed keys have taken revisions, which can be more than a small bump.
-            revision = max(salvaged.highest_revision + bump, salvaged.state.store.revision + 1)
+            revision = max(revision, salvaged.state.store.revision + 1)
             write_new_member(data, staging, cluster, revision)
             write_report(salvaged, options, output, revision)
             output.seek(0)
@@ -82,9 +86,8 @@ def salvaged_data(
         if salvaged.has_lost_bump and "bump-revision" not in options.given:
             raise CommandError(
                 "the last revision is unknown, and an earlier restore or salvage may have raised it far "
-                f"above {salvaged.highest_revision}, the highest one found. Pass a --bump-revision above "
-                "every revision that clients have seen, or watchers will miss events. By default, each "
-                f"salvage adds {options.number('bump-revision')}"
+                f"above {salvaged.highest_revision}, the highest one found. Pass "
+                f"{suggest_bump(salvaged.highest_revision)}, or watchers will miss events"
             )
         with data_of(salvaged.state.backend, salvaged.identity_rows) as data:
             salvaged.report.warnings += alarm_warnings(data.contents.items(Bucket.ALARM))
