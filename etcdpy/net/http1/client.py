@@ -228,8 +228,9 @@ class HttpClient:
             )
             return protocol
         create = partial(loop.create_connection, lambda: _ClientConnection(self._open), **options)
-        _, protocol = await dial(create, host, int(port), local_address=self._local_address)
-        return protocol
+        opened: tuple[object, _ClientConnection]
+        opened = await dial(create, host, int(port), local_address=self._local_address)
+        return opened[1]
 
     def _release(self, url: str, connection: _ClientConnection) -> None:
         """Return a connection to the pool, or close it if it is not reusable or the pool is full."""
