@@ -14,7 +14,7 @@ from contextlib import suppress
 from copy import copy
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
-from etcdpy.foundation.systems.sockets import check_port, connect_timeout, error_reason
+from etcdpy.foundation.systems.sockets import check_port, connect_timeout, dialed_host, error_reason
 from etcdpy.net.name_lookups import find_addresses
 
 if TYPE_CHECKING:
@@ -44,7 +44,7 @@ async def dial(
         OSError: the name is unknown, or no address accepts the connection.
     """
     check_port(port)
-    addresses = await find_addresses(host)
+    addresses = await find_addresses(dialed_host(host))
     if len(addresses) == 1:
         local = None if local_address is None else (local_address, 0)
         return await open_connection(addresses[0], port, local_addr=local)
@@ -61,7 +61,7 @@ def dial_blocking(host: str, port: int, timeout_s: float, found: Sequence[Addres
     Args:
         found: the host's addresses, if the caller has looked them up.
     """
-    found = found or socket.getaddrinfo(host, port, 0, socket.SOCK_STREAM)
+    found = found or socket.getaddrinfo(dialed_host(host), port, 0, socket.SOCK_STREAM)
     result: Future[socket.socket] = Future()
 
     def run() -> None:

@@ -24,6 +24,7 @@ import grpc.aio
 from etcdpy.client.errors import NotSent, error_from_rpc
 from etcdpy.client.settings import Tls, proxy_for
 from etcdpy.client.transport import forks
+from etcdpy.foundation.systems.sockets import dialed_host
 from etcdpy.net.tls.settings import Setup, file_stamps
 from etcdpy.net.tls.watched_files import WatchedFiles
 
@@ -100,9 +101,10 @@ class Routes:
                 if not may_help or not self.open_tunnel(endpoint):
                     raise
             else:
-                if credentials is not None:
-                    with self._lock:
-                        self._direct.add(endpoint)
+                if credentials is None:  # with TLS, the target is also the name that is verified
+                    return replace(endpoint, host=dialed_host(endpoint.host)).target, options, None
+                with self._lock:
+                    self._direct.add(endpoint)
                 return endpoint.target, options, credentials
         options = replace(self._settings, proxy_from_env=False).channel_options(endpoint)
         if not endpoint.is_unix:

@@ -49,6 +49,11 @@ def connect_timeout(seconds: float) -> float:
     return max(seconds, REFUSAL_S_MAX)
 
 
+def dialed_host(host: str) -> str:
+    """Return loopback for a wildcard address. Unix and Go treat it so, but Windows cannot connect to it."""
+    return {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host)
+
+
 def limit_unsent(connection: Any, size_bytes: int) -> None:
     """Limit the bytes that wait in the kernel. Raises OSError or AttributeError if the system cannot."""
     option = _LINUX_TCP_NOTSENT_LOWAT if sys.platform == "linux" else socket.TCP_NOTSENT_LOWAT

@@ -35,10 +35,10 @@ class EventLoop(asyncio.ProactorEventLoop):
             super().call_exception_handler(context)
 
     def _make_socket_transport(self, sock: socket.socket, *arguments: Any, **options: Any) -> Any:
-        return super()._make_socket_transport(_closable(sock), *arguments, **options)  # type: ignore[misc]
+        return super()._make_socket_transport(_prepare(sock), *arguments, **options)  # type: ignore[misc]
 
     def _make_ssl_transport(self, sock: socket.socket, *arguments: Any, **options: Any) -> Any:
-        return super()._make_ssl_transport(_closable(sock), *arguments, **options)  # type: ignore[misc]
+        return super()._make_ssl_transport(_prepare(sock), *arguments, **options)  # type: ignore[misc]
 
 
 class _Proactor(asyncio.IocpProactor):
@@ -63,7 +63,10 @@ class _ClosableSocket(socket.socket):
             super().shutdown(how)
 
 
-def _closable(connection: socket.socket) -> socket.socket:
+def _prepare(connection: socket.socket) -> socket.socket:
+    # asyncio turns off Nagle's algorithm only if a socket names its protocol, and an accepted one does not.
+    with suppress(OSError):  # the client has already reset the connection
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     connection.__class__ = _ClosableSocket  # a new object would be registered with the completion port again
     return connection
 

@@ -34,6 +34,9 @@ WILDCARDS: Final = {"0.0.0.0": socket.AF_INET, "::": socket.AF_INET6}
 KEEPALIVE: Final = {"TCP_KEEPIDLE": 15, "TCP_KEEPALIVE": 15, "TCP_KEEPINTVL": 15, "TCP_KEEPCNT": 9}
 # On Windows, a listener goes on accepting until it is closed, so a flood must not delay that forever.
 CLOSE_ITERATIONS_MAX = 1000
+# Windows keeps the backlog of a socket's first `listen`, and ignores that of the event loop's later call.
+# This is its SOMAXCONN, which asks for the largest. Other systems cap the value.
+FIRST_BACKLOG: Final = 0x7FFFFFFF
 
 
 async def bind_url(
@@ -202,7 +205,7 @@ def _listen(listener: asyncio.Server) -> None:
         name = bound.getsockname()
         address = f"tcp {join_host_port(*name[:2])}" if isinstance(name, tuple) else f"unix {name}"
         with naming_address(address), socket.fromfd(bound.fileno(), bound.family, bound.type) as duplicate:
-            duplicate.listen()
+            duplicate.listen(FIRST_BACKLOG)
 
 
 async def close_listeners(listeners: Sequence[asyncio.Server]) -> None:

@@ -18,6 +18,7 @@ from email.utils import mktime_tz, parsedate_tz
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client.settings import Endpoint, Tls, proxy_for
+from etcdpy.foundation.systems.sockets import dialed_host
 from etcdpy.net.dialing import dial_blocking
 from etcdpy.operations.doctor import threads
 from etcdpy.operations.doctor.causes import Cause, ConnectionFailed, error_reason
@@ -117,7 +118,7 @@ class Dialer:
     def _look_up(self) -> Sequence[AddressInfo]:
         """Return the endpoint's addresses. Raises ConnectionFailed."""
         lookup = threads.start(
-            socket.getaddrinfo, self.endpoint.host, self.endpoint.port, 0, socket.SOCK_STREAM
+            socket.getaddrinfo, dialed_host(self.endpoint.host), self.endpoint.port, 0, socket.SOCK_STREAM
         )
         try:
             return lookup.result(self.timeout_s)

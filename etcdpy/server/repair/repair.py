@@ -10,6 +10,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from etcdpy.foundation.systems.files import PINS_MAPPED_FILES
 from etcdpy.server.base.damage import Cause, Health
 from etcdpy.server.repair.damage_guard import DamageGuard
 from etcdpy.server.repair.failed_transfers import FailedTransfers
@@ -272,6 +273,8 @@ class Repair:
             sources=sources,
         )
         if not isinstance(decide_damaged_file(file, self._standing.evidence()), Delete):
+            return
+        if PINS_MAPPED_FILES:  # the deletion would fail, so the member would halt for nothing
             return
         member.halt()
         if backend.is_flushing or backend.is_defragmenting:

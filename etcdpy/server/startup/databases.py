@@ -138,8 +138,7 @@ class DatabaseFiles:
         )
 
     def give_up(self, backend: Backend) -> None:
-        if PINS_MAPPED_FILES:
-            raise OSError("this system cannot delete a database that is in use; free some space")
+        assert not PINS_MAPPED_FILES, "this system cannot delete a database that is in use"
         path = self.path.with_name(STAND_IN_NAME)
         remove_file(path)
         empty = Database(path, MAP_BYTES_MIN, sync=False)

@@ -13,7 +13,7 @@ from etcdpy.raft.messages import ConfState, Snapshot
 from etcdpy.server.base.damage import Cause, Health
 from etcdpy.server.base.peers import PeerHealth
 from etcdpy.server.repair import repair
-from etcdpy.server.repair.file_decisions import LOG_WAIT_S, DamagedFile, Keep, ReceivedFile, Request
+from etcdpy.server.repair.file_decisions import LOG_WAIT_S, DamagedFile, Delete, Keep, ReceivedFile, Request
 from etcdpy.server.repair.hand_over import Leadership, Stall, Stay
 from etcdpy.server.repair.source_decisions import DamagedMember, Pull
 from etcdpy.storage import wal
@@ -160,6 +160,15 @@ def test_facts_about_the_own_files(scene, flag):
     )
     scene.spies.decide_damaged_file.assert_called_once_with(file, scene.member.standing.evidence())
     scene.spies.decide_old_file.assert_called_with(500, 900, is_full=flag == "is_full")
+
+
+@pytest.mark.parametrize("pins_files", [False, True])
+def test_a_member_halts_only_for_a_deletion_that_its_system_allows(scene, monkeypatch, pins_files):
+    monkeypatch.setattr(repair, "PINS_MAPPED_FILES", pins_files)
+    scene.spies.decide_damaged_file.return_value = Delete("")
+    scene.task.not_stored(OSError(errno.ENOSPC, "full"))
+    scene.tick()
+    assert scene.member.halt.called != pins_files
 
 
 @pytest.mark.parametrize("flag", [None, "has_unsaved_snapshot"])
