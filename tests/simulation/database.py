@@ -134,8 +134,8 @@ class Tables:
         rows, next_start = self.page(bucket, start, end, rows_max)
         return [value for _, value in rows], next_start
 
-    def check_lookup(self, bucket: int, key: bytes, value: bytes | None, check_row: object) -> None:
-        """Do nothing: the simulator renames no row."""
+    def find(self, bucket: int, key: bytes, check_row: object) -> bytes | None:
+        return self.get(bucket, key)  # the simulator renames no row
 
     def floor(self, bucket: int, start: bytes, end: bytes | None) -> Row | None:
         low, high = self._bounds(bucket, start, end)

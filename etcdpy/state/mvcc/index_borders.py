@@ -14,27 +14,34 @@ from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc.key_index import BAD_ENTRY, TOMBSTONE_BYTES
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, DamagedRecord, Reader
+from etcdpy.storage.backend.layers import Layers
 from etcdpy.storage.backend.long_keys import CHUNK, tail_key
 
 _KEY: Final = Bucket.KEY.value
 _INDEX: Final = Bucket.INDEX.value
 
 
+def find_entry(rows: Layers | Reader, key: bytes) -> bytes | None:
+    """Return a key's index entry, which may be a tombstone. Raises BackendCorrupt if it may be hidden."""
+    entry = rows.find(_INDEX, key, check_row)
+    if entry is not None and len(entry) == TOMBSTONE_BYTES:
+        check_row(rows, key, entry, False)
+    return entry
+
+
 def live_entry(backend: Backend, key: bytes) -> bytes | None:
-    """Return the index entry of a live key, or None. Raises BackendCorrupt if the key may be hidden."""
+    """Return what `Backend.get` finds for a live key, or None. Raises BackendCorrupt if that is wrong."""
     entry = backend.get(_INDEX, key)
     if entry is not None and len(entry) != TOMBSTONE_BYTES:
         return entry
-    check_absent(backend, key, entry)
+    # `find` may begin its search at a leaf, and so get past a damaged branch that has misled `get`.
+    found = find_entry(backend, key)
+    if found is not None and len(found) != TOMBSTONE_BYTES:
+        raise BackendCorrupt(BAD_ENTRY)
     return None
 
 
-def check_absent(backend: Backend, key: bytes, tombstone: bytes | None) -> None:
-    """Raise BackendCorrupt unless the index is right that a key has this tombstone, or no entry."""
-    backend.check_lookup(_INDEX, key, tombstone, check_row)
-
-
-def check_row(view: Reader, row_key: bytes, entry: bytes, is_tail: bool) -> None:
+def check_row(view: Layers | Reader, row_key: bytes, entry: bytes, is_tail: bool) -> None:
     """Raise BackendCorrupt unless a stored row has the key of its record. This is a `RowCheck`."""
     if not entry and len(row_key) > CHUNK:  # the mark of long keys
         return

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Final
 
-from etcdpy.state.mvcc.index_borders import check_row
+from etcdpy.state.mvcc.index_borders import find_entry
 from etcdpy.state.mvcc.index_scan import range_bound
 from etcdpy.state.mvcc.key_index import (
     TOMBSTONE_BYTES,
@@ -120,10 +120,7 @@ class KeyLookups:
 def _next_rows(span: _Span, view: Reader) -> list[Row]:
     """Return the next rows of a span. The entry of a single key that does not exist is empty."""
     if not span.is_range:
-        entry = view.get(_INDEX, span.start)
-        if span.values_left and (entry is None or len(entry) == TOMBSTONE_BYTES):
-            view.check_lookup(_INDEX, span.start, entry, check_row)
-        return [(span.start, entry or b"")]
+        return [(span.start, find_entry(view, span.start) or b"")]
     bucket = _ATTACHMENTS if span.lease_prefix else _INDEX
     end = span.end
     # The event loop reads whole pages too, even if the range ends inside one.

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc.errors import Compacted
-from etcdpy.state.mvcc.index_borders import check_absent
+from etcdpy.state.mvcc.index_borders import find_entry
 from etcdpy.state.mvcc.index_scan import IndexScan, range_bound
 from etcdpy.state.mvcc.key_index import (
     TOMBSTONE_BYTES,
@@ -31,7 +31,7 @@ from etcdpy.state.mvcc.range_count import RangeCount
 from etcdpy.state.mvcc.ranking import Ranking, has_filters, is_key_order
 from etcdpy.state.mvcc.records import encode_main
 from etcdpy.state.mvcc.values import CACHE_BYTES, STEP_BYTES, Values, check_ascending, check_within
-from etcdpy.storage.backend import READ_ERRORS, Bucket
+from etcdpy.storage.backend import READ_ERRORS
 from etcdpy.storage.backend.fetching import Lookups, Queue
 from etcdpy.storage.backend.lookups import fetch_records
 from etcdpy.storage.backend.reader import PIECE_ROWS_MIN
@@ -50,7 +50,6 @@ _CACHED_BYTES_MAX: Final = CACHE_BYTES // 4
 # So few records are read directly, because a fetch may have to wait for those of other clients.
 _DIRECT_RECORDS_MAX: Final = 4
 _VALUE: Final[int] = RangeRequest.VALUE
-_INDEX: Final = Bucket.INDEX.value
 # Numbers that come from the index alone are checked for this many keys. Reading the records of more would
 # make a list of keys as slow as one with values.
 _CHECKED_KEYS_MAX: Final = 16
@@ -337,9 +336,7 @@ class RangeReader:
     def _select_key(self, count_only: bool) -> None:
         """Fast path for a single-key request, which needs no scan, sort or filter."""
         store = self._store
-        entry = store.backend.get(_INDEX, self._start)
-        if entry is None or len(entry) == TOMBSTONE_BYTES:
-            check_absent(store.backend, self._start, entry)
+        entry = find_entry(store.backend, self._start)
         # Only a damaged entry is later than the newest state. It has no link, so its key would seem absent.
         if entry is not None and entry >= self._before and self._before != store.next_revision:
             entry = follow_links(store.backend, entry, self._before, checks_end=True)[0]

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.wire.key_values import encode_deleted, encode_key_value
-from etcdpy.state.mvcc.index_borders import check_absent, live_entry
+from etcdpy.state.mvcc.index_borders import find_entry, live_entry
 from etcdpy.state.mvcc.key_index import (
     TOMBSTONE_BYTES,
     KeyMeta,
@@ -48,9 +48,10 @@ class WriteTxn:
     """
 
     __slots__ = (
-        "_absent_key",
         "_backend",
         "_changes",
+        "_compared_entry",
+        "_compared_key",
         "_digest",
         "_events",
         "_main",
@@ -72,8 +73,8 @@ class WriteTxn:
         self._digest = self._main & _DIGEST_MASK
         self._metrics = store.metrics
         self._operations = 0
-        # A create compares its key and then puts it, which needs no second lookup.
-        self._absent_key: bytes | None = None
+        self._compared_key: bytes | None = None  # that of the last compare, until the next write
+        self._compared_entry: bytes | None = None
         self.read_error: Exception | None = None
 
     @property
@@ -128,15 +129,20 @@ class WriteTxn:
     def current(self, key: bytes) -> KeyMeta | None:
         self._operations += 1
         self._metrics.ranges += 1
-        entry = self._backend.get(_INDEX, key)
         is_checked = self._store.checks_compares
-        if entry is not None and len(entry) != TOMBSTONE_BYTES:
-            return checked_meta(self._backend, key, entry) if is_checked else decode_meta(entry)
+        entry = find_entry(self._backend, key) if is_checked else self._backend.get(_INDEX, key)
+        self._compared_key = key
+        self._compared_entry = entry
         if is_checked:
-            check_absent(self._backend, key, entry)
-        if entry is None:
-            self._absent_key = key
-        return None
+            return checked_meta(self._backend, key, entry)
+        return None if entry is None or len(entry) == TOMBSTONE_BYTES else decode_meta(entry)
+
+    def _entry_to_replace(self, key: bytes) -> bytes | None:
+        """Return a key's index entry. Most Txns write the key that they have just compared."""
+        compared, self._compared_key = self._compared_key, None
+        if compared is not None and compared == key:
+            return self._compared_entry
+        return self._backend.get(_INDEX, key)
 
     def get(self, key: bytes) -> bytes | None:
         self._operations += 1
@@ -170,9 +176,7 @@ class WriteTxn:
         lease_before = 0
         depth = 0
         previous = None
-        is_absent = self._absent_key is not None and self._absent_key == key
-        self._absent_key = None
-        entry = None if is_absent else backend.get(_INDEX, key)
+        entry = self._entry_to_replace(key)
         if entry is not None:
             if len(entry) == TOMBSTONE_BYTES:
                 depth = depth_of(backend, entry)
@@ -194,7 +198,7 @@ class WriteTxn:
         """Delete one key and return whether it existed. This is a faster form of `delete_range(key)`."""
         self._metrics.deletes += 1
         self._operations += 1
-        entry = self._backend.get(_INDEX, key)
+        entry = self._entry_to_replace(key)
         if entry is None or len(entry) == TOMBSTONE_BYTES:
             self._check_absent(key)
             return False
@@ -247,6 +251,7 @@ class WriteTxn:
 
     def _delete(self, key: bytes, entry: bytes) -> None:
         backend = self._backend
+        self._compared_key = None
         revision = encode_revision(self._main, self._changes)
         create_revision, _, lease, depth = decode_live_entry(entry)
         link(backend, revision, entry, depth + 1)

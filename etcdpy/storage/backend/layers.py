@@ -193,14 +193,12 @@ class Layers:
             value = self._read(key, None, self._reader.dbs[_KEY]) if 0 < len(key) <= CHUNK else None
         return value
 
-    def check_lookup(self, bucket: int, key: bytes, value: bytes | None, check_row: RowCheck) -> None:
-        """Like `Reader.check_lookup`. An unflushed change needs no check."""
-        if self._open.shelved or self._frozen.shelved:
-            is_changed = self._changed_value(bucket, key) is not MISSING
-        else:  # inlined, because each create runs this
-            is_changed = key in self._open.values[bucket] or key in self._frozen.values[bucket]
-        if not is_changed:
-            self._reader.check_lookup(bucket, key, value, check_row)
+    def find(self, bucket: int, key: bytes, check_row: RowCheck) -> bytes | None:
+        """Like `get`, with the checks of `Reader.find`. An unflushed change needs none."""
+        value = self._open.values[bucket].get(key, MISSING)
+        if value is MISSING and (self._open.shelved or self._frozen.shelved or self._frozen.values[bucket]):
+            value = self._changed_value(bucket, key)
+        return self._reader.find(bucket, key, check_row) if value is MISSING else value
 
     def check_buckets(self) -> None:
         """Check the flushed rows that a member loads at its start. Raises BackendCorrupt."""

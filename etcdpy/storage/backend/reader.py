@@ -19,7 +19,7 @@ from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.checksums import digest_of, first_damaged, is_intact
 from etcdpy.storage.backend.errors import BackendCorrupt, DamagedRecord
 from etcdpy.storage.backend.long_keys import CHUNK, Row, expand, first_row, rows_end, tail_key
-from etcdpy.storage.backend.row_order import check_gap, check_next, out_of_order
+from etcdpy.storage.backend.row_order import RowFinder, check_next, out_of_order
 from etcdpy.storage.backend.seal import Seal, stored_seal
 from etcdpy.storage.backend.tally import table_bytes
 
@@ -63,8 +63,8 @@ class Reader:
 
     __slots__ = (
         "_closed",
-        "_cursor",
-        "_cursor_db",
+        "_finder",
+        "_finder_db",
         "_pages_in_use",
         "_seal",
         "_set_scanning",
@@ -90,9 +90,9 @@ class Reader:
         self.dbs = dbs
         self._tails = tails
         self._pages_in_use = 0
-        # Opening a cursor takes as long as a search, so `check_lookup` keeps the last one.
-        self._cursor: Any = None
-        self._cursor_db: Any = None
+        # Opening a cursor takes as long as a search, so `find` keeps the last one.
+        self._finder: RowFinder | None = None
+        self._finder_db: Any = None
         self.read: Callable[..., Any] = self._txn.get
         self.has_long_keys: bool = self._txn.stat(tails)["entries"] > 0
         txn_id: int = self._txn.id()
@@ -127,8 +127,7 @@ class Reader:
         """
         txn, self._txn = self._txn, None
         self.read = _read_closed
-        self._cursor = None
-        self._cursor_db = None
+        self._finder = None
         if txn is not None:
             txn.abort()
         closed, self._closed = self._closed, None
@@ -152,19 +151,21 @@ class Reader:
         data: bytes | None = self.read(key, None, self.dbs[_KEY]) if 0 < len(key) <= CHUNK else None
         return data
 
-    def check_lookup(self, bucket: int, key: bytes, value: bytes | None, check_row: RowCheck) -> None:
-        """Check what `get` has returned for a key: its row, or that no damaged row hides it."""
+    def find(self, bucket: int, key: bytes, check_row: RowCheck) -> bytes | None:
+        """Like `get` for a bucket without checksums, but raise BackendCorrupt if the key may be hidden."""
+        if not key:
+            return None
         is_tail = len(key) > CHUNK
-        row_key = tail_key(bucket, key) if is_tail else key
-        if value is not None:
-            check_row(self, row_key, value, is_tail)
-        elif key:
-            db = self._tails if is_tail else self.dbs[bucket]
-            if db is not self._cursor_db:
-                self._cursor = self._txn.cursor(db)
-                self._cursor_db = db
-            for suspect in check_gap(self._cursor, bucket, row_key):
-                check_row(self, suspect[0], suspect[1], is_tail)
+        db = self._tails if is_tail else self.dbs[bucket]
+        finder = self._finder
+        if finder is None or db is not self._finder_db:
+            finder = RowFinder(self._txn.cursor(db), bucket)
+            self._finder = finder
+            self._finder_db = db
+        value = finder.find(tail_key(bucket, key) if is_tail else key)
+        for suspect in finder.suspects:
+            check_row(self, suspect[0], suspect[1], is_tail)
+        return value
 
     def _seek(self, cursor: Any, bucket: int, row_key: bytes, check_row: RowCheck | None) -> bool:
         """Move a new cursor to the first row from a key on. Return whether there is one."""

@@ -5,33 +5,65 @@ one of those two is damaged. Either it is that row under another name, or it has
 way, and is then out of order with its other neighbour.
 """
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from etcdpy.storage.backend.buckets import NAMES, Bucket
 from etcdpy.storage.backend.errors import BackendCorrupt
-from etcdpy.storage.backend.long_keys import Row
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from etcdpy.storage.backend.long_keys import Row
 
 
-def check_gap(cursor: Any, bucket: int, key: bytes) -> list[Row]:
-    """Check the order of the rows around a missing key. Return those that may be its own row, renamed."""
-    suspects: list[Row] = []
-    if cursor.set_range(key):
-        after: bytes = cursor.key()
-        if after <= key:
-            raise out_of_order(bucket)
-        if _may_be_renamed(after, key):
-            suspects.append((after, cursor.value()))
-        check_next(cursor, bucket, after)
-        has_before = cursor.prev()
-    else:
-        has_before = cursor.last()
-    if has_before:
-        before: bytes = cursor.key()
-        if _may_be_renamed(before, key):
-            suspects.append((before, cursor.value()))
-        if before >= key or (cursor.prev() and cursor.key() >= before):
-            raise out_of_order(bucket)
-    return suspects
+class RowFinder:
+    """Looks up keys in one table, and checks the order of the rows around each one that is missing.
+
+    Attributes:
+        suspects: after a miss, the neighbours that may be the missing row under another name.
+    """
+
+    def __init__(self, cursor: Any, bucket: int) -> None:
+        self._bucket = bucket
+        # Each create makes nine calls, and looking up their methods would add a fifth to them.
+        self._set_range: Callable[[bytes], bool] = cursor.set_range
+        self._next: Callable[[], bool] = cursor.next
+        self._prev: Callable[[], bool] = cursor.prev
+        self._last: Callable[[], bool] = cursor.last
+        self._key: Callable[[], bytes] = cursor.key
+        self._value: Callable[[], bytes] = cursor.value
+        self.suspects: list[Row] = []
+
+    def find(self, key: bytes) -> bytes | None:
+        """Return the value of a key, or None. Raises BackendCorrupt if the rows are out of order."""
+        if self.suspects:
+            self.suspects = []
+        if self._set_range(key):
+            after = self._key()
+            if after == key:
+                return self._value()
+            self._check_neighbour(key, after, after > key)
+            if not self._next():
+                self._last()
+            elif self._key() > after:
+                self._prev()
+            else:
+                raise out_of_order(self._bucket)
+            has_before = self._prev()
+        else:
+            has_before = self._last()
+        if has_before:
+            before = self._key()
+            self._check_neighbour(key, before, before < key)
+            if self._prev() and self._key() >= before:
+                raise out_of_order(self._bucket)
+        return None
+
+    def _check_neighbour(self, key: bytes, stored: bytes, is_in_order: bool) -> None:
+        if not is_in_order:
+            raise out_of_order(self._bucket)
+        if _may_be_renamed(stored, key):
+            self.suspects.append((stored, self._value()))
 
 
 def check_next(cursor: Any, bucket: int, key: bytes) -> None:

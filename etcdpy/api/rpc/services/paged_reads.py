@@ -232,9 +232,10 @@ class PagedRead:
                 return
             shared.sorter = self
         try:
-            if self._member.state.store is not self._store:
+            state = self._member.state
+            if state.store is not self._store:
                 raise Stopped  # a snapshot from the leader has replaced the store
-            if self._member.is_damaged:  # it may have been found since the readers were opened
+            if not state.damage.is_healthy:  # damage may have been found since the readers were opened
                 self._member.guard.check_keys(self._reads())
             self._steps_done += 1
             step()

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from etcdpy.state.mvcc.range_cache import CacheKey
 
 
-class RangeCall:
+class RangeCall(DecodedRange):
     """One Range RPC. Sends the response and records the read and request durations.
 
     If `request` is None, the current value of `key` is read. The size of a response is not known in advance,
@@ -57,7 +57,6 @@ class RangeCall:
         "_is_admitted",
         "_is_fetched",
         "_member",
-        "_read",
         "_request",
         "_service",
         "_size",
@@ -69,7 +68,7 @@ class RangeCall:
         self._service = service
         self._member = member
         self._call = call
-        self._read = DecodedRange(key, b"" if request is None else request.range_end, request)
+        super().__init__(key, b"" if request is None else request.range_end, request)
         self._request = request
         self._is_admitted = False
         self._is_fetched = False
@@ -110,11 +109,11 @@ class RangeCall:
 
     def _read_key(self) -> None:
         call = self._call
-        store = readable_store(self._member, call, self._read)
+        store = readable_store(self._member, call, self)
         if store.backend.is_cold and self._starts_fetch(self.run):
             return
         header = self._service.header(store.revision)
-        kv = store.get(self._read.key)
+        kv = store.get(self.key)
         if kv is None:
             call.reply(header)
         elif len(kv) > TINY_BYTES and not self._may_send(len(kv), kv):
@@ -128,7 +127,7 @@ class RangeCall:
         self._record_read(True)
 
     def _read_range(self, request: RangeRequest) -> None:
-        store = readable_store(self._member, self._call, self._read)
+        store = readable_store(self._member, self._call, self)
         cache_key = _range_cache_key(request)
         cached = None if cache_key is None else store.range_cache.get(cache_key)
         if cached is None:
@@ -149,7 +148,7 @@ class RangeCall:
         if self._is_fetched:
             return False
         self._is_fetched = True
-        return fetch_first(self._member, self._call, lookups_of(self._read), then)
+        return fetch_first(self._member, self._call, lookups_of(self), then)
 
     def _run_in_turn(self) -> None:
         self._member.work.run(self.run, self._call.client)
@@ -159,7 +158,7 @@ class RangeCall:
         client = self._call.client
 
         def respond() -> None:
-            store = readable_store(self._member, self._call, self._read)
+            store = readable_store(self._member, self._call, self)
             if encoded is None:
                 self._start_range(store, request, None)
             else:

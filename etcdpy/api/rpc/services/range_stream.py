@@ -47,6 +47,9 @@ class RangeStream(PagedRead):
         self._request = request
         self._head = header(store.revision)
         self._chunk_keys = FIRST_CHUNK_KEYS
+        self._chunk_bytes = member.config.max_request_bytes
+        self._clock = member.clock
+        self._read_times = member.metrics.reads
         self._read_s = 0.0  # time spent so far on reading the next chunk
         self._reader = store.open_range(request)
         super().__init__(member, call, [self._reader], size=size)
@@ -71,10 +74,10 @@ class RangeStream(PagedRead):
 
         As in etcd, the metrics count each chunk as one range.
         """
-        clock = self._member.clock
-        reads = self._member.metrics.reads
+        clock = self._clock
+        reads = self._read_times
         reader = self._reader
-        chunk_bytes = self._member.config.max_request_bytes
+        chunk_bytes = self._chunk_bytes
         started = clock()
         try:
             if self._client.may_buffer:
