@@ -24,7 +24,7 @@ from dataclasses import dataclass
 from struct import Struct
 from typing import Final, Protocol
 
-from etcdpy.proto.wire.integers import read_u64
+from etcdpy.proto.wire.integers import read_u32, read_u64
 from etcdpy.proto.wire.key_values import decode_numbers, encode_key_value, has_numbers, has_version, key_of
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_main, main_of
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, DamagedRecord
@@ -158,7 +158,7 @@ def describes(entry: bytes, record: bytes, data: bytes) -> bool:
 def check_version(entry: bytes, data: bytes) -> None:
     """Raise BackendCorrupt if a live entry's revision has led to the record of another version."""
     try:
-        version = read_u64(entry, REVISION_BYTES + 8)
+        version = read_u32(entry, LIVE_BYTES - 4)  # a larger one takes the slow path
         is_only_record = version == 1 and (len(entry) == LIVE_BYTES or len(entry) == LEASED_BYTES)
         if is_only_record or has_version(data, read_u64(entry, REVISION_BYTES), version):
             return

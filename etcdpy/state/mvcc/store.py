@@ -19,7 +19,7 @@ from etcdpy.proto.wire.protobuf import encode_varint
 from etcdpy.state.mvcc.compaction import Compactor, ReadHold
 from etcdpy.state.mvcc.errors import Compacted, FutureRevision
 from etcdpy.state.mvcc.hash import HashAllJob, HashKV, HashKVJob, run_job
-from etcdpy.state.mvcc.index_borders import check_row, live_entry
+from etcdpy.state.mvcc.index_borders import check_row, find_entry, live_entry
 from etcdpy.state.mvcc.index_scan import range_bound
 from etcdpy.state.mvcc.key_counts import SEGMENT_KEYS_MAX, KeyCounts
 from etcdpy.state.mvcc.key_index import (
@@ -107,12 +107,17 @@ class Store:
         self.metrics.ranges += 1
         return checked_meta(self.backend, key, live_entry(self.backend, key))
 
-    def has_bad_entry(self, key: bytes) -> bool:
+    def has_bad_entry(self, key: bytes, expects_miss: bool = False) -> bool:
         """Return whether the index entry of a live key contradicts its record, or the key may be hidden.
 
         Records have checksums, but index entries do not. So a read does not notice a damaged entry by itself.
+
+        Args:
+            expects_miss: whether to begin with the proof that the key is absent, which then saves a lookup.
         """
         try:
+            if expects_miss and find_entry(self.backend, key) is None:
+                return False
             entry = live_entry(self.backend, key)
         except BackendCorrupt:
             return True

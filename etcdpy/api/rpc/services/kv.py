@@ -184,7 +184,7 @@ class KV(Service):
         store = self._member.state.store
         if not store.checks_compares:
             for compare in request.compares():
-                if store.has_bad_entry(compare.key):
+                if store.has_bad_entry(compare.key, compare.number == 0):
                     return True
         return False
 

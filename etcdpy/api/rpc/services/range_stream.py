@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.api.rpc.services.paged_reads import LEAN_CHUNK_BYTES, LEAN_ROWS, PagedRead
 from etcdpy.api.rpc.services.readable import readable_store
 from etcdpy.proto.rpc_pb2 import RangeRequest
-from etcdpy.proto.wire.kv_requests import DecodedRange
 from etcdpy.proto.wire.parts import total_size
 from etcdpy.proto.wire.responses import encode_stream_chunk, range_tail
 from etcdpy.state.mvcc import MvccError
@@ -19,6 +18,7 @@ if TYPE_CHECKING:
 
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.proto.wire.kv_requests import DecodedRange
     from etcdpy.state.mvcc import Store
 
 # The first chunk is small, so that the client gets a response quickly. Later chunks grow towards
@@ -40,10 +40,11 @@ class RangeStream(PagedRead):
         store: Store,
         header: Callable[[int], bytes],
         call: Call,
-        request: RangeRequest,
+        read: DecodedRange,
         size: int,
     ) -> None:
-        self._range = DecodedRange(request.key, request.range_end, request)
+        request: RangeRequest = read.message
+        self._range = read
         self._request = request
         self._head = header(store.revision)
         self._chunk_keys = FIRST_CHUNK_KEYS

@@ -110,14 +110,14 @@ class RangeStreamStart(StagedRead):
     """A RangeStream until its first chunk."""
 
     def __init__(self, service: Service, member: MemberView, call: Call, request: RangeRequest) -> None:
-        super().__init__(service, member, call, DecodedRange(request.key, request.range_end, request))
-        self._request = request
+        self._range = DecodedRange(request.key, request.range_end, request)
+        super().__init__(service, member, call, self._range)
 
     def _read(self, store: Store) -> None:
         if self._is_admitted():
-            RangeStream(self._member, store, self._service.header, self._call, self._request, self._size)
+            RangeStream(self._member, store, self._service.header, self._call, self._range, self._size)
         else:
-            self._wait_for_admission(estimate_range(store, self._request))
+            self._wait_for_admission(estimate_range(store, self._range.message))
 
 
 class ReadOnlyTxn(StagedRead):
