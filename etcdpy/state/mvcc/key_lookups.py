@@ -120,7 +120,8 @@ class KeyLookups:
 def _next_rows(span: _Span, view: Reader) -> list[Row]:
     """Return the next rows of a span. The entry of a single key that does not exist is empty."""
     if not span.is_range:
-        return [(span.start, find_entry(view, span.start) or b"")]
+        entry = find_entry(view, span.start) if span.values_left else view.get(_INDEX, span.start)
+        return [(span.start, entry or b"")]
     bucket = _ATTACHMENTS if span.lease_prefix else _INDEX
     end = span.end
     # The event loop reads whole pages too, even if the range ends inside one.

@@ -26,6 +26,10 @@ class Spy:
         self.lookups.append((bucket, key))
         return self.target.get(bucket, key)
 
+    def find(self, bucket, key, check_row):
+        self.lookups.append((bucket, key))
+        return self.target.find(bucket, key, check_row)
+
     def unchecked_record(self, key):
         return self.get(KEY, key)
 
