@@ -11,6 +11,7 @@ import socket
 import tarfile
 import tempfile
 import urllib.request
+from base64 import b64encode
 from pathlib import Path
 from typing import Any
 
@@ -162,7 +163,10 @@ def read_member(etcd: Server) -> dict[str, Any]:
     """Return what only a data directory contains: the identity, the members and the v2 keys."""
     with Client(etcd.endpoint, **ROOT) as client:
         header, members = client.get("history").header, client.member_list()
-    nodes = json.loads(fetch(etcd.endpoint, "/v2/keys/?recursive=true&sorted=true").text)["node"]
+    login = {"Authorization": "Basic " + b64encode(f"root:{ROOT['password']}".encode()).decode()}
+    nodes = json.loads(fetch(etcd.endpoint, "/v2/keys/?recursive=true&sorted=true", headers=login).text)[
+        "node"
+    ]
     return {
         "identity": f"member {header.member_id:x} of cluster {header.cluster_id:x}",
         "members": [f"{one.id:x} {one.name} {','.join(one.peer_urls)}" for one in members],
