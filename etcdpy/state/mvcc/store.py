@@ -126,8 +126,12 @@ class Store:
     def get(self, key: bytes) -> bytes | None:
         """Return the current KeyValue of a key, or None if there is none."""
         self.metrics.ranges += 1
-        entry = live_entry(self.backend, key)
-        return None if entry is None else check_key(self._values.read(entry), key)
+        entry = self.backend.get(_INDEX, key)
+        if entry is None or len(entry) == TOMBSTONE_BYTES:
+            entry = find_entry(self.backend, key)  # slower, but proves the miss
+            if entry is None or len(entry) == TOMBSTONE_BYTES:
+                return None
+        return check_key(self._values.read(entry), key)
 
     @property
     def next_revision(self) -> bytes:

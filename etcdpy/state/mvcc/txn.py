@@ -140,9 +140,7 @@ class WriteTxn:
     def _entry_to_replace(self, key: bytes) -> bytes | None:
         """Return a key's index entry. Most Txns write the key that they have just compared."""
         compared, self._compared_key = self._compared_key, None
-        if compared is not None and compared == key:
-            return self._compared_entry
-        return self._backend.get(_INDEX, key)
+        return self._compared_entry if compared == key else self._backend.get(_INDEX, key)
 
     def get(self, key: bytes) -> bytes | None:
         self._operations += 1
@@ -176,7 +174,7 @@ class WriteTxn:
         lease_before = 0
         depth = 0
         previous = None
-        entry = self._entry_to_replace(key)
+        entry = backend.get(_INDEX, key) if self._compared_key is None else self._entry_to_replace(key)
         if entry is not None:
             if len(entry) == TOMBSTONE_BYTES:
                 depth = depth_of(backend, entry)

@@ -124,7 +124,7 @@ class RangeCall(DecodedRange):
         else:
             encoded = encode_list([kv], 1, False)  # no copy: concurrent readers share the value
             call.reply_parts(header, encoded.parts, encoded.size)
-        self._record_read(True)
+        self._member.metrics.range_ended(self._arrived, self._began, self._clock(), success=True)
 
     def _read_range(self, request: RangeRequest) -> None:
         store = readable_store(self._member, self._call, self)
