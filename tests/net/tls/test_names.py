@@ -69,7 +69,7 @@ def test_members_compare_the_last_common_name_in_both_directions(authority, serv
 @pytest.mark.parametrize(("subject", "is_refused"), [("empty last", False), ("empty first", True)])
 async def test_the_gateway_looks_at_the_last_common_name(tmp_path, authority, server, subject, is_refused):
     member = port_member()
-    member.state.auth = SimpleNamespace(is_enabled=True)
+    member.state.auth = SimpleNamespace(is_enabled=True, on_withdrawal=[])
     files = {"cert_file": str(server.cert), "key_file": str(server.key), "trusted_ca_file": str(authority.ca)}
     async with client_port(
         tmp_path, "https://127.0.0.1:0", member=member, client_cert_auth=True, **files

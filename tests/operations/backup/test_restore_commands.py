@@ -469,6 +469,7 @@ def test_an_export_is_an_ordinary_private_snapshot(url, points):
         assert int.from_bytes(backend.last(Bucket.KEY)[0][:8], "big") == points["end"].mark.revision + BILLION
 
 
+@pytest.mark.usefixtures("fixed_bump")
 def test_etcd_starts_on_an_export(url, points, reference, tmp_path):
     point, server = points["many"], Server(reference, tmp_path / "etcd")
     command = shlex.split(backup_json("export", url, "file", f"--revision={point.mark.revision}")["command"])

@@ -167,7 +167,7 @@ def test_the_third_member_of_a_new_cluster_starts_late(members, way):
     archive_a_key(members, early[0])
     members.run(late, *flags, members.join(*early) if way == "join" else f"--initial-cluster-state={way}")
     members.ready(late)
-    members.wait_for(late, "found the timeline")
+    members.wait_for(late, "continuing a backup timeline")
     assert WARNING not in members.log(late)
 
 
@@ -200,7 +200,7 @@ def test_an_empty_cluster_is_reported_until_the_old_timeline_is_gone(members):
     shutil.rmtree(old.parent)
     members.run(member, *flags)
     members.ready(member)
-    members.wait_for(member, "found the timeline")
+    members.wait_for(member, "continuing a backup timeline")
     assert "empty-bootstrap" not in findings(members, member)
 
 

@@ -313,7 +313,7 @@ def test_new_watches_are_refused_after_a_permission_was_revoked(clients: Clients
     make_user(clients.root, "dot", grant("dot", READWRITE, b"dot"), grant("dot", READWRITE, b"kept"))
     with Client(clients.server.endpoint) as dot:
         dot.log_in("dot", "dotpw")
-        stream = dot.watch_stream()
+        stream, unused = dot.watch_stream(), dot.watch_stream()
         try:
             stream.create(key=b"kept", watch_id=1)
             assert stream.wait(lambda: len(stream.responses) == 1)
@@ -327,7 +327,13 @@ def test_new_watches_are_refused_after_a_permission_was_revoked(clients: Clients
             clients.root.call(pb.AuthUserDeleteRequest(name="dot"))
             assert stream.wait(lambda: stream.ended is not None)
             assert stream.ended.code == "UNAVAILABLE"
+            unused.create(key=b"kept", watch_id=1)
+            assert unused.wait(lambda: len(unused.responses) == 1)
+            assert unused.responses[0].cancel_reason == (
+                "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token"
+            )
         finally:
+            unused.close()
             stream.close()
 
 
