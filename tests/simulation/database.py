@@ -111,7 +111,7 @@ class Tables:
         return self.pieces(bucket, b"", None, rows_max)
 
     def pieces(
-        self, bucket: int, start: bytes, end: bytes | None, first_rows: int = 0
+        self, bucket: int, start: bytes, end: bytes | None, first_rows: int = 0, check_row: object = None
     ) -> Iterator[list[Row]]:
         position: bytes | None = start
         while position is not None:

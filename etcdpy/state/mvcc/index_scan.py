@@ -234,7 +234,7 @@ class IndexScan:
 def _fetch_rows(
     start: bytes, end: bytes | None, rows_max: int, before: bytes, view: Reader
 ) -> Iterator[None]:
-    for rows in view.pieces(_INDEX, start, end):
+    for rows in view.pieces(_INDEX, start, end, 0, check_row):
         yield None
         for _, entry in rows[:rows_max]:
             if entry >= before:

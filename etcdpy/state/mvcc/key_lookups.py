@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Final
 
-from etcdpy.state.mvcc.index_borders import find_entry
+from etcdpy.state.mvcc.index_borders import check_row, find_entry
 from etcdpy.state.mvcc.index_scan import range_bound
 from etcdpy.state.mvcc.key_index import (
     TOMBSTONE_BYTES,
@@ -20,7 +20,6 @@ from etcdpy.state.mvcc.key_index import (
 from etcdpy.state.mvcc.records import REVISION_BYTES, encode_main
 from etcdpy.storage.backend import Bucket, Reader
 from etcdpy.storage.backend.budget import UNLIMITED, StepBudget
-from etcdpy.storage.backend.lookups import read_page
 from etcdpy.storage.backend.reader import AFTER, PIECE_ROWS_MIN
 
 _KEY: Final = Bucket.KEY.value
@@ -122,11 +121,11 @@ def _next_rows(span: _Span, view: Reader) -> list[Row]:
     if not span.is_range:
         entry = find_entry(view, span.start) if span.values_left else view.get(_INDEX, span.start)
         return [(span.start, entry or b"")]
-    bucket = _ATTACHMENTS if span.lease_prefix else _INDEX
-    end = span.end
     # The event loop reads whole pages too, even if the range ends inside one.
     size = span.rows_left if span.rows_left <= FIRST_ROWS_MAX else PIECE_ROWS_MIN
-    return [row for row in read_page(view, bucket, span.start, size) if end is None or row[0] < end]
+    if span.lease_prefix:
+        return next(view.pieces(_ATTACHMENTS, span.start, span.end, size), [])
+    return next(view.pieces(_INDEX, span.start, span.end, size, check_row), [])
 
 
 def _look_up(span: _Span, row: bytes, newest: bytes, view: Reader) -> int:
