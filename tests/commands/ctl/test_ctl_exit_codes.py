@@ -75,7 +75,7 @@ def exit_code(command: tuple[str, ...], arguments: tuple[str, ...], text: str = 
 
 def exit_codes(names: tuple[str, str], arguments: tuple[str, ...], text: str = "") -> list[int]:
     """Return the exit codes of etcd's program and of ours."""
-    programs = ((reference_program(names[0]),), (sys.executable, "-m", f"etcdpy.{names[1]}.main"))
+    programs = ((reference_program(names[0]),), (sys.executable, "-m", f"etcdpy.commands.{names[1]}.main"))
     with ThreadPoolExecutor(2) as pool:
         return list(pool.map(lambda program: exit_code(program, arguments, text), programs))
 

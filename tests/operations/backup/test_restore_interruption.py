@@ -14,6 +14,8 @@ from tests.commands.utl.conftest import Utl
 from tests.commands.utl.interrupting import SCRIPT
 from tests.support.groups import sized
 
+# The default follows the clock, so the results of two runs would differ.
+BUMP = "--bump-revision=1000000000"
 SIGNALS = (signal.SIGKILL, signal.SIGINT, signal.SIGTERM, signal.SIGKILL, signal.SIGHUP)
 
 
@@ -45,7 +47,7 @@ def signal_lists():
 @pytest.mark.sized
 def test_restore(utl):
     for attempt, signals in enumerate(signal_lists()):
-        runs = interrupted(utl, signals, "restore", "./archive", f"--data-dir=runs/{attempt}-RUN")
+        runs = interrupted(utl, signals, "restore", "./archive", f"--data-dir=runs/{attempt}-RUN", BUMP)
         expected = utl.run_ok("hashkv", f"runs/{attempt}-{len(runs)}/member/snap/db")
         for run, number in runs:
             data = utl.directory / "runs" / f"{attempt}-{run}"
@@ -56,7 +58,7 @@ def test_restore(utl):
                 if (data / STAGING_NAME).exists():
                     with pytest.raises(DataDirectoryError, match="has not finished"):
                         lock_data_directory(resolve_layout(str(data), ""))
-                utl.run_ok("backup", "restore", "./archive", f"--data-dir={data}")
+                utl.run_ok("backup", "restore", "./archive", f"--data-dir={data}", BUMP)
             assert utl.run_ok("hashkv", data / "member/snap/db") == expected
             assert list(data.glob("member/wal/*.wal"))
             assert not list(data.rglob(f"{PREFIX}*"))
