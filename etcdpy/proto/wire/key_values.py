@@ -16,7 +16,6 @@ _MOD_REVISION_TAG: Final = 0x18
 _VERSION_TAG: Final = 0x20
 _VALUE_TAG: Final = 0x2A
 _LEASE_TAG: Final = 0x30
-_FIRST_VERSION: Final = b"\x20\x01"
 
 
 def encode_key_value(
@@ -88,7 +87,13 @@ def has_numbers(data: bytes, key: bytes, create_revision: i64, version: i64, lea
     position: i64 = start + len(key)
     if start < 0 or data[start:position] != key:
         return False
-    position = _after_version(data, position, create_revision, version)
+    position = _after_field(data, position, _CREATE_REVISION_TAG, create_revision)
+    if position < 0 or data[position] != _MOD_REVISION_TAG:
+        return False
+    position += 1
+    while data[position] > 127:
+        position += 1
+    position = _after_field(data, position + 1, _VERSION_TAG, version)
     if position < 0:
         return False
     end: int = position
@@ -101,24 +106,19 @@ def has_numbers(data: bytes, key: bytes, create_revision: i64, version: i64, lea
     return attached == lease and end == len(data)
 
 
-def has_version(data: bytes, create_revision: i64, version: i64) -> bool:
-    """Like `has_numbers`, for only the two numbers that tell the records of one key apart."""
+def has_version(data: bytes, version: i64) -> bool:
+    """Whether a stored KeyValue has this version. Version 1 means that its put created the key."""
     length: i64 = data[1]
-    start: i64 = 2
+    position: i64 = 2
     if length > 127:
-        length, start = decode_varint(data, 1)
-    return _after_version(data, start + length, create_revision, version) >= 0
-
-
-def _after_version(data: bytes, position: i64, create_revision: i64, version: i64) -> i64:
-    """Return the offset after the three numbers that follow the key, or -1 if they are not the given ones."""
-    position = _after_field(data, position, _CREATE_REVISION_TAG, create_revision)
-    if position < 0 or data[position] != _MOD_REVISION_TAG:
-        return -1
-    position += 1
-    while data[position] > 127:
+        length, position = decode_varint(data, 1)
+    position += length
+    while position < len(data) and data[position] < _VERSION_TAG:  # skip the two revision fields
         position += 1
-    return _after_field(data, position + 1, _VERSION_TAG, version)
+        while data[position] > 127:
+            position += 1
+        position += 1
+    return position < len(data) and _after_field(data, position, _VERSION_TAG, version) >= 0
 
 
 def _after_field(data: bytes, position: i64, tag: i64, number: i64) -> i64:
@@ -132,12 +132,3 @@ def _after_field(data: bytes, position: i64, tag: i64, number: i64) -> i64:
         number >>= 7
         position += 1
     return position + 1 if data[position] == number else -1
-
-
-def is_first_version(data: bytes) -> bool:
-    """Whether a stored KeyValue has version 1, which means that its put created the key."""
-    length, position = decode_varint(data, 1)
-    position += length
-    while position < len(data) and data[position] < _VERSION_TAG:  # skip the two revision fields
-        position = decode_varint(data, position + 1)[1]
-    return data.startswith(_FIRST_VERSION, position)

@@ -158,10 +158,15 @@ def describes(entry: bytes, record: bytes, data: bytes) -> bool:
 def check_version(entry: bytes, data: bytes) -> None:
     """Raise BackendCorrupt if a live entry's revision has led to the record of another version."""
     try:
-        version = read_u32(entry, LIVE_BYTES - 4)  # a larger one takes the slow path
-        is_only_record = version == 1 and (len(entry) == LIVE_BYTES or len(entry) == LEASED_BYTES)
-        if is_only_record or has_version(data, read_u64(entry, REVISION_BYTES), version):
-            return
+        # Unless the key has been deleted before, no two of its records have the same version.
+        if len(entry) == LIVE_BYTES or len(entry) == LEASED_BYTES:
+            version = read_u32(entry, LIVE_BYTES - 4)  # a larger one takes the slow path
+            if version == 1 or has_version(data, version):
+                return
+        elif is_entry(entry):
+            create_revision, version, lease, _ = decode_live_entry(entry)
+            if has_numbers(data, key_of(data), create_revision, version, lease):
+                return
     except (IndexError, OverflowError, ValueError):
         pass
     if not describes(entry, entry[:REVISION_BYTES], data):

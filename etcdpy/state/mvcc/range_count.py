@@ -12,7 +12,7 @@ segments in which keys were only updated since.
 
 from typing import Final
 
-from etcdpy.proto.wire.key_values import is_first_version, key_of
+from etcdpy.proto.wire.key_values import has_version, key_of
 from etcdpy.state.mvcc.counted_spans import SPAN_ROWS
 from etcdpy.state.mvcc.index_scan import IndexScan
 from etcdpy.state.mvcc.key_counts import KeyCounts
@@ -155,7 +155,7 @@ class RangeCount:
             if key and key >= low and (high is None or key < high):
                 if is_tombstone(revision):
                     self._inside += 1
-                elif is_first_version(kv):
+                elif has_version(kv, 1):
                     self._inside -= 1
         self._records_left -= len(records)
         if self._record_position is None:

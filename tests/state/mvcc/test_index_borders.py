@@ -145,12 +145,18 @@ def test_a_compare_of_a_member_with_peers_does_not_miss_a_key(locks):
             store.begin().current(KEYS[1])
 
 
-def test_a_flipped_revision_does_not_bring_back_an_old_value(disk):
+@pytest.mark.parametrize("is_recreated", [False, True])
+def test_a_flipped_revision_does_not_bring_back_an_old_value(disk, is_recreated):
     disk.put(b"key", b"old")
+    if is_recreated:
+        disk.delete(b"key")
+        for _ in range(2):
+            disk.put(b"other")
     disk.put(b"key", b"new")
+    mask = disk.store.revision ^ 2  # turns the new revision into the old one
     row = b"key" + disk.backend.get(Bucket.INDEX, b"key")
     disk.backend.flush_sync()
-    with flipped(disk, disk.path.read_bytes().index(row) + len(b"key") + 7, 1) as store:
+    with flipped(disk, disk.path.read_bytes().index(row) + len(b"key") + 7, mask) as store:
         for read in (lambda: store.get(b"key"), lambda: listed(store, key=b"a", range_end=b"z")):
             with pytest.raises(BackendCorrupt, match=BAD_ENTRY):
                 read()
