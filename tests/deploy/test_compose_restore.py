@@ -280,7 +280,7 @@ def test_recovery_takes_the_newest_volume(own_stage, project):
     for flags, chosen in (
         ([SNAPSHOT], "m2:"),
         (["--without=m2", "--without=archive"], "m3: it is the only source"),
-        ([f"--choose={project}/m3/member"], "m3: --choose"),
+        (["--choose=m3"], "m3: --choose"),
     ):
         refused = restore(project, *flags, source="--recover", ETCD_ROOT_PASSWORD_FILE="secret")
         assert f"The choice is {chosen}" in refused.stdout, refused.stderr
@@ -375,7 +375,7 @@ def test_volume_can_be_chosen_without_the_key_of_the_archive(own_stage, project)
     write_archive_beyond_snapshot(own_stage, project, f"--backup-recipient={generate_identity()[1]}")
     assert restore(project, "--without=archive", source=SNAPSHOT).returncode == 0
     assert "--choose a volume" in restore(project, source="--recover").stderr
-    done = restore(project, f"--choose={project}/m1/member", source="--recover")
+    done = restore(project, "--choose=m1", source="--recover")
     assert done.returncode == 0, done.stderr
 
 
