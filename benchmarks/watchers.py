@@ -46,7 +46,7 @@ from statistics import median, quantiles
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.client import AsyncClient, Client, prefix
-from etcdpy.state.mvcc.watcher import FEW_WATCHERS_MAX
+from etcdpy.state.mvcc.watch.watcher import FEW_WATCHERS_MAX
 from tests.support.programs import reference_kind
 from tests.support.proxies import GrpcProxy
 from tests.support.scrape import scrape

@@ -23,7 +23,7 @@ from etcdpy.state.mvcc.watch import Watcher, WatchHub
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from etcdpy.state.mvcc.watch_events import EncodedEvents
+    from etcdpy.state.mvcc.watch.events import EncodedEvents
 
 VALUE_BYTES = 256
 

@@ -16,7 +16,7 @@ from etcdpy.config.settings import Config
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.startup.bootstrap import DataDirectoryError
 from etcdpy.state.cluster.urls import Url
-from etcdpy.state.mvcc import watch_pauses
+from etcdpy.state.mvcc.watch import pauses as watch_pauses
 from etcdpy.storage.backend import BackendFull
 from etcdpy.storage.backend.backend import write_batch
 from tests.state.mvcc_watch.conftest import RecordingSink

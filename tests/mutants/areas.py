@@ -42,7 +42,7 @@ DECISIONS = [
 AREAS = {
     "raft": Area(["raft/*.py"], ["raft"]),
     "wal": Area(["storage/wal/*.py"], ["storage/wal"]),
-    "mvcc": Area(["state/mvcc/*.py"], ["state/mvcc", "state/mvcc_watch"]),
+    "mvcc": Area(["state/mvcc/*.py", "state/mvcc/watch/*.py"], ["state/mvcc", "state/mvcc_watch"]),
     "lease": Area(["state/lease/*.py"], ["state/lease"]),
     "auth": Area(["state/auth/*.py"], ["state/auth"]),
     "membership": Area(["state/cluster/*.py"], ["membership"]),

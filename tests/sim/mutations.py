@@ -33,9 +33,9 @@ from etcdpy.server.requests.member_api import MemberApi
 from etcdpy.state.lease import Lessor
 from etcdpy.state.lease.stalls import Stalls
 from etcdpy.state.mvcc import Store
-from etcdpy.state.mvcc.watch_outbox import Outbox
-from etcdpy.state.mvcc.watcher import Cause, WatcherState
-from etcdpy.state.mvcc.watcher_states import WatcherStates
+from etcdpy.state.mvcc.watch.outbox import Outbox
+from etcdpy.state.mvcc.watch.states import WatcherStates
+from etcdpy.state.mvcc.watch.watcher import Cause, WatcherState
 from etcdpy.storage.wal import Log as WalLog
 from tests.sim.run import size_of
 from tests.sim.scenarios import ConflictingLogs, FrozenLeader, LateMessages, Scenario, StarvedLeader

@@ -15,8 +15,8 @@ from tests.simulation.checkers import Violation
 from tests.simulation.clients import count_at_replica
 
 if TYPE_CHECKING:
-    from etcdpy.state.mvcc.watch_events import EncodedEvents
-    from etcdpy.state.mvcc.watcher import Watcher
+    from etcdpy.state.mvcc.watch.events import EncodedEvents
+    from etcdpy.state.mvcc.watch.watcher import Watcher
     from tests.simulation.machine import Process, World
 
 FIRST_REVISION = 2

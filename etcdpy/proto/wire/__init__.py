@@ -16,7 +16,7 @@ The following codecs also use the primitives, but live in higher layers with the
 
     raft.codec, raft.fast_decoding      Raft's entries and messages
     storage.wal.record                  WAL records, with their frames and CRC chain
-    state.mvcc.watch_events             watch events
+    state.mvcc.watch.events             watch events
     state.mvcc.store                    recognizes the put that created a key
     state.mvcc.record_import            builds index entries from the key-values of a snapshot
     server.apply.requests               the envelope of a log entry, with its user

@@ -1,4 +1,4 @@
-"""Runs the watch hub: sends each batch of events when it is due (`state.mvcc.watch_pauses`), and times it.
+"""Runs the watch hub: sends each batch of events when it is due (`state.mvcc.watch.pauses`), and times it.
 
 The hub has no clock, timer or scheduler of its own, so this module supplies them.
 """

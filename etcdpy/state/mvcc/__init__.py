@@ -27,13 +27,7 @@ Read `store` first.
     key_counts       the number of keys in a range without reading them (COUNTS); `counted_spans` is its cache
     compaction       removing old records, and the holds that delay it
     hash             the hashes that members compare; `compaction_hash` has those of compactions
-    watch            the hub: finding the watchers of new events, and the entry point to the rest
-    watcher          a watcher's states and their transitions, which `watcher_states` performs
-    watch_outbox     sending new events and progress responses, in batches and steps
-    watch_catch_up   running the passes that serve lagging watchers
-    watcher_index    finding the watchers of a key
-    watch_pauses     when a group of watchers gets its next batch
-    watch_history    reading past events for lagging watchers; `watch_turns` decides who is next
+    watch            delivering events to watchers
     record_import    loading and validating the records of a snapshot
     scrub            searching for damage by comparing the records with the index
     key_lookups      reading the pages of keys in another thread, before a request needs them

@@ -8,7 +8,7 @@ from etcdpy.api.rpc.services.watch import GRPC_OVERHEAD_BYTES, PENDING_BYTES_MAX
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import Event, KeyValue
 from etcdpy.state.mvcc import records
-from etcdpy.state.mvcc.watch_events import encode_event, join_fields
+from etcdpy.state.mvcc.watch.events import encode_event, join_fields
 from tests.api.rpc.fakes import WATCH, FakeConfig, FakeMember, Stream
 from tests.api.rpc.harness import run_async, serving_member
 

@@ -11,7 +11,7 @@ from etcdpy.commands.proxy.grpc.namespace import Namespace
 from etcdpy.commands.proxy.grpc.watch_events import EncodedEvents
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.state.mvcc.watch_events import RESPONSE_BYTES_MAX
+from etcdpy.state.mvcc.watch.events import RESPONSE_BYTES_MAX
 
 
 def at(revision):

@@ -10,8 +10,8 @@ from etcdpy.server.background.watch_delivery import WatchDelivery
 from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.server.core.counters import WatchTimes
 from etcdpy.state.mvcc import WatchHub
-from etcdpy.state.mvcc.watcher import WatchConnection
-from etcdpy.state.mvcc.watcher_sets import ProgressTimers
+from etcdpy.state.mvcc.watch.sets import ProgressTimers
+from etcdpy.state.mvcc.watch.watcher import WatchConnection
 from tests.simulation.clock import SimClock
 from tests.state.mvcc_watch.conftest import FakeStore
 

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from etcdpy.state.mvcc.watch import Watcher
-    from etcdpy.state.mvcc.watch_events import EncodedEvents
+    from etcdpy.state.mvcc.watch.events import EncodedEvents
 
 
 class FakeStore:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from itertools import product
 
-from etcdpy.state.mvcc.interval_tree import IntervalTree
+from etcdpy.state.mvcc.watch.interval_tree import IntervalTree
 from tests.support.model import is_in_range
 
 KEYS = [b"", b"\0", b"\0\0", b"\1", b"a", b"a\0", b"b", b"\xff", b"\xff\xff"]

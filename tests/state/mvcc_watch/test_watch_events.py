@@ -9,7 +9,7 @@ from etcdpy.proto.kv_pb2 import Event, KeyValue
 from etcdpy.proto.rpc_pb2 import WatchResponse
 from etcdpy.state.mvcc import Event as Change
 from etcdpy.state.mvcc import EventType
-from etcdpy.state.mvcc.watch_events import (
+from etcdpy.state.mvcc.watch.events import (
     PART_BYTES_MAX,
     EncodedEvents,
     EventEncoder,

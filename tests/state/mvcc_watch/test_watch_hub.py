@@ -6,9 +6,10 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from etcdpy.state.mvcc import watch_history, watch_outbox
 from etcdpy.state.mvcc.watch import NO_DELETE, NO_PUT, EmptyWatchRange, WatchHub
-from etcdpy.state.mvcc.watcher import TRANSITIONS, Cause, WatcherState
+from etcdpy.state.mvcc.watch import history as watch_history
+from etcdpy.state.mvcc.watch import outbox as watch_outbox
+from etcdpy.state.mvcc.watch.watcher import TRANSITIONS, Cause, WatcherState
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -15,15 +15,17 @@ import pytest
 
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import WatchResponse
-from etcdpy.state.mvcc import Event, EventType, watch_events, watch_outbox
+from etcdpy.state.mvcc import Event, EventType
 from etcdpy.state.mvcc.watch import Watcher, WatchHub
-from etcdpy.state.mvcc.watcher import WatchConnection, WatcherState
+from etcdpy.state.mvcc.watch import events as watch_events
+from etcdpy.state.mvcc.watch import outbox as watch_outbox
+from etcdpy.state.mvcc.watch.watcher import WatchConnection, WatcherState
 from tests.state.mvcc_watch.conftest import FakeStore
 from tests.support.groups import sized
 from tests.support.model import is_in_range
 
 if TYPE_CHECKING:
-    from etcdpy.state.mvcc.watch_events import EncodedEvents
+    from etcdpy.state.mvcc.watch.events import EncodedEvents
 
 KEYS = [b"\0", b"a", b"aa", b"ab", b"b", b"\xff", b"\xff\xff"]
 RANGES = [(b"\0", b"\0")] * 3 + [(b"a", b""), (b"a", b"ab"), (b"aa", b"\xff"), (b"b", b"\0"), (b"\xff", b"")]

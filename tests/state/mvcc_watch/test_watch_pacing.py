@@ -5,10 +5,10 @@ from itertools import product
 import pytest
 
 from etcdpy.state.mvcc import WatchHub
-from etcdpy.state.mvcc.watch_catch_up import LARGE_PASSES_MAX
-from etcdpy.state.mvcc.watch_outbox import UNSENT_STEPS_MAX
-from etcdpy.state.mvcc.watcher import STEP_ROWS_MAX, WatchConnection, WatcherState
-from etcdpy.state.mvcc.watcher_index import WatcherIndex
+from etcdpy.state.mvcc.watch.catch_up import LARGE_PASSES_MAX
+from etcdpy.state.mvcc.watch.index import WatcherIndex
+from etcdpy.state.mvcc.watch.outbox import UNSENT_STEPS_MAX
+from etcdpy.state.mvcc.watch.watcher import STEP_ROWS_MAX, WatchConnection, WatcherState
 from tests.state.mvcc_watch.conftest import finish, held_revisions, put
 
 ROWS = 8

@@ -3,7 +3,7 @@
 import pytest
 
 from etcdpy.state.mvcc import WatchHub
-from etcdpy.state.mvcc.watch_events import RESPONSE_BYTES_MAX, split_responses
+from etcdpy.state.mvcc.watch.events import RESPONSE_BYTES_MAX, split_responses
 
 HALF = RESPONSE_BYTES_MAX // 2
 LARGE = bytes(100_000)

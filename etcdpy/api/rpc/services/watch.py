@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.state.mvcc.watch import Watcher
-    from etcdpy.state.mvcc.watch_events import EncodedEvents
+    from etcdpy.state.mvcc.watch.events import EncodedEvents
 
 # A client with more unsent bytes than this counts as slow. This is several times the typical flow-control
 # window, but small compared with the largest response.

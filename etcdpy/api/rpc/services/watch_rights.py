@@ -18,14 +18,14 @@ from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import auth_info, token_of
 from etcdpy.server.base.scheduler import Lane
 from etcdpy.state.auth import AuthError, AuthOldRevision, InvalidAuthToken, PermissionDenied, UserEmpty
-from etcdpy.state.mvcc.watcher import WatcherState
+from etcdpy.state.mvcc.watch.watcher import WatcherState
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.state.auth import Account
     from etcdpy.state.auth.tokens import Session
-    from etcdpy.state.mvcc.watcher import Watcher
+    from etcdpy.state.mvcc.watch.watcher import Watcher
 
 # The watchers that one step checks or cancels. That takes 1 to 2 ms.
 STEP_WATCHERS_MAX: Final = 256

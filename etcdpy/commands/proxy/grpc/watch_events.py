@@ -6,7 +6,7 @@ from bisect import bisect_left
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.proto.wire.protobuf import encode_varint
-from etcdpy.state.mvcc.watch_events import join_fields, split_responses
+from etcdpy.state.mvcc.watch.events import join_fields, split_responses
 
 if TYPE_CHECKING:
     from etcdpy.commands.proxy.grpc.namespace import Namespace

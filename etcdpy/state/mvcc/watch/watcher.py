@@ -12,9 +12,9 @@ if TYPE_CHECKING:
 
     from etcdpy.state.mvcc.compaction import ReadHold
     from etcdpy.state.mvcc.records import Event
-    from etcdpy.state.mvcc.watch_events import EncodedEvents
+    from etcdpy.state.mvcc.watch.events import EncodedEvents
 
-# A connection with more watchers than this is *crowded* (see `watch_pauses`).
+# A connection with more watchers than this is *crowded* (see `pauses`).
 FEW_WATCHERS_MAX: Final = 10
 # Maximum rows or responses per step, unless the store's `rows_max` is lower.
 STEP_ROWS_MAX: Final = 1024

@@ -1,7 +1,7 @@
 """Sends new events to synced watchers: in batches, in order, and a bounded number at a time.
 
 A response costs much more than another event in it, so the events for each group of watchers first gather in
-an *open batch*. When the group's pause ends (`watch_pauses`), the batch is *closed*: its recipients are
+an *open batch*. When the group's pause ends (`pauses`), the batch is *closed*: its recipients are
 fixed, and it joins a queue. A batch can have thousands of recipients, and serving them at once would block
 the event loop. So the queue is sent in *steps*, strictly in order.
 
@@ -15,16 +15,16 @@ from collections import deque
 from math import inf
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.state.mvcc.watch_events import EncodedEvents
-from etcdpy.state.mvcc.watch_pauses import Pauses
-from etcdpy.state.mvcc.watcher import STEP_ROWS_MAX, Cause, WatcherState
+from etcdpy.state.mvcc.watch.events import EncodedEvents
+from etcdpy.state.mvcc.watch.pauses import Pauses
+from etcdpy.state.mvcc.watch.watcher import STEP_ROWS_MAX, Cause, WatcherState
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from etcdpy.state.mvcc.watcher import Watcher, WatchSource
-    from etcdpy.state.mvcc.watcher_index import WatcherGroup
-    from etcdpy.state.mvcc.watcher_states import WatcherStates
+    from etcdpy.state.mvcc.watch.index import WatcherGroup
+    from etcdpy.state.mvcc.watch.states import WatcherStates
+    from etcdpy.state.mvcc.watch.watcher import Watcher, WatchSource
 
 # Writes can outrun the delivery, and unsent events take memory. So the outbox counts a *match* for each
 # watcher group of an event and for each KiB of it, until its queue is empty. Once the matches exceed this

@@ -11,13 +11,13 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from etcdpy.state.mvcc.watcher import FEW_WATCHERS_MAX, TRANSITIONS, Cause, WatcherState
-from etcdpy.state.mvcc.watcher_sets import ProgressTimers, WatcherSets
+from etcdpy.state.mvcc.watch.sets import ProgressTimers, WatcherSets
+from etcdpy.state.mvcc.watch.watcher import FEW_WATCHERS_MAX, TRANSITIONS, Cause, WatcherState
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.state.mvcc.watcher import WatchConnection, Watcher, WatchSink, WatchSource
+    from etcdpy.state.mvcc.watch.watcher import WatchConnection, Watcher, WatchSink, WatchSource
 
 
 class WatcherStates:

@@ -14,10 +14,10 @@ from __future__ import annotations
 from bisect import bisect_left
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.state.mvcc.interval_tree import OPEN_END, IntervalTree
+from etcdpy.state.mvcc.watch.interval_tree import OPEN_END, IntervalTree
 
 if TYPE_CHECKING:
-    from etcdpy.state.mvcc.watcher import GroupKey, WatchConnection, Watcher
+    from etcdpy.state.mvcc.watch.watcher import GroupKey, WatchConnection, Watcher
 
 # Removing a range from a large tree takes 15 microseconds, about as long as removing this many single keys.
 _RANGE_ROWS: Final = 8
@@ -26,7 +26,7 @@ _RANGE_ROWS: Final = 8
 class WatcherGroup:
     """Watchers that receive the same events in the same form, in order of arrival.
 
-    `due_at` and `is_queued` belong to `watch_pauses.Pauses`. `recipients` caches `list_by_connection`.
+    `due_at` and `is_queued` belong to `pauses.Pauses`. `recipients` caches `list_by_connection`.
     """
 
     __slots__ = (

@@ -14,10 +14,10 @@ from heapq import heappop, heappush
 from math import inf
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.state.mvcc.watcher import FEW_WATCHERS_MAX
+from etcdpy.state.mvcc.watch.watcher import FEW_WATCHERS_MAX
 
 if TYPE_CHECKING:
-    from etcdpy.state.mvcc.watcher_index import WatcherGroup
+    from etcdpy.state.mvcc.watch.index import WatcherGroup
 
 SEND_S_PER_RESPONSE: Final = 0.000_015
 # We cannot see how far a client has read, so we assume this time for each response. A client of grpcio needs

@@ -10,11 +10,11 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from etcdpy.state.mvcc.watcher import WatcherState
+from etcdpy.state.mvcc.watch.watcher import WatcherState
 
 if TYPE_CHECKING:
-    from etcdpy.state.mvcc.watcher import Watcher, WatchSink
-    from etcdpy.state.mvcc.watcher_sets import WatcherSets
+    from etcdpy.state.mvcc.watch.sets import WatcherSets
+    from etcdpy.state.mvcc.watch.watcher import Watcher, WatchSink
 
 
 class Turns:

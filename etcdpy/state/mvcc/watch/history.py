@@ -16,9 +16,9 @@ from bisect import bisect_left
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.state.mvcc.watch_events import EncodedEvents, EventEncoder, join_fields, split_responses
-from etcdpy.state.mvcc.watcher import WatcherState
-from etcdpy.state.mvcc.watcher_index import WatcherGroup, WatcherIndex
+from etcdpy.state.mvcc.watch.events import EncodedEvents, EventEncoder, join_fields, split_responses
+from etcdpy.state.mvcc.watch.index import WatcherGroup, WatcherIndex
+from etcdpy.state.mvcc.watch.watcher import WatcherState
 from etcdpy.storage.backend import READ_ERRORS
 from etcdpy.storage.backend.budget import StepBudget
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
     from etcdpy.state.mvcc.compaction import ReadHold
     from etcdpy.state.mvcc.records import Event
-    from etcdpy.state.mvcc.watcher import WatchableStore, Watcher
+    from etcdpy.state.mvcc.watch.watcher import WatchableStore, Watcher
 
     Deliver = Callable[[Watcher, EncodedEvents | None, int], bool]
     Fail = Callable[[Watcher, Exception], None]

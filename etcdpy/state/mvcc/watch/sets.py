@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
-from etcdpy.state.mvcc.watcher import WatcherState
-from etcdpy.state.mvcc.watcher_index import WatcherIndex
+from etcdpy.state.mvcc.watch.index import WatcherIndex
+from etcdpy.state.mvcc.watch.watcher import WatcherState
 
 if TYPE_CHECKING:
     from etcdpy.state.mvcc.compaction import ReadHold
-    from etcdpy.state.mvcc.watcher import Watcher, WatchSink
+    from etcdpy.state.mvcc.watch.watcher import Watcher, WatchSink
 
 # A sum of ticks can be slightly less than an interval of the same length.
 _ROUNDING_S: Final = 0.0001

@@ -1,17 +1,10 @@
-"""The watch hub, which delivers events to watchers and tracks the revision that each has reached.
+"""The watch hub, which finds the watchers of each new event and leaves the rest to three parts.
 
-A *synced* watcher gets new events as they are applied. An *unsynced* one lags, and `catch_up` reads its
-events from the store. A *victim* is a watcher whose sink (its stream) has refused a response. Queuing its
-events could take unlimited memory, so it stores only the revision at which it stopped.
+Each part uses only those above it:
 
-One revision can have a million events or thousands of watchers, so every call does a bounded amount of work.
-A revision with too many events is *deferred* (`put_off`): its watchers become unsynced.
-
-The hub finds the watchers of each new event, and leaves the rest to three parts. Each uses only those above:
-
-    watcher_states    moves watchers between their states, and makes compactions wait for some of them
-    watch_outbox      sends new events and progress responses to synced watchers
-    watch_catch_up    sends past events to unsynced watchers
+    states      moves watchers between their states, and makes compactions wait for some of them
+    outbox      sends new events and progress responses to synced watchers
+    catch_up    sends past events to unsynced watchers
 
 The hub runs on the event loop and uses no clock or socket: responses go to a `WatchSink`, the time is an
 argument, and the owner calls `catch_up` while `has_unsynced` is true. `watch` never calls the new
@@ -23,11 +16,14 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.state.mvcc.interval_tree import OPEN_END
-from etcdpy.state.mvcc.watch_catch_up import CatchUp
-from etcdpy.state.mvcc.watch_events import EventEncoder
-from etcdpy.state.mvcc.watch_outbox import Outbox
-from etcdpy.state.mvcc.watcher import (
+from etcdpy.state.mvcc.watch.catch_up import CatchUp
+from etcdpy.state.mvcc.watch.events import EventEncoder
+from etcdpy.state.mvcc.watch.index import WatcherGroup, WatcherIndex
+from etcdpy.state.mvcc.watch.interval_tree import OPEN_END
+from etcdpy.state.mvcc.watch.outbox import Outbox
+from etcdpy.state.mvcc.watch.sets import ProgressTimers
+from etcdpy.state.mvcc.watch.states import WatcherStates
+from etcdpy.state.mvcc.watch.watcher import (
     FEW_WATCHERS_MAX,
     Cause,
     EmptyWatchRange,
@@ -36,9 +32,6 @@ from etcdpy.state.mvcc.watcher import (
     WatcherState,
     WatchSource,
 )
-from etcdpy.state.mvcc.watcher_index import WatcherGroup, WatcherIndex
-from etcdpy.state.mvcc.watcher_sets import ProgressTimers
-from etcdpy.state.mvcc.watcher_states import WatcherStates
 from etcdpy.storage.backend import READ_ERRORS
 from etcdpy.storage.backend.budget import StepBudget
 
@@ -46,9 +39,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
     from etcdpy.state.mvcc.records import Event
-    from etcdpy.state.mvcc.watcher import WatchableStore, WatchSink
-
-__all__ = ["WatchHub", "Watcher", "WatchConnection", "EmptyWatchRange", "NO_PUT", "NO_DELETE"]
+    from etcdpy.state.mvcc.watch.watcher import WatchableStore, WatchSink
 
 # Maximum number of watchers served by one catch-up pass over several revisions.
 CATCH_UP_WATCHERS_MAX: Final = 512

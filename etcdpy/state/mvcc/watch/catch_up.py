@@ -1,4 +1,4 @@
-"""Brings unsynced watchers up to date, with passes over the store's history (`watch_history`).
+"""Brings unsynced watchers up to date, with passes over the store's history (`history`).
 
 A pass sends past events straight to the sinks. The outbox may still have earlier events for a watcher that
 has fallen behind since they were collected, so a step may run only while the outbox's queue is empty.
@@ -10,18 +10,18 @@ from collections import deque
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.state.mvcc.watch_history import HistoryPass
-from etcdpy.state.mvcc.watch_turns import Turns
-from etcdpy.state.mvcc.watcher import Cause, WatcherState
+from etcdpy.state.mvcc.watch.history import HistoryPass
+from etcdpy.state.mvcc.watch.turns import Turns
+from etcdpy.state.mvcc.watch.watcher import Cause, WatcherState
 from etcdpy.storage.backend import READ_ERRORS
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from etcdpy.state.mvcc.watch_events import EncodedEvents
-    from etcdpy.state.mvcc.watch_outbox import Outbox
-    from etcdpy.state.mvcc.watcher import Watcher, WatchSink, WatchSource
-    from etcdpy.state.mvcc.watcher_states import WatcherStates
+    from etcdpy.state.mvcc.watch.events import EncodedEvents
+    from etcdpy.state.mvcc.watch.outbox import Outbox
+    from etcdpy.state.mvcc.watch.states import WatcherStates
+    from etcdpy.state.mvcc.watch.watcher import Watcher, WatchSink, WatchSource
 
 # A pass over a large revision keeps all its events in memory, so only this many run at a time.
 LARGE_PASSES_MAX: Final = 4
