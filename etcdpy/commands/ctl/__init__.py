@@ -6,6 +6,7 @@ client                  the connection, set up from flags and `ETCDCTL_*`; `conn
 responses               the output of each response, with `json_format` and `fields_format`
 printer                 prints an output in the format chosen by `--write-out`
 streams                 resumable watches and lease renewals that expose raw server responses
+printed_commands        builds each command that an output suggests
 kv, txn, watch, lease   `get`, `put`, `del` and `compaction`; the commands of the same names
 cluster, endpoint       `member`, `move-leader` and `downgrade`; `endpoint` and `defrag`
 auth, lock, mirror      `auth`, `user` and `role`; `lock` and `elect`; `make-mirror`

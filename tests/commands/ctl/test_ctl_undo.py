@@ -8,14 +8,9 @@ import pytest
 
 from etcdpy.client import Client, rpcs
 from etcdpy.client.errors import Code, DeadlineExceeded, NoSpace
-from etcdpy.commands.commandline.parser import parse
 from etcdpy.commands.ctl.changes import writer
-from etcdpy.commands.ctl.changes.history import Selection
 from etcdpy.commands.ctl.changes.plan import KeyState, Plan
-from etcdpy.commands.ctl.changes.suggestions import cluster_command
-from etcdpy.commands.ctl.client import apply_environment
 from etcdpy.commands.ctl.history.past_events import PastEvents
-from etcdpy.commands.ctl.main import ROOT
 from etcdpy.commands.ctl.rollback.merge import merge
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
@@ -117,7 +112,6 @@ def test_printed_commands_name_the_cluster_of_the_variable(scene, monkeypatch):
     scene.save(a="1", b="1")
     monkeypatch.setenv("ETCDCTL_ENDPOINTS", scene.endpoint)
     report = json.loads(scene.run(*PATIENT, "apply", str(scene.file), "-y", "-wjson"))
-    assert report["undo_command"].startswith("etcdpyctl ")
     assert "--yes" not in report["revert_command"]
     listed = scene.run(*PATIENT, "history", scene.prefix, "--prefix")
     assert listed.endswith(f"  {report['revert_command']}\n")
@@ -125,23 +119,13 @@ def test_printed_commands_name_the_cluster_of_the_variable(scene, monkeypatch):
     assert (scene.paste(listed)["endpoints"], scene.keys) == ([scene.endpoint], {})
 
 
-@pytest.mark.parametrize(
-    ("variables", "start"),
-    [
-        ({}, "etcdpyctl --endpoints=127.0.0.1:2379"),
-        ({"ETCDCTL_ENDPOINTS": ""}, "ETCDCTL_ENDPOINTS=127.0.0.1:2379 etcdpyctl"),
-        (
-            {"ETCDCTL_ENDPOINTS": "[::1]:1,b:2", "ETCDCTL_USER": "a:pw"},
-            "ETCDCTL_ENDPOINTS='[::1]:1,b:2' etcdpyctl",
-        ),
-        ({"ETCDCTL_DISCOVERY_SRV": "a.test"}, "ETCDCTL_DISCOVERY_SRV=a.test etcdpyctl"),
-    ],
-)
-def test_each_way_to_choose_a_cluster_is_repeated(variables, start, monkeypatch):
-    for name, value in variables.items():
-        monkeypatch.setenv(name, value)
-    options = apply_environment(parse(ROOT, ["history", "k"]).options)
-    assert cluster_command(options, "history", Selection(b"k", is_prefix=False)) == f"{start} history k"
+def test_a_pasted_preview_goes_to_its_own_cluster(scene, monkeypatch):
+    then = scene.put(a="1")
+    scene.put(a="2")
+    monkeypatch.setenv("ETCDCTL_ENDPOINTS", scene.endpoint)
+    preview = scene.run(*PATIENT, "rollback", scene.prefix, "--prefix", f"--to-rev={then}", "--dry-run")
+    monkeypatch.setenv("ETCDCTL_ENDPOINTS", f"unix://{scene.file}")
+    assert (scene.paste(preview)["endpoints"], scene.keys) == ([scene.endpoint], {"a": "1"})
 
 
 def test_a_transaction_that_may_still_commit_has_no_undo_command(scene):

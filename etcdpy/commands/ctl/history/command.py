@@ -93,7 +93,7 @@ def _add_undo_commands(past: History, cluster: ClusterChanges, found: Findings, 
     target = Target(revision - 1, found.timeline if needs_archive else "")
     found.revert_command = revert_command(past, revision, revision, *archive_flags(options, target.timeline))
     if (unchanged_since := _find_baseline(past, cluster, found)) is not None:
-        found.command = continuing_command(options, past.selection, target, unchanged_since)
+        found.command = continuing_command(past.client.options, past.selection, target, unchanged_since)
 
 
 def _has_deleted_other_keys(past: History, revision: int) -> bool | None:

@@ -49,7 +49,7 @@ def rollback(arguments: Sequence[str], options: Options) -> None:
 def _run(history: History, plan: Plan, span: Span | None, options: Options) -> None:
     if span is None:
         target, baseline, known = plan_rollback(history, plan, options)
-        command = continuing_command(options, history.selection, target, baseline)
+        command = continuing_command(history.client.options, history.selection, target, baseline)
         report = RollbackReport(history, plan, target, baseline, command)
     else:
         target, known = plan_revert(history, plan, span, options)

@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.ctl.changes.history import Selection
-from etcdpy.commands.ctl.changes.suggestions import archive_flags, arguments_text
-from etcdpy.commands.ctl.help_texts import NAME
+from etcdpy.commands.ctl.changes.suggestions import archive_flags, cluster_command
 from etcdpy.foundation.text_input import text_bytes, unwrap
 
 if TYPE_CHECKING:
@@ -125,9 +124,9 @@ def check_problems(problems: Iterable[tuple[bool, str]]) -> None:
 
 
 def continuing_command(options: Options, selection: Selection, target: Target, baseline: int) -> str:
-    """Return a POSIX shell command that resumes this rollback. Passwords and tokens are omitted."""
+    """Return the command that resumes this rollback. `options` must be those of a client."""
     flags = (f"--to-rev={target.revision}", f"--unchanged-since={baseline}", *repeated_flags(options, target))
-    return f"{NAME} {arguments_text(options, 'rollback', selection, *flags)}"
+    return cluster_command(options, "rollback", selection, *flags)
 
 
 def repeated_flags(options: Options, target: Target) -> list[str]:
