@@ -19,7 +19,7 @@ from tests.support.server import Server
 
 from .cases import KEYS, LIST_PREFIX, LIST_VALUE_BYTES, fill_keys
 from .side_by_side import compare, parse_options
-from .tools import cpu_seconds, loadgen_result
+from .tools import loadgen_result, servers_cpu_seconds
 
 if TYPE_CHECKING:
     from tests.support.programs import Kind
@@ -37,7 +37,7 @@ def measure(kind: Kind) -> dict[str, float]:
         fill_keys(server.endpoint, LIST_PREFIX, LIST_VALUE_BYTES)
         keys = {"prefix": LIST_PREFIX, "keys": KEYS, "value": LIST_VALUE_BYTES}
         load = loadgen_result(server.endpoint, "mixed", seconds=SECONDS, servers=server.pid, **keys)
-        cpu_s = cpu_seconds(server.pid) - load["server_cpu_start_s"]
+        cpu_s = servers_cpu_seconds([server.pid]) - load["server_cpu_start_s"]
     if load["failed"]:
         raise RuntimeError(f"{load['failed']} calls to {kind.name} failed: {load['first_failure']}")
     return {

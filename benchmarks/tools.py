@@ -16,18 +16,23 @@ import subprocess
 import sys
 import tempfile
 import time
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
     from google.protobuf.message import Message
 
 RUN_SECONDS_MAX = 600
+# The names of the kernel's work queue threads, and of ext4's journal threads.
+KERNEL_WORKERS = ("kworker/", "jbd2/")
+
+# The latest CPU time of each kernel worker. An idle worker ends after five minutes, and its time must stay.
+_worker_seconds: dict[int, float] = {}
 
 
 class ToolMissing(Exception):
@@ -49,7 +54,7 @@ class Load:
     failed: int
     client_cpu_s: float
     server_cpu_start_s: float
-    """The processor time that the servers had used before the first call, if their process IDs were given."""
+    """The value of `servers_cpu_seconds` before the first call, if the servers' process IDs were given."""
 
 
 def build_loadgen() -> Path:
@@ -99,12 +104,18 @@ def try_loadgen(endpoint: str, operation: str, **settings: float | str) -> Load:
 
 def loadgen_result(endpoint: str, operation: str, **settings: float | str) -> dict[str, Any]:
     """Run `loadgen` like `try_loadgen`, and return all of its result."""
+    if "servers" in settings:
+        settings["workers"] = ",".join(map(str, _read_kernel_workers()))
     command = _loadgen_command(endpoint, operation, settings)
     timeout = RUN_SECONDS_MAX + float(settings.get("seconds", 0))
     done = subprocess.run(command, capture_output=True, text=True, timeout=timeout, check=False)
     if done.returncode not in (0, 1) or not done.stdout:
         raise RuntimeError(f"{' '.join(command)}: {done.stdout}{done.stderr[-2000:]}")
-    return dict(json.loads(done.stdout))
+    result = dict(json.loads(done.stdout))
+    if workers := result.pop("workers_cpu_start_s", None):
+        at_start = _worker_seconds | {int(pid): seconds for pid, seconds in workers.items()}
+        result["server_cpu_start_s"] += sum(at_start.values())
+    return result
 
 
 class Sample(NamedTuple):
@@ -140,8 +151,29 @@ def grpc_frame(request: Message) -> bytes:
     return b"\x00" + len(data).to_bytes(4, "big") + data
 
 
+def servers_cpu_seconds(pids: Iterable[int]) -> float:
+    """Return the CPU time of servers, together with that of the kernel's workers. Use only differences.
+
+    etcd runs an fsync in its own thread. etcdpy hands it to a kernel worker, whose time the kernel does not
+    charge to the process. Workers serve the whole machine, so nothing else should write meanwhile.
+    """
+    _read_kernel_workers()
+    return sum(map(cpu_seconds, pids)) + sum(_worker_seconds.values())
+
+
+def _read_kernel_workers() -> list[int]:
+    """Record the CPU time of the running kernel workers, and return their IDs. A container sees none."""
+    pids = []
+    for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
+        with suppress(OSError):  # the process has ended
+            if Path(f"/proc/{pid}/comm").read_text(errors="replace").startswith(KERNEL_WORKERS):
+                _worker_seconds[pid] = cpu_seconds(pid)
+                pids.append(pid)
+    return pids
+
+
 def cpu_seconds(pid: int) -> float:
-    """Return the user and system time that all threads of a process have used."""
+    """Return the user and system time that all threads of a process have used, without its kernel workers."""
     return time.clock_gettime(~pid << 3 | 2)  # the clock that `clock_getcpuclockid` returns on Linux
 
 
@@ -184,6 +216,7 @@ def machine() -> dict[str, str | int | None]:
         "cpu": model[1] if model else platform.processor(),
         "cores": os.cpu_count(),
         "kernel": platform.release(),
+        "kernel_workers": len(_read_kernel_workers()),
         "python": sys.version.split()[0],
         "commit": commit(),
     }

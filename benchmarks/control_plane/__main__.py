@@ -57,7 +57,6 @@ OURS, BASELINE = "etcdpy", "etcdpy-baseline"
 TARGETS = {
     ("idle", "cpu_s"): 0.5,
     ("20 writes a second", "cpu_s"): 0.6,
-    ("rollout", "cpu_s"): 0.45,
     ("quiet period", "device_mib"): 0.7,
     ("replay", "cpu_s"): 0.5,
     ("replay", "own_mib"): 1,

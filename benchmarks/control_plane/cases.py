@@ -11,7 +11,13 @@ from threading import Event
 from typing import TYPE_CHECKING, Any
 
 from benchmarks.cluster import SecureCluster, process_ids
-from benchmarks.tools import cpu_seconds, device_written_bytes, loadgen_result, memory_bytes, written_bytes
+from benchmarks.tools import (
+    device_written_bytes,
+    loadgen_result,
+    memory_bytes,
+    servers_cpu_seconds,
+    written_bytes,
+)
 from tests.support.scrape import Scrape
 
 from .kubernetes import ControlPlane
@@ -62,7 +68,7 @@ def replay(cluster: MixedCluster, options: Namespace) -> Phases:
     with _usage(cluster) as figures:
         settings = {"keys": nodes, "seconds": options.seconds, "servers": ",".join(map(str, servers))}
         result = _load(cluster, members, "replay", callers=1000, **settings)
-    figures["cpu_s"] = sum(map(cpu_seconds, servers)) - result["server_cpu_start_s"]
+    figures["cpu_s"] = servers_cpu_seconds(servers) - result["server_cpu_start_s"]
     figures["client_cpu_s"] = result["client_cpu_s"]
     yield "replay", figures | _calls(result) | result["replay"]
 
@@ -117,7 +123,7 @@ def _usage(cluster: MixedCluster) -> Iterator[Figures]:
         return max(cluster.status(member).raftTerm for member in cluster.members)
 
     def counters() -> Figures:
-        cpu_s, written = sum(map(cpu_seconds, servers)), sum(map(written_bytes, servers))
+        cpu_s, written = servers_cpu_seconds(servers), sum(map(written_bytes, servers))
         found = {"took_s": time.monotonic(), "cpu_s": cpu_s, "written_mib": written / MIB}
         if (on_device := device_written_bytes(cluster.directory)) is not None:
             found["device_mib"] = on_device / MIB

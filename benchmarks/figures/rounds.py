@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from benchmarks.cluster import SecureCluster, process_ids, tls_variants
-from benchmarks.tools import cpu_seconds
+from benchmarks.tools import cpu_seconds, servers_cpu_seconds
 from etcdpy.testing.cluster import MemberFailed
 from tests.support.quorum import MixedCluster
 
@@ -140,4 +140,4 @@ def _wait_until_idle(servers: Sequence[int]) -> float:
         before, used = used, sum(map(cpu_seconds, servers))
         if used - before < IDLE_SHARE * IDLE_PAUSE_SECONDS * len(servers):
             break
-    return used
+    return servers_cpu_seconds(servers)

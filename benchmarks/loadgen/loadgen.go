@@ -54,6 +54,7 @@ type settings struct {
 	rate          float64
 	seconds       float64
 	servers       string
+	workers       string
 	samples       string
 	batch         int
 	lease         int64
@@ -81,6 +82,8 @@ type outcome struct {
 	ClientCPU float64        `json:"client_cpu_s"`       // from the first call to the last response
 	ServerCPU float64        `json:"server_cpu_start_s"` // what the servers had used before the first call
 	Replay    *replayOutcome `json:"replay,omitempty"`
+
+	WorkerCPU map[int]float64 `json:"workers_cpu_start_s"` // like ServerCPU, for each kernel worker that still runs
 
 	Kinds map[string]outcome `json:"kinds,omitempty"` // for -op mixed and watch-grid
 }
@@ -110,6 +113,7 @@ func main() {
 	flag.Float64Var(&s.rate, "rate", 0, "calls per second; 0: no limit")
 	flag.Float64Var(&s.seconds, "seconds", 0, "start calls for so long, instead of -count calls; not for watch")
 	flag.StringVar(&s.servers, "servers", "", "process IDs of the servers, with commas, whose processor time is read before the first call")
+	flag.StringVar(&s.workers, "workers", "", "like -servers, for kernel workers, which may have ended")
 	flag.StringVar(&s.samples, "samples", "", "file for one line per call: scheduled start (ns since 1970) and latency (ns)")
 	flag.IntVar(&s.batch, "batch", 128, "for -op batch: puts in each Txn")
 	flag.Int64Var(&s.lease, "lease", 0, "for -op batch: lease of the keys")
@@ -217,15 +221,35 @@ func connectNow(s settings) []*clientv3.Client {
 // measure adds processor times to the outcome of a run.
 func measure(s settings, run func() outcome) outcome {
 	var servers float64
-	for _, text := range strings.FieldsFunc(s.servers, func(r rune) bool { return r == ',' }) {
-		pid, err := strconv.Atoi(text)
-		stopOn(err)
-		servers += clockSeconds(int32(^pid<<3 | 2)) // what clock_getcpuclockid returns on Linux
+	for _, pid := range processIDs(s.servers) {
+		servers += clockSeconds(processClock(pid))
+	}
+	workers := map[int]float64{}
+	for _, pid := range processIDs(s.workers) {
+		var used unix.Timespec
+		if unix.ClockGettime(processClock(pid), &used) == nil {
+			workers[pid] = time.Duration(used.Nano()).Seconds()
+		}
 	}
 	before := clockSeconds(unix.CLOCK_PROCESS_CPUTIME_ID)
 	result := run()
 	result.ClientCPU, result.ServerCPU = clockSeconds(unix.CLOCK_PROCESS_CPUTIME_ID)-before, servers
+	result.WorkerCPU = workers
 	return result
+}
+
+func processIDs(list string) (pids []int) {
+	for _, text := range strings.FieldsFunc(list, func(r rune) bool { return r == ',' }) {
+		pid, err := strconv.Atoi(text)
+		stopOn(err)
+		pids = append(pids, pid)
+	}
+	return pids
+}
+
+// processClock returns what clock_getcpuclockid returns on Linux.
+func processClock(pid int) int32 {
+	return int32(^pid<<3 | 2)
 }
 
 func clockSeconds(clock int32) float64 {
@@ -447,6 +471,7 @@ func fanOut(s settings, clients []*clientv3.Client) outcome {
 	}
 	result := summarize(latencies, took)
 	result.Calls, result.ClientCPU, result.ServerCPU = s.count, used.ClientCPU, used.ServerCPU
+	result.WorkerCPU = used.WorkerCPU
 	return result
 }
 
