@@ -224,6 +224,9 @@ CONFIRMATION: Final = (
     Flag("dry-run", False, "Show the changes without making them"),
     Flag("yes", False, "Make the changes without asking for confirmation", short="y"),
 )
+ANY_PREFIX: Final = Flag(
+    "allow-any-prefix", False, "Delete keys even if the prefix looks mistyped, such as /app for /app/"
+)
 ROLLBACK: Final = (
     Flag("prefix", False, "Roll back all keys with this prefix"),
     Flag("revert", "", "Revision (17) or revisions (17-20) to undo; later changes are kept"),
@@ -270,6 +273,7 @@ APPLY: Final = (
     Flag("format", "dump", "Format of the file (dump, tree, traefik, env, dir, etcdctl, consul)"),
     Flag("document", 0, "Document to read if a tree has several; the first with content is 1"),
     Flag("dest-prefix", "", "Write under this prefix instead of the file's"),
+    ANY_PREFIX,
     Flag("atomic", False, "Make all changes in one transaction, or none"),
     Flag("max-deletes", 0, "Write nothing if more keys would be deleted (default: no limit)"),
     Flag("unchanged-since", 0, "Write nothing if that would overwrite a change after this revision"),

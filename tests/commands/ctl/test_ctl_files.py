@@ -75,18 +75,9 @@ def test_leased_keys_of_an_export_are_neither_written_nor_pruned(scene):
     assert "because of a lease in the export: 1 key" in scene.apply("--format=etcdctl", "-y")
     scene.apply("--format=etcdctl", f"--dest-prefix={scene.prefix}", "--prune", "-y", code=128)
     assert scene.keys == {"a": "\xff", "empty": ""}
-    scene.put({f"copy{scene.prefix}{name}": "old" for name in ("lock", "other")})
+    scene.put({f"copy{scene.prefix}{name}": "old" for name in ("a", "lock", "other")})
     report = scene.report("--format=etcdctl", f"--dest-prefix={scene.prefix}copy", "--prune", "-y")
     assert report["keys"]["deleted"] == [f"copy{scene.prefix}other"]
-
-
-def test_pruning_a_prefix_without_any_key_of_the_file_warns(scene):
-    scene.put({"staging/a": "old", "staging/b": "old", "production/a": "old"})
-    scene.save(a="new")
-    scene.apply("--prune", "--dry-run", f"--dest-prefix={scene.prefix}staging/")
-    assert "Warning" not in scene.errors
-    scene.apply("--prune", "--dry-run", f"--dest-prefix={scene.prefix}")
-    assert "--prune deletes 3 keys there" in scene.errors
 
 
 def test_dump_at_a_revision_without_leased_keys(scene):
@@ -471,7 +462,7 @@ def test_a_shorter_list_gets_a_warning(scene, items, count):
     scene.apply(*flags)
     assert f"shorter, and {count} old key" in scene.errors
     scene.file.write_text(f"port: 1\nhosts: {items}")
-    scene.apply(*flags, "--prune")
+    scene.apply(*flags, "--prune", "--allow-any-prefix")
     assert "shorter" not in scene.errors
     assert "hosts/1" not in scene.keys
 

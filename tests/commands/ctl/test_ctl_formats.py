@@ -354,8 +354,6 @@ def test_a_key_that_the_export_has_is_not_pruned(tmp_path):
         ("keys: {a: b}", "--dest-prefix=/", ""),
         ("keys: {/app/a: b}", "--dest-prefix=/copy", ""),
         (CONSUL, "--format=consul", ""),
-        ("keys: {/app/a: b}", "--prune --dest-prefix=/copy", "also covers"),
-        ("keys: {a: b}", "--prune --dest-prefix=/", "deletes all other keys that begin with /;"),
         ("keys: {a: b}", "--dest-prefix=/app//", "contains //"),
         ("a=b", "--format=env --dest-prefix=", "the prefix is empty"),
         ("a=b", "--format=env --dest-prefix=/app", "a becomes /appa"),

@@ -12,6 +12,7 @@ that the target is compared with; keys modified after the baseline are skipped.
     plan_watch      tracks all changes after the baseline
     limits          probes the server's limits, and splits the differences into transactions
     problems        finds missing permissions and space before the first write
+    foreign_keys    refuses a mistyped prefix, and the keys of Kubernetes
     writer          sends the transactions; `signals` defers signals meanwhile
     report          prints the preview and the result; `diff` shows values
     suggestions     builds the commands that the output suggests

@@ -10,12 +10,14 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.client.errors import CompactedError, EtcdError, PermissionDenied
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.ctl.changes.foreign_keys import KubernetesKeys
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.plan import KeyState
 from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
 from etcdpy.commands.ctl.changes.steps import (
     UNCHANGED,
     ask,
+    before_writing,
     check_sizes,
     error_text,
     open_writing_client,
@@ -25,7 +27,7 @@ from etcdpy.commands.ctl.changes.steps import (
 from etcdpy.commands.ctl.changes.writer import PlanWriter
 from etcdpy.commands.ctl.files.file_plan import FilePlan
 from etcdpy.commands.ctl.files.guards import check_guard_flags, find_objections, record_later_writes
-from etcdpy.commands.ctl.files.prefixes import warn_about_old_items, warn_about_replacing_all
+from etcdpy.commands.ctl.files.prefixes import check_prune, warn_about_old_items
 from etcdpy.commands.ctl.files.report import ApplyReport
 from etcdpy.commands.ctl.files.request import read_target
 from etcdpy.commands.ctl.range_pages import shared_length
@@ -79,13 +81,14 @@ def _compare(history: History, plan: FilePlan, options: Options) -> tuple[ApplyR
     """Fill the plan. Return its report, and the revision up to which it knows all writes."""
     selection = history.selection
     reviewed = options.number("unchanged-since")
+    check_deletion = (lambda _: None) if options.is_set("check") else KubernetesKeys(history.client).refuse
     try:
         if reviewed:
             history.check_past("unchanged-since", reviewed)
         current = history.header().revision
         baseline = reviewed or current
-        with Progress("Comparing", len(plan.target.values), in_bytes=False) as progress:
-            plan.compare(history.pairs(baseline), progress.advance)
+        with Progress("Comparing", len(plan.target.values), in_bytes=False) as progress, before_writing():
+            plan.compare(history.pairs(baseline), progress.advance, check_deletion)
             if baseline < current:
                 record_later_writes(history, plan, baseline, current)
     except CompactedError:
@@ -99,7 +102,9 @@ def _compare(history: History, plan: FilePlan, options: Options) -> tuple[ApplyR
         raise CommandError(
             f"permission denied: this user may not read {selection.label}. {UNCHANGED}"
         ) from None
-    warn_about_replacing_all(plan)
+    if not options.is_set("check"):
+        with before_writing():
+            check_prune(plan, options)
     warn_about_old_items(plan)
     return ApplyReport(history, plan, baseline), current
 

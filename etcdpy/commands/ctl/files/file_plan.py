@@ -64,6 +64,7 @@ class FilePlan(Plan):
 
     Attributes:
         equal: the number of keys that had the file's value at the baseline.
+        shared: the number of the file's keys that existed at the baseline.
         old_items: the keys in the file's lists that the file lacks, and that stay.
     """
 
@@ -71,9 +72,15 @@ class FilePlan(Plan):
         super().__init__(keeps_replaced_values=keeps_replaced_values)
         self.target = target
         self.equal = 0
+        self.shared = 0
         self.old_items: list[bytes] = []
 
-    def compare(self, live: Iterable[KeyValue], advance: Callable[[int], None]) -> None:
+    def compare(
+        self,
+        live: Iterable[KeyValue],
+        advance: Callable[[int], None],
+        check_deletion: Callable[[KeyValue], None],
+    ) -> None:
         """Add the differences from the baseline's keys. `advance` is called for each key of the file."""
         target = self.target
         wanted = (
@@ -82,10 +89,13 @@ class FilePlan(Plan):
         for key, then, now in side_by_side(wanted, live):
             if then is not None:
                 advance(1)
+                self.shared += now is not None
             elif not target.may_prune(key):
                 if now is not None and not now.lease and target.is_in_list(key):
                     self.old_items.append(key)
                 continue
+            elif now is not None and not now.lease:
+                check_deletion(now)
             if now is None or now.lease:
                 self.add(key, then, now)
             elif then is not None and then.value == now.value:

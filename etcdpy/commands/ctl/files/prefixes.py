@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import sys
+from itertools import chain
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.commands.ctl.changes.foreign_keys import check_prefix_end, check_pruned_prefix
 from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
 from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.state.usage.labels import key_label
 
 if TYPE_CHECKING:
+    from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.ctl.files.file_plan import FilePlan
     from etcdpy.commands.ctl.files.formats.content import KeyFile
 
-_SEPARATORS: Final = b"/:.-_ "
 _CHECK_PREFIX: Final = "check that no variable in the prefix is unset"
 
 
@@ -24,26 +26,23 @@ def warn_about_open_end(prefix: bytes) -> None:
         warn(f"the prefix {label} does not end with /, so it also covers keys such as {label}2/name")
 
 
-def warn_about_destination(file: KeyFile, prefix: bytes, *, prunes: bool) -> None:
+def warn_about_destination(file: KeyFile, prefix: bytes) -> None:
     """Write warnings if the prefix and the file's names probably do not make the intended keys."""
-    if prunes or not all(name.startswith(b"/") for name in file.values or [b""]):
+    if not all(name.startswith(b"/") for name in file.values or [b""]):
         warn_about_open_end(prefix)
-    if prunes and not prefix.strip(_SEPARATORS):
-        warn(f"--prune deletes all other keys that begin with {key_label(prefix)}; {_CHECK_PREFIX}")
-    elif prefix != file.prefix and (not prefix or b"//" in prefix):
+    if prefix != file.prefix and (not prefix or b"//" in prefix):
         warn(f"the prefix {f'{key_label(prefix)} contains //' if prefix else 'is empty'}; {_CHECK_PREFIX}")
     if prefix and file.values and (problem := _find_odd_name(file, prefix)):
         warn(problem)
 
 
-def warn_about_replacing_all(plan: FilePlan) -> None:
-    """Write a warning if the file shares no key with those that it prunes, as with `/app/$UNSET`."""
-    deletions = plan.count(KeyState.PENDING, WriteKind.DELETE)
-    if deletions and plan.count(KeyState.PENDING, WriteKind.CREATE) == len(plan.target.values):
-        warn(
-            f"none of the file's keys exists under {key_label(plan.target.prefix)}, and --prune deletes "
-            f"{count_text(deletions, 'key')} there; check that this is the intended prefix"
-        )
+def check_prune(plan: FilePlan, options: Options) -> None:
+    """Raise CommandError if the plan deletes keys under a prefix that looks mistyped."""
+    if deleted := next(plan.keys(KeyState.PENDING, WriteKind.DELETE), None):
+        prefix = plan.target.prefix
+        replaced = (plan.keys(KeyState.PENDING, action) for action in (WriteKind.DELETE, WriteKind.CHANGE))
+        check_prefix_end(prefix, chain.from_iterable(replaced), options)
+        check_pruned_prefix(prefix, deleted, options, shares_key=plan.shared > 0)
 
 
 def warn_about_old_items(plan: FilePlan) -> None:

@@ -67,7 +67,7 @@ def read_target(arguments: Sequence[str], options: Options) -> FileTarget:
         warn("the file is read as a YAML list, because it has no line of the form name = value")
     for problem in file.warnings:
         warn(problem)
-    warn_about_destination(file, prefix, prunes=prunes)
+    warn_about_destination(file, prefix)
     return FileTarget(
         prefix,
         file.values,
