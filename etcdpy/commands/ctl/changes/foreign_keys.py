@@ -32,9 +32,14 @@ if TYPE_CHECKING:
 _WORD: Final = re.compile(rb"[0-9A-Za-z\x80-\xff]")
 
 
+def ends_inside_word(prefix: bytes) -> bool:
+    """Return whether a prefix ends with a letter or a digit, instead of a separator such as `/` or `:`."""
+    return _WORD.match(prefix[-1:]) is not None
+
+
 def find_key_of_longer_word(prefix: bytes, keys: Iterable[bytes]) -> bytes | None:
     """Return a key that is outside the folder `prefix/`, unless the prefix ends with a separator."""
-    if not _WORD.match(prefix[-1:]):
+    if not ends_inside_word(prefix):
         return None
     return next((key for key in keys if key != prefix and not key.startswith(prefix + b"/")), None)
 

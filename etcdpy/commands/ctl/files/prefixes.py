@@ -6,7 +6,7 @@ import sys
 from itertools import chain
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.commands.ctl.changes.foreign_keys import check_prefix_end, check_pruned_prefix
+from etcdpy.commands.ctl.changes.foreign_keys import check_prefix_end, check_pruned_prefix, ends_inside_word
 from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
 from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.state.usage.labels import key_label
@@ -66,8 +66,8 @@ def _find_odd_name(file: KeyFile, prefix: bytes) -> str | None:
 
     first = min(file.values)
     has_slash = prefix.endswith(b"/")
-    if file.prefix and file.prefix.endswith(b"/") != has_slash:
-        return f"only one of the two prefixes ends with /, {result(first, file.prefix)}"
+    if file.prefix and ends_inside_word(file.prefix) != ends_inside_word(prefix):
+        return f"only one of the two prefixes ends with a separator, {result(first, file.prefix)}"
     whole_key_starts = (prefix, file.prefix or prefix, b"/" if has_slash else prefix)
     if whole := [name for name in file.values if name.startswith(whole_key_starts)]:
         amount = count_text(len(whole), "name")
