@@ -220,7 +220,11 @@ HISTORY: Final = (
     Flag("since", "", "Earliest time (2026-12-24T18:00:00Z) or age (10m) to show; needs --from-backup"),
     *ARCHIVE,
 )
+SKIP_SPACE_CHECK: Final = Flag(
+    "skip-space-check", False, "Write even if the changes may not fit into the quota"
+)
 CONFIRMATION: Final = (
+    SKIP_SPACE_CHECK,
     Flag("dry-run", False, "Show the changes without making them"),
     Flag("yes", False, "Make the changes without asking for confirmation", short="y"),
 )

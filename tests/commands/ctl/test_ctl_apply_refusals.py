@@ -1,7 +1,10 @@
 """`apply` exits with 0 only if the cluster is as the file says, and refuses before its first write."""
 
+import tracemalloc
+
 import pytest
 
+from etcdpy.commands.ctl.files import apply
 from tests.commands.ctl import file_scene
 from tests.commands.ctl.file_scene import FileScene
 
@@ -65,3 +68,21 @@ def test_objects_of_kubernetes_are_never_pruned(scene):
     assert_refused(scene, *flags, error="belongs to Kubernetes")
     scene.apply(*flags, "--check", code=6)
     scene.client.delete("/registry/pods/default/web")
+
+
+def test_a_huge_value_is_refused_without_copies_of_it(scene, monkeypatch):
+    size, check_sizes, peaks = 20 << 20, apply.check_sizes, []
+
+    def measure(*arguments):
+        tracemalloc.start()
+        try:
+            check_sizes(*arguments)
+        finally:
+            peaks.append(tracemalloc.get_traced_memory()[1])
+            tracemalloc.stop()
+
+    monkeypatch.setattr(apply, "check_sizes", measure)
+    scene.save(a="x" * size)
+    scene.apply("--dry-run", code=1)
+    assert "a is too large for a request" in scene.errors
+    assert peaks[0] < 1.5 * size

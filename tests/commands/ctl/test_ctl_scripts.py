@@ -158,7 +158,7 @@ def test_only_a_missing_permission_is_a_problem_and_an_audited_refusal(scene, se
         assert scene.report(ALICE, "-y")["problems"] == []
     assert refusals("/first-marker") == []
     scene.save(other="1")
-    assert [one["kind"] for one in scene.report(ALICE, "--dry-run")["problems"]] == ["permission"]
+    assert [one["kind"] for one in scene.report(ALICE, "--dry-run", code=1)["problems"]] == ["permission"]
     assert json.loads(refusals("/second-marker")[0])["probe"]
 
 

@@ -155,14 +155,17 @@ def test_the_undo_covers_the_transaction_that_crosses_the_quota(scene, is_applie
     assert scene.keys == {}
 
 
-def test_a_dry_run_reports_a_lack_of_space(scene, monkeypatch):
-    def problems():
-        return [problem["kind"] for problem in scene.report("--dry-run")["problems"]]
+def test_a_lack_of_space_is_a_refusal(scene, monkeypatch):
+    def problems(*flags, code=1):
+        return [problem["kind"] for problem in scene.report(*flags or ["--dry-run"], code=code)["problems"]]
 
     scene.save({str(number): "v" * 16_384 for number in range(QUOTA_BYTES // 16_384)})
-    assert problems() == ["space"]
+    assert problems() == problems("--yes") == ["space"]
+    assert problems("--dry-run", "--skip-space-check", code=0) == []
+    scene.save({str(number): "v" * 2100 for number in range(QUOTA_BYTES // 4096)})  # a page for each value
+    assert (problems("--yes"), scene.keys) == (["space"], {})
     scene.save(a="1")
-    assert problems() == []
+    assert problems(code=0) == []
     alarm = {"alarm": pb.NOSPACE, "memberID": 1}
     scene.client.call(rpcs.ALARM, pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, **alarm))
     try:

@@ -438,8 +438,8 @@ def test_permissions_are_checked_before_the_first_write(scene):
         admin.role_grant_permission("reader", "read", prefix(root))
         admin.role_grant_permission("reader", "write", prefix(root + b"k0"))
         admin.role_grant_permission("reader", "write", root + b"k10")
-        assert PASSWORD not in scene.text(then, alice, "--dry-run")
-        assert scene.errors == f"Warning: permission denied: this user may not write {root.decode()}k11\n"
+        assert PASSWORD not in scene.text(then, alice, "--dry-run", code=1)
+        assert f"permission denied: this user may not write {root.decode()}k11" in scene.errors
         scene.text(then, alice, "--yes", code=1)
         assert "k11. Nothing was changed" in scene.errors
         assert admin.get(prefix(root)).kvs == []

@@ -101,6 +101,13 @@ def find_oversized_change(history: History, plan: Plan, limits: Limits) -> Chang
     # Pad a deletion to the size of the real transaction, so that a value just below the limit is accepted.
     # A comparison of revisions ignores `value` and uses 0. Padding a key would need another permission.
     probe = pb.TxnRequest(compare=[_never(change.key)], success=[_deletion(change.key)])
+    # Each probe copies its padding several times, so smaller ones find a huge value with little memory.
+    size = 2 * BYTES_MAX
+    while size < len(change.value):
+        probe.compare[0].value = bytes(size)
+        if not _fits(history, probe):
+            return change
+        size *= 2
     probe.compare[0].value = bytes(len(change.value))
     length = len(change.value) + transaction([change]).ByteSize() - probe.ByteSize()
     probe.compare[0].value = bytes(max(length, 0))

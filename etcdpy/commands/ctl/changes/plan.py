@@ -170,13 +170,10 @@ class Plan:
         query = "SELECT size FROM changes WHERE state = ? ORDER BY id"
         return (size for (size,) in self._database.execute(query, (int(KeyState.PENDING),)))
 
-    def pending_puts(self) -> tuple[int, int]:
-        """Return the number of pending puts, and the bytes of their keys and values."""
-        query = "SELECT count(*), total(size - length(key) - ?) FROM changes WHERE state = ? AND action != ?"
-        count, size = self._database.execute(
-            query, (OVERHEAD_BYTES, KeyState.PENDING, WriteKind.DELETE)
-        ).fetchone()
-        return count, int(size)
+    def pending_puts(self) -> Iterator[int]:
+        """Yield the encoded size of each pending put."""
+        query = "SELECT size FROM changes WHERE state = ? AND action != ?"
+        return (size for (size,) in self._database.execute(query, (KeyState.PENDING, WriteKind.DELETE)))
 
     def pending_bounds(self) -> tuple[bytes, bytes]:
         """Return the first and the last pending key. At least one change must be pending."""

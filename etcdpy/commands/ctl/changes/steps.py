@@ -14,7 +14,7 @@ from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.changes.history import Selection
 from etcdpy.commands.ctl.changes.limits import ONE_BY_ONE, Limits, find_limits, find_oversized_change
 from etcdpy.commands.ctl.changes.plan import KeyState
-from etcdpy.commands.ctl.changes.problems import PERMISSION, SPACE_ADVICE, find_problems
+from etcdpy.commands.ctl.changes.problems import SPACE_ADVICE, find_problems
 from etcdpy.commands.ctl.changes.signals import stopping_on_signals
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.client import RESPONSE_BYTES_MAX, CommandClient, go_error_text, open_quiet_client
@@ -22,12 +22,13 @@ from etcdpy.commands.ctl.standard_input import read_line
 from etcdpy.state.usage.labels import key_label
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator
+    from collections.abc import Callable, Collection, Iterator, Sequence
 
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.ctl.changes.history import History
     from etcdpy.commands.ctl.changes.plan import Change, Plan
     from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
+    from etcdpy.commands.ctl.changes.problems import Problem
     from etcdpy.commands.ctl.changes.report import PlanReport
     from etcdpy.commands.ctl.changes.writer import PlanWriter
 
@@ -57,29 +58,40 @@ def preview(
 ) -> tuple[Limits, int]:
     """Print the plan. Return the transaction limits and the number of transactions needed.
 
+    A missing permission or a lack of space raises CommandError, also in a dry run.
+
     Args:
         check: receives both results before anything is printed, and raises CommandError to refuse the plan.
         is_one_by_one: give each key a transaction of its own.
     """
     plan = report.plan
     limits = ONE_BY_ONE
+    problems = []
     with watch.lock:
         watch.check()
         if plan.count(KeyState.PENDING):
             limits = find_limits(history, plan)
-            for problem in find_problems(history, plan, limits):
-                if problem.kind == PERMISSION and not options.is_set("dry-run"):
-                    raise CommandError(f"{problem.text}. {UNCHANGED}")
-                report.warn(problem)
+            problems = list(find_problems(history, plan, limits))
         if is_one_by_one:
             limits = ONE_BY_ONE
         transactions = sum(1 for _ in limits.divide(plan.pending_sizes()))
         if check is not None:
             check(limits, transactions)
+        refuse(report, problems)
         is_asking = has_terminal() and not (options.is_set("yes") or options.is_set("dry-run"))
         with before_writing():
             report.show_preview(transactions, is_asking=is_asking)
     return limits, transactions
+
+
+def refuse(report: PlanReport, problems: Sequence[Problem]) -> None:
+    """Print the plan with the status `refused`, and raise CommandError, if there is a problem."""
+    if problems:
+        report.problems += problems
+        with before_writing():
+            report.show_preview(0, is_asking=False)
+            report.show_result("refused", 0, ())
+            raise CommandError("; ".join(problem.text for problem in problems))
 
 
 def check_sizes(history: History, plan: Plan, limits: Limits) -> None:

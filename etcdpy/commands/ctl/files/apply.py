@@ -22,6 +22,7 @@ from etcdpy.commands.ctl.changes.steps import (
     error_text,
     open_writing_client,
     preview,
+    refuse,
     write_plan,
 )
 from etcdpy.commands.ctl.changes.writer import PlanWriter
@@ -53,7 +54,7 @@ def apply(arguments: Sequence[str], options: Options) -> None:
         try:
             with closing(FilePlan(target, keeps_replaced_values=options.is_set("diff"))) as plan:
                 report, known = _compare(history, plan, options)
-                _enforce_guards(report, options)
+                refuse(report, list(find_objections(plan, options)))
                 if options.is_set("check"):
                     _check(report)
                 else:
@@ -109,15 +110,6 @@ def _compare(history: History, plan: FilePlan, options: Options) -> tuple[ApplyR
     return ApplyReport(history, plan, baseline), current
 
 
-def _enforce_guards(report: ApplyReport, options: Options) -> None:
-    """Print the plan and raise CommandError if a guard objects."""
-    if objections := list(find_objections(report.plan, options)):
-        report.problems += objections
-        report.show_preview(0, is_asking=False)
-        report.show_result("refused", 0, ())
-        raise CommandError(f"{'; '.join(objection.text for objection in objections)}. {UNCHANGED}")
-
-
 def _check(report: ApplyReport) -> None:
     """Print the differences, and exit with EXIT_DIFFERENT if there are any. This sends no transaction."""
     is_different = report.plan.count(KeyState.PENDING) > 0
@@ -133,7 +125,7 @@ def _run(history: History, report: ApplyReport, known: int, options: Options) ->
     with PlanWatch(history, plan, known) as watch:
         watch.catch_up()
         with watch.lock:
-            _enforce_guards(report, options)
+            refuse(report, list(find_objections(plan, options)))
         check = partial(_refuse_unfit_plan, history, plan, is_atomic)
         limits, transactions = preview(history, watch, report, options, check)
         if options.is_set("dry-run"):
