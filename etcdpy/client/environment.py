@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from etcdpy.client.etcdctl_settings import (
     KEEPALIVE_TIME_S_MIN,
+    VARIABLE_PREFIX,
     TlsOptions,
-    plain_password,
     split_user,
     variable_name,
     variable_value,
@@ -16,7 +16,7 @@ from etcdpy.client.etcdctl_settings import (
 from etcdpy.client.settings import Endpoint, Settings
 from etcdpy.foundation.durations import parse_duration
 from etcdpy.foundation.redaction import hide_in_user
-from etcdpy.foundation.text_input import BOM, as_argument, parse_bool, split_list, text_bytes, typed_text
+from etcdpy.foundation.text_input import check_variable_names, parse_bool, split_list
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -49,7 +49,6 @@ _FLAGS: Final[dict[str, tuple[str, Callable[[str], object]]]] = {
     "max_message_bytes": ("max-recv-bytes", _parse_limit),
     "proxy_from_env": ("proxy-from-env", parse_bool),
 }
-_PATH_FLAGS: Final = ("cert", "key", "cacert")
 
 
 def read_settings(given: Mapping[str, Any]) -> Settings:
@@ -57,6 +56,7 @@ def read_settings(given: Mapping[str, Any]) -> Settings:
 
     Raises the same errors as `Client.from_env`.
     """
+    check_variable_names(os.environ, VARIABLE_PREFIX)
     found = _read_credentials(given)
     for name, (flag, parse) in _FLAGS.items():
         if name not in given and _text(flag):
@@ -85,7 +85,7 @@ def _read_credentials(given: Mapping[str, Any]) -> dict[str, Any]:
         return {"user": user}
     if password is None:
         raise ValueError(f"the user {hide_in_user(user)!r} has no password; set {variable_name('password')}")
-    return {"user": user, "password": password, "second_password": plain_password(password)}
+    return {"user": user, "password": password}
 
 
 def _read_tls() -> Tls | None:
@@ -124,9 +124,7 @@ def _parse(flag: str, parse: Callable[[str], T], default: T) -> T:
 
 def _text(flag: str) -> str:
     """Return the text of a flag's environment variable, or an empty string if it is not set."""
-    name = variable_name(flag)
-    # The first variable name in an environment file can begin with a byte order mark.
-    given = os.environ.get(name) or os.environ.get(as_argument(BOM + name), "")
-    # The quotes and marks that such a file leaves in a value are UTF-8 in any locale.
-    value = as_argument(variable_value(flag, text_bytes(given).decode("utf-8", "surrogateescape")))
-    return value if flag in _PATH_FLAGS else typed_text(value)
+    text = os.environ.get(variable_name(flag), "")
+    if flag in ("user", "password"):  # the server needs UTF-8, whatever the locale is
+        text = os.fsencode(text).decode(errors="surrogateescape")
+    return variable_value(flag, text)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.foundation.text_input import BOM, QUOTES, unwrap
+from etcdpy.foundation.text_input import QUOTES, bare_value
 
 if TYPE_CHECKING:
     from etcdpy.client.settings import Tls
@@ -52,9 +52,11 @@ def variable_name(flag: str) -> str:
 
 
 def variable_value(flag: str, text: str) -> str:
-    """Strip any CR and quotes that an environment file left in a value. Passwords are left unchanged."""
-    ends_with_password = flag == "password" or (flag == "user" and ":" in text and text[0] not in QUOTES)
-    return text if ends_with_password and text != "\r" else unwrap(text)
+    """Return a variable's value like `bare_value`, but a password exactly as it is. Raises ValueError."""
+    if text != "\r" and (flag == "password" or (flag == "user" and ":" in text and text[0] not in QUOTES)):
+        return text
+    # The items of a list may be in quotes.
+    return text.strip() if flag == "endpoints" else bare_value(variable_name(flag), text)
 
 
 def split_user(user: str, password: str) -> tuple[str, str | None]:
@@ -63,15 +65,6 @@ def split_user(user: str, password: str) -> tuple[str, str | None]:
         return user, password
     name, colon, rest = user.partition(":")
     return name, rest if colon else None
-
-
-def plain_password(given: str) -> str:
-    """Strip quotes, a byte order mark or a line ending from a password that came from a file.
-
-    The result is tried only after the original password, because the password on the server may have come
-    from the same file and include those characters.
-    """
-    return unwrap(given) if given[:1] in QUOTES else given.removeprefix(BOM).rstrip("\r\n")
 
 
 def _source(path: str) -> str | bytes:

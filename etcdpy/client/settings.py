@@ -14,7 +14,7 @@ import grpc
 from etcdpy.client.arguments import checked_interval, checked_timeout
 from etcdpy.client.errors import NotSent
 from etcdpy.foundation.redaction import hide_in_setting
-from etcdpy.foundation.text_input import split_list, unwrap
+from etcdpy.foundation.text_input import QUOTES, split_list
 from etcdpy.net.web_proxy import WebProxy, has_proxy
 
 if TYPE_CHECKING:
@@ -85,7 +85,6 @@ class Settings:
         endpoints: `host:port`, `http://…`, `https://…`, `unix:///path` or `unixs:///path`. The client tries
             them in order, and stays with the first working endpoint until it fails.
         user, password: for clusters with authentication. Set both or neither.
-        second_password: tried if the cluster rejects `password`, for example during a password change.
         token: a token obtained elsewhere, used instead of user and password. The client cannot renew it.
         tls: used for `https` and `unixs`, and for endpoints without a scheme.
         timeout: the default timeout of a request, including its retries; None for no limit.
@@ -108,7 +107,6 @@ class Settings:
     endpoints: tuple[str, ...] = (DEFAULT_ENDPOINT,)
     user: str | None = None
     password: str | None = field(default=None, repr=False)
-    second_password: str | None = field(default=None, repr=False)
     token: str | None = field(default=None, repr=False)
     tls: Tls | None = None
     timeout: float | None = 10.0
@@ -208,7 +206,6 @@ class SettingsArguments(TypedDict, total=False):
     endpoints: str | Iterable[str]
     user: str | None
     password: str | None
-    second_password: str | None
     token: str | None
     tls: Tls | None
     timeout: float | None
@@ -237,7 +234,9 @@ class Endpoint:
     def parse(cls, text: str) -> Endpoint:
         """Parse an endpoint. Raises BadEndpoint."""
         shown = repr(hide_in_setting(text))
-        scheme, rest = _split_scheme(unwrap(text))
+        scheme, rest = _split_scheme(text.strip())
+        if text.strip().startswith(tuple(QUOTES)):
+            raise BadEndpoint(f"{shown}: remove the quotes around the endpoint")
         if scheme and scheme not in _SCHEMES:
             raise BadEndpoint(f"{shown}: an endpoint's scheme is http, https, unix or unixs")
         if scheme in ("unix", "unixs"):
@@ -321,7 +320,7 @@ def parse_endpoints(text: str | Iterable[str]) -> tuple[str, ...]:
     """Return the endpoints from a comma-separated string or from a sequence of strings."""
     if isinstance(text, str):
         return split_list(text)
-    return tuple(endpoint for word in text if (endpoint := unwrap(word)))
+    return tuple(endpoint for word in text if (endpoint := word.strip()))
 
 
 def _split_scheme(text: str) -> tuple[str, str]:

@@ -39,7 +39,7 @@ from etcdpy.config.sources import (
 )
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.systems.signals import hangups_ignored
-from etcdpy.foundation.text_input import unwrap
+from etcdpy.foundation.text_input import find_wrapping
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -142,7 +142,8 @@ def load_settings(arguments: Sequence[str], messages: list[DeferredLog]) -> tupl
     auth_variables = image_variables.take_auth_variables(os.environ)
     config = load(arguments, os.environ, messages, default_host)
     password = image_variables.read_root_password(auth_variables)
-    warnings = [] if unwrap(password) == password else [image_variables.WRAPPED_PASSWORD]
+    extra = find_wrapping(password)
+    warnings = [image_variables.WRAPPED_PASSWORD.format(extra)] if extra else []
     if image_variables.wants_debug(os.environ):
         if not config.is_set("log-level"):
             config.log_level = "debug"

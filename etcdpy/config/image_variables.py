@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from etcdpy.config.value_types import ConfigError
-from etcdpy.foundation.text_input import BOM, as_argument, read_password_file, typed_text, unwrap
+from etcdpy.foundation.text_input import BOM, QUOTES, bare_value, read_password_file
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, MutableMapping
@@ -25,7 +25,7 @@ AUTH_VARIABLES = (PASSWORD, PASSWORD_FILE, ALLOW_NONE)
 DEBUG = "BITNAMI_DEBUG"
 YES = frozenset(("yes", "true", "1"))
 NO = frozenset(("no", "false", "0"))
-WRAPPED_PASSWORD = "the quotes or spaces around the root password are part of it"
+WRAPPED_PASSWORD = "the root password has {}, and logins must match that"
 
 
 def take_auth_variables(environment: MutableMapping[str, str]) -> dict[str, str]:
@@ -33,13 +33,8 @@ def take_auth_variables(environment: MutableMapping[str, str]) -> dict[str, str]
 
     The password must not stay in the environment, and etcdpy would warn about unknown variables.
     """
-    variables = {}
-    for name in AUTH_VARIABLES:
-        # Ignoring a name that follows a file's byte order mark would leave the cluster open.
-        for written in (as_argument(BOM + name), name):
-            if written in environment:
-                variables[name] = environment.pop(written)
-    if not unwrap(variables.get(ALLOW_NONE, "")):
+    variables = {name: environment.pop(name) for name in AUTH_VARIABLES if name in environment}
+    if not variables.get(ALLOW_NONE, "").strip():
         variables.pop(ALLOW_NONE, None)
     return variables
 
@@ -50,14 +45,14 @@ def read_root_password(variables: Mapping[str, str]) -> str:
     Raises:
         ConfigError: the password is empty, cannot be read, or is required and missing.
     """
-    password = typed_text(variables.get(PASSWORD, "")).removesuffix("\r").removeprefix(BOM)
-    if not unwrap(password):
+    password = variables.get(PASSWORD, "").removesuffix("\r")
+    if not password.strip().strip(BOM + QUOTES):
         password = ""
-    if file := unwrap(variables.get(PASSWORD_FILE, "")):
+    if file := variables.get(PASSWORD_FILE, "").strip():
         if password:
             raise ConfigError(f"{PASSWORD} and {PASSWORD_FILE} are both set; set only one of them")
         try:
-            password = read_password_file(file)
+            password = read_password_file(bare_value(PASSWORD_FILE, file))
         except ValueError as error:
             raise ConfigError(f"{PASSWORD_FILE}: {error}") from error
     for name in (PASSWORD, PASSWORD_FILE):
@@ -65,13 +60,13 @@ def read_root_password(variables: Mapping[str, str]) -> str:
             raise ConfigError(f"{name} is empty; set it, or unset it to run without authentication")
     if any("\ud800" <= letter <= "\udfff" for letter in password):
         raise ConfigError(f"{PASSWORD} is not UTF-8; save the environment file in that encoding")
-    allow_none = unwrap(variables.get(ALLOW_NONE, "yes")).lower()
+    allow_none = variables.get(ALLOW_NONE, "yes").strip().lower()
     if allow_none not in YES | NO:
-        raise ConfigError(f"{ALLOW_NONE} is {allow_none!r}; it must be yes or no")
+        raise ConfigError(f"{ALLOW_NONE} is {allow_none!r}; it must be yes or no, without quotes")
     if allow_none in NO and not password:
         raise ConfigError(f"{ALLOW_NONE} does not allow starting without authentication: set {PASSWORD}")
     return password
 
 
 def wants_debug(environment: Mapping[str, str]) -> bool:
-    return unwrap(environment.get(DEBUG, "")).lower() in YES
+    return environment.get(DEBUG, "").strip().lower() in YES

@@ -83,7 +83,7 @@ class Config(
         empty_variables: the flags whose environment variables are set but empty, and therefore ignored.
         declined: the backup flags that were set to `none`. Their attributes are empty.
         has_detected_peer_url: the advertised peer URL is this machine's address, which no setting names.
-        ignored: the flags that were given only beside a config file, or after a byte order mark.
+        ignored: the flags that were given only beside a config file.
     """
 
     explicit: frozenset[str] = frozenset()

@@ -14,7 +14,7 @@ from urllib.parse import parse_qsl, unquote
 
 from etcdpy.config.feature_gates import BadFeatureGates, enabled_features
 from etcdpy.foundation.durations import duration_text, parse_duration
-from etcdpy.foundation.text_input import split_list, unwrap
+from etcdpy.foundation.text_input import split_list
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -88,7 +88,7 @@ def _digest(values: Iterable[str]) -> str:
 
 def _archive(config: Config) -> str:
     """Return a digest that is equal for the different spellings of one `--backup-url`."""
-    url = unwrap(config.backup_url)
+    url = config.backup_url.strip()
     if not url:
         return "" if "backup-url" in config.declined else NOT_SET
     if url.startswith(("/", ".")):

@@ -21,11 +21,12 @@ from etcdpy.config.flags import (
     variable_of,
 )
 from etcdpy.config.hints import closest, flag_hint, text_hint
+from etcdpy.config.image_variables import ALLOW_NONE
 from etcdpy.config.protections import PROTECTIONS, Written, check_written
 from etcdpy.config.settings import PEER_TIMEOUT_MIN_S, Config
 from etcdpy.config.value_types import BOOL, REPEATED, STRING, BadValue, ConfigError, ValueType
 from etcdpy.foundation.redaction import hide_in_arguments, hide_in_setting, looks_secret
-from etcdpy.foundation.text_input import BOM, as_argument, unwrap
+from etcdpy.foundation.text_input import bare_value, check_variable_names, find_wrapping
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -44,7 +45,6 @@ EMPTY_IS_DEFAULT = ("cors", "initial-cluster-state", "self-signed-cert-validity"
 # Cluster and member ids are derived from these flags, so they must be read exactly as etcd reads them.
 TOKEN_FLAGS = ("initial-cluster-token", "discovery-token")
 ENVIRONMENT_FILE_HINT = "save the environment file with LF line ends, and without quotes if Docker reads it"
-BOM_HINT = "save the environment file as UTF-8 without a byte order mark"
 
 # The value type for ignored flags, which can be given with any value or without one.
 IGNORED: ValueType[str] = ValueType("", str, str, str, is_bool=True)
@@ -108,15 +108,15 @@ def load(
         raise ConfigError(
             "other users could read --join-password; use --join-password-file or ETCD_JOIN_PASSWORD"
         )
-    bom = as_argument(BOM)  # in the encoding of the environment, which may be ASCII
+    try:
+        check_variable_names(environment, PREFIX, ALLOW_NONE)
+    except ValueError as error:
+        raise ConfigError(str(error)) from None
     written = frozenset(
-        name
-        for name, flag in FLAGS.items()
-        if values.get(name) or environment.get(flag.variable) or environment.get(bom + flag.variable)
+        name for name, flag in FLAGS.items() if values.get(name) or environment.get(flag.variable)
     )
     path = values.get(CONFIG_FILE) or variable_text(CONFIG_FILE, environment, messages)
     requests = list(_protections_beside_file(values, environment)) if path else []
-    requests += _protections_after_bom(environment)
     if path:
         ignored = [f"--{name}" for name in values if name != CONFIG_FILE]
         variables = (variable_of(name) for name in all_names() if name not in COMMAND_FLAGS)
@@ -150,7 +150,7 @@ def load(
     attributes = {FLAGS[name].attribute: value for name, value in values.items()}
     attributes["has_detected_peer_url"] = values.get("initial-advertise-peer-urls") != given_peer_urls
     attributes["ignored"] = written - explicit
-    empty = (name for name, flag in FLAGS.items() if not unwrap(environment.get(flag.variable, "unset")))
+    empty = (name for name, flag in FLAGS.items() if not environment.get(flag.variable, "unset").strip())
     config = Config(**attributes, explicit=explicit, empty_variables=frozenset(empty) - explicit)
     check_written(config, requests)
     return config
@@ -167,17 +167,8 @@ def _protections_beside_file(values: Mapping[str, Any], environment: Mapping[str
             yield Written((name,), cause, f"move it into the file, as {key} in the block {block}")
 
 
-def _protections_after_bom(environment: Mapping[str, str]) -> Iterator[Written]:
-    """Yield the protection in the first line of an environment file whose byte order mark hides it."""
-    for name in PROTECTIONS:
-        variable = FLAGS[name].variable
-        if _is_on(environment.get(as_argument(BOM) + variable, "")):
-            cause = f"{variable} asks for a protection, but its name starts with a byte order mark"
-            yield Written((name,), cause, BOM_HINT)
-
-
 def _is_on(text: str) -> bool:
-    return unwrap(text).lower() not in ("", "0", "f", "false")
+    return text.strip().lower() not in ("", "0", "f", "false")
 
 
 def from_file(
@@ -321,7 +312,7 @@ def from_environment(
     for variable, text in environment.items():
         if variable in shadowing:
             raise ShadowedVariable(variable)
-        if variable.removeprefix(BOM).startswith(PREFIX) and variable not in used:
+        if variable.startswith(PREFIX) and variable not in used:
             shown = hide_in_setting(text, is_secret=looks_secret(variable))
             fields = {"environment-variable": f"{variable}={shown}", **variable_hint(variable)}
             messages.append(DeferredLog("warn", "unrecognized environment variable", fields))
@@ -331,28 +322,30 @@ def from_environment(
 
 
 def variable_text(name: str, environment: Mapping[str, str], messages: list[DeferredLog]) -> str:
-    """Return a flag's value from the environment, without any CR or quotes left by an environment file."""
+    """Return a flag's value from the environment, without white space around it. Raises ConfigError."""
     variable = variable_of(name)
     given = environment.get(variable, "")
     if f"\r{PREFIX}" in given:
         raise ConfigError(f"{variable} contains further variables", hint=ENVIRONMENT_FILE_HINT)
-    text = unwrap(given)
-    if text == given:
-        return text
+    if not find_wrapping(given):
+        return given
     if os.path.lexists(given) or os.path.lexists(f"{given}.etcd"):
         text = given  # a path with this exact name exists and may hold the member's data
     elif name in TOKEN_FLAGS or is_secret(name):
         text = given.removesuffix("\r")
-    action = "kept" if text == given else "removed"
-    fields = {"variable-name": variable, "hint": ENVIRONMENT_FILE_HINT}
-    messages.append(DeferredLog("warn", f"{action} quotes or white space around a variable's value", fields))
+    else:
+        try:
+            return bare_value(variable, given)
+        except ValueError as error:
+            raise ConfigError(str(error), hint=ENVIRONMENT_FILE_HINT) from None
+    if find_wrapping(text):
+        fields = {"variable-name": variable, "hint": ENVIRONMENT_FILE_HINT}
+        messages.append(DeferredLog("warn", "kept quotes or white space around a variable's value", fields))
     return text
 
 
 def variable_hint(variable: str) -> dict[str, str]:
     """Return a `hint` log field for an unrecognized variable, or an empty dict."""
-    if variable.startswith(BOM):
-        return {"hint": BOM_HINT}
     meant = closest(variable, map(variable_of, [*FLAGS, CONFIG_FILE]))
     return {} if meant in (None, variable) else {"hint": f"did you mean {meant}?"}
 

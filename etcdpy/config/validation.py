@@ -154,8 +154,7 @@ def check_new_data_directory(config: Config) -> None:
 def _check_not_ignored(config: Config, name: str, consequence: str) -> None:
     if name in config.ignored:
         raise ConfigError(
-            f"--{name} or {FLAGS[name].variable} is ignored, so {consequence}; move it into the config file, "
-            "or save the environment file without a byte order mark"
+            f"--{name} or {FLAGS[name].variable} is ignored, so {consequence}; move it into the config file"
         )
 
 

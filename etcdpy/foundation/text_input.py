@@ -1,38 +1,35 @@
-"""Normalizes text from editors, shells and environment files: encodings, byte order marks and quotes."""
+"""Turns what editors, shells and environment files deliver into text, or names what is wrong with it."""
 
 from __future__ import annotations
 
 import codecs
-import re
-import sys
-from typing import Final
+import csv
+import json
+import os
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
 
 BOM: Final = "\ufeff"
-# Opening and closing quotes. Word processors and chat programs insert the curved ones.
-QUOTES: Final = {'"': '"', "'": "'", "\u201c": "\u201d", "\u2018": "\u2019"}
+# Word processors and chat programs insert the curved ones.
+QUOTES: Final = "\"'\u201c\u201d\u2018\u2019"
 _TRUE: Final = ("1", "t", "T", "TRUE", "true", "True")
 _FALSE: Final = ("0", "f", "F", "FALSE", "false", "False")
-# Notepad and PowerShell's `>` write UTF-16. Without a BOM, it is detected by the NUL bytes in ASCII text.
-_WIDE_ENCODINGS: Final = (
-    (re.escape(codecs.BOM_UTF32_LE) + b"|" + re.escape(codecs.BOM_UTF32_BE), "utf-32"),
-    (re.escape(codecs.BOM_UTF16_LE) + b"|" + re.escape(codecs.BOM_UTF16_BE), "utf-16"),
-    (rb"([^\0]\0){2}", "utf-16-le"),
-    (rb"(\0[^\0]){2}", "utf-16-be"),
-)
-
-
-def wide_encoding(head: bytes) -> str | None:
-    """Detect UTF-16 or UTF-32 from the first bytes of a text. Return the codec name, or None otherwise."""
-    return next((name for pattern, name in _WIDE_ENCODINGS if re.match(pattern, head)), None)
 
 
 def decode_text(data: bytes, errors: str = "strict") -> str:
     """Decode a file in UTF-8, UTF-16 or UTF-32, without its byte order mark. Raises UnicodeDecodeError."""
-    return data.decode(wide_encoding(data) or "utf-8", errors).removeprefix(BOM)
+    return data.decode(json.detect_encoding(data), errors)
+
+
+def text_bytes(text: str) -> bytes:
+    """Return the raw bytes of an argument or an input line. `os.fsencode` alters invalid ones on Windows."""
+    return text.encode("utf-8", "surrogateescape")
 
 
 def read_password_file(path: str) -> str:
-    """Return the password in a file, without trailing newlines. Raises a ValueError that names the file."""
+    """Return the only line of a password file that is not blank. Raises a ValueError that names the file."""
     try:
         with open(path, "rb") as file:
             text = decode_text(file.read())
@@ -40,47 +37,52 @@ def read_password_file(path: str) -> str:
         raise ValueError(f"{path}: {error.strerror}") from error
     except UnicodeDecodeError:  # its message would quote the password
         raise ValueError(f"{path} is not UTF-8; save it in that encoding") from None
-    password = re.sub(r"\r\n?", "\n", text).rstrip("\n")
-    if not password:
+    lines = [line for line in text.splitlines() if line.strip()]
+    if not lines:
         raise ValueError(f"{path} is empty")
-    return password
+    if len(lines) > 1:
+        raise ValueError(f"{path} has {len(lines)} lines of text; leave only the password in it")
+    if extra := find_wrapping(lines[0]):
+        raise ValueError(f"the password in {path} has {extra}; leave only the password in the file")
+    return lines[0]
 
 
-def text_bytes(text: str) -> bytes:
-    """Return the raw bytes of a command-line argument. `os.fsencode` would alter invalid bytes on Windows."""
-    return text.encode(sys.getfilesystemencoding(), "surrogateescape")
+def find_wrapping(text: str) -> str:
+    """Describe what a file or a shell may have left around a value, or return "" if there is nothing."""
+    if text.startswith(BOM):
+        return "a byte order mark before it"
+    if text.endswith(("\r", "\n")):
+        return "a line end (CR or LF) after it"
+    if text != text.strip():
+        return "white space around it"
+    return "quotes around it" if is_quoted(text) else ""
 
 
-def as_argument(text: str) -> str:
-    """Re-decode UTF-8 text with the locale's encoding, as if it had been a command-line argument."""
-    return text.encode("utf-8", "surrogateescape").decode(sys.getfilesystemencoding(), "surrogateescape")
+def is_quoted(text: str) -> bool:
+    return len(text) > 1 and text[0] in QUOTES and text[-1] in QUOTES
 
 
-def typed_text(argument: str) -> str:
-    """Return the name or password that an argument or a variable spells.
+def bare_value(variable: str, text: str) -> str:
+    """Return a variable's value without white space around it. Raises ValueError if it is in quotes.
 
-    Scripts and environment files are UTF-8 in any locale, but a terminal uses the locale's encoding. UTF-8 is
-    tried first, because other text is rarely valid in it. Bytes that fit neither remain surrogates.
-    """
-    data = text_bytes(argument)
-    try:
-        return data.decode()
-    except UnicodeDecodeError:
-        import locale  # rarely needed, and it would slow every command's start
-
-        return data.decode(locale.getencoding(), "surrogateescape")
-
-
-def unwrap(text: str) -> str:
-    """Strip whitespace, a byte order mark and one pair of surrounding quotes from a value.
-
-    When a shell reads an environment file with Windows line endings, each value keeps its CR. `docker run
+    When a shell reads an environment file with Windows line ends, each value keeps its CR. `docker run
     --env-file` and `cmd.exe` keep quotes.
     """
-    text = text.removeprefix(BOM).strip()
-    closing = QUOTES.get(text[:1])
-    is_quoted = closing is not None and len(text) > 1 and text.find(closing, 1) == len(text) - 1
-    return text[1:-1].strip() if is_quoted else text
+    text = text.strip()
+    if is_quoted(text):
+        raise ValueError(f"the value of {variable} has quotes around it; remove them")
+    return text
+
+
+def check_variable_names(names: Iterable[str], *prefixes: str) -> None:
+    """Raise ValueError if an environment file's byte order mark hides a variable with one of the prefixes."""
+    mark = os.fsdecode(codecs.BOM_UTF8)
+    for name in names:
+        if name.startswith(mark) and name.startswith(prefixes, len(mark)):
+            raise ValueError(
+                f"the name of {name.removeprefix(mark)} starts with a byte order mark; "
+                "save the environment file as UTF-8 without one"
+            )
 
 
 def parse_bool(text: str) -> bool:
@@ -91,5 +93,6 @@ def parse_bool(text: str) -> bool:
 
 
 def split_list(text: str) -> tuple[str, ...]:
-    """Split a comma-separated list, dropping spaces, empty items, and quotes around the list or its items."""
-    return tuple(item for part in unwrap(text).split(",") if (item := unwrap(part)))
+    """Split a comma-separated list as CSV, like Go's flags. Drop white space and empty items."""
+    rows = csv.reader(text.splitlines(), skipinitialspace=True)
+    return tuple(item for row in rows for part in row if (item := part.strip()))

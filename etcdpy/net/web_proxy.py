@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 from urllib.parse import quote, unquote, urlsplit
 
-from etcdpy.foundation.text_input import split_list, unwrap
+from etcdpy.foundation.text_input import is_quoted, split_list
 
 if TYPE_CHECKING:
     import socket
@@ -42,6 +42,9 @@ class WebProxy:
         text = _variable("HTTPS_PROXY")
         if not text:
             return None
+        for name in ("HTTPS_PROXY", "NO_PROXY"):
+            if is_quoted(_variable(name)):
+                raise BadProxy(f"the value of {name} has quotes around it; remove them")
         with suppress(ValueError):
             url = urlsplit(text if "://" in text else f"http://{text}")
             login = unquote(f"{url.username}:{url.password or ''}") if url.username else ""
@@ -101,7 +104,7 @@ def _matches(exception: str, host: str, port: int) -> bool:
 
 
 def _variable(name: str) -> str:
-    return unwrap(os.environ.get(name) or os.environ.get(name.lower(), ""))
+    return (os.environ.get(name) or os.environ.get(name.lower(), "")).strip()
 
 
 def _authority(host: str, port: int) -> str:

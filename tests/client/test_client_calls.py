@@ -173,7 +173,7 @@ def test_closed_client_refuses_calls(either_server: Etcd) -> None:
         ("unix:2379", "unix:2379", False),
         (":99", "localhost:99", False),
         ("HTTPS://:99/v3/kv?a=b", "localhost:99", True),
-        ('"http://a:1"\r', "a:1", False),
+        ("http://a:1\r", "a:1", False),
         ("a:1 b:2", None, None),
         ("a;b:2", None, None),
         ("::1", None, None),
@@ -195,7 +195,7 @@ def test_endpoint_is_parsed_or_refused(text: str, target: str | None, secure: bo
 
 def test_endpoint_list_is_split_and_must_not_be_empty() -> None:
     assert parse_endpoints(" a:1, b:2,,") == ("a:1", "b:2")
-    for quoted in ('"a:1,b:2"\r', '"a:1","b:2"', "\ufeff'a:1', b:2"):
+    for quoted in ("a:1,b:2\r", '"a:1", "b:2"'):
         assert parse_endpoints(quoted) == ("a:1", "b:2")
     with pytest.raises(BadEndpoint):
         Settings(endpoints=())

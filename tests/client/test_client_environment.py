@@ -57,7 +57,7 @@ def with_dns(table, job):
     return asyncio.run(run())
 
 
-@pytest.mark.parametrize("form", ["{}", "{}\r", '"{}"', "'{}'\r", " {} "])
+@pytest.mark.parametrize("form", ["{}", "{}\r", " {} "])
 def test_variables_become_settings_also_from_environment_files(variables, form):
     values = {
         "ENDPOINTS": "a:1, https://b:2",
@@ -87,14 +87,18 @@ def test_variables_become_settings_also_from_environment_files(variables, form):
 
 def test_missing_and_empty_variables_leave_the_defaults(variables):
     assert read() == Settings()
-    variables(ENDPOINTS="", USER="\r", PASSWORD="\r", CACERT='""', COMMAND_TIMEOUT="")
+    variables(ENDPOINTS="", USER="\r", PASSWORD="\r", COMMAND_TIMEOUT="")
     assert read() == Settings()
     assert isinstance(AsyncClient.from_env(), AsyncClient)
 
 
-def test_first_variable_of_a_file_may_have_a_byte_order_mark(variables, monkeypatch):
+def test_quotes_and_a_byte_order_mark_are_named(variables, monkeypatch):
+    variables(USER='"root:secret"')
+    with pytest.raises(ValueError, match="ETCDCTL_USER has quotes around it"):
+        read()
     monkeypatch.setenv("\ufeffETCDCTL_ENDPOINTS", "a:1")
-    assert read().endpoints == ("a:1",)
+    with pytest.raises(ValueError, match="ETCDCTL_ENDPOINTS starts with a byte order mark"):
+        read()
 
 
 @pytest.mark.parametrize(
@@ -150,7 +154,7 @@ def test_certificates_are_read(variables, tmp_path):
     assert read().tls == Tls(ca=str(authority.ca), cert=str(ours.cert), key=str(ours.key))
 
 
-def test_login_with_a_password_from_a_windows_file(variables, candidate_servers):
+def test_a_failed_login_names_the_cr_of_a_windows_file(variables, candidate_servers):
     with candidate_servers.single("--bcrypt-cost=4") as server:
         variables(ENDPOINTS=server.endpoint)
         with Client.from_env() as client:
@@ -158,10 +162,7 @@ def test_login_with_a_password_from_a_windows_file(variables, candidate_servers)
             client.user_grant_role("root", "root")
             client.auth_enable()
         variables(ENDPOINTS=server.endpoint, USER="root:secret\r")
-        with Client.from_env() as client:
-            assert client.user_list() == ["root"]
-        variables(ENDPOINTS=server.endpoint, USER="root:wrong\r")
-        with Client.from_env() as client, pytest.raises(AuthFailed):
+        with Client.from_env() as client, pytest.raises(AuthFailed, match="password has a line end"):
             client.user_list()
 
 

@@ -109,11 +109,11 @@ def test_a_member_reads_its_file_and_variables_as_utf8(environment, directory):
     settings = member_settings(directory)
     file = directory / "etcd.json"
     file.write_text(json.dumps(settings, ensure_ascii=False), "utf-8")
-    variables = environment | {"\ufeffETCD_ROOT_PASSWORD": WORD}
+    variables = environment | {"ETCD_ROOT_PASSWORD": WORD}
     url = settings["listen-client-urls"]
     with running(variables, url, f"--config-file={file}", user="root", password=WORD) as (process, client):
         assert Path(f"/proc/{process.pid}/comm").read_text() == Path(etcdpy_command()[0]).name + "\n"
-        variables = environment | {"ETCDCTL_ENDPOINTS": url, "\ufeffETCDCTL_USER": f"root:{WORD}"}
+        variables = environment | {"ETCDCTL_ENDPOINTS": url, "ETCDCTL_USER": f"root:{WORD}"}
         python(variables, f"from etcdpy.client import Client; Client.from_env().put({WORD!r}, 'library')")
         assert client.get(WORD).value == b"library"
         members = run(
@@ -208,9 +208,7 @@ def test_a_client_finds_certificates_and_sockets(environment, directory):
     flags = [*(f"--{name}={value}" for name, value in settings.items()), *authority.server().server_flags]
     source = "from etcdpy.client import Client; Client.from_env().put('key', 'value')"
     with running(environment, f"unix://{directory}/s", *flags):
-        python(
-            environment | {"ETCDCTL_ENDPOINTS": url, "ETCDCTL_CACERT": f"\u201c{authority.ca}\u201d"}, source
-        )
+        python(environment | {"ETCDCTL_ENDPOINTS": url, "ETCDCTL_CACERT": str(authority.ca)}, source)
         python(environment | {"ETCDCTL_ENDPOINTS": f"unix://{directory}/s"}, source)
 
 
@@ -230,27 +228,15 @@ def test_another_program_that_calls_ours_runs_once(environment, tmp_path):
 
 
 @pytest.mark.external
-def test_names_and_passwords_from_a_latin1_terminal_become_utf8(latin1, directory):
-    with member(latin1, directory) as (_, client):
-        variables = latin1 | {"ETCDCTL_ENDPOINTS": client.endpoints[0]}
-        run(variables, *CTL, "user", "add", LATIN_WORD + b":" + LATIN_WORD)
-        run(variables, *CTL, "role", "add", LATIN_WORD)
-        run(variables, *CTL, "role", "grant-permission", LATIN_WORD, "readwrite", LATIN_WORD)
-        run(variables, *CTL, "user", "grant-role", LATIN_WORD, LATIN_WORD)
-        run(variables, *CTL, "user", "add", "root:root")
-        run(variables, *CTL, "auth", "enable")
-        with Client(client.endpoints, user="grün", password="grün") as user:
-            user.put(LATIN_WORD, "value")
-        login = variables | {"ETCDCTL_USER": LATIN_WORD + b":" + LATIN_WORD}
-        assert run(login, *CTL, "get", LATIN_WORD, "--print-value-only") == "value"
-        python(login, f"from etcdpy.client import Client; Client.from_env().get({LATIN_WORD})")
-        assert type_password(variables, "get", LATIN_WORD, b"--user=" + LATIN_WORD).endswith(b"value\n")
+def test_a_password_from_a_latin1_terminal_is_refused(latin1):
+    variables = latin1 | {"ETCDCTL_ENDPOINTS": f"127.0.0.1:{free_ports(1)[0]}"}
+    assert b"must be UTF-8" in type_password(variables, "get", "a", "--user=root")
 
 
 def type_password(environment, *arguments):
     """Run etcdpyctl on a terminal, type `LATIN_WORD` once the echo is off, and return the output."""
     keyboard, terminal = pty.openpty()
-    options = {"stdin": terminal, "stdout": subprocess.PIPE}
+    options = {"stdin": terminal, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
     with subprocess.Popen(
         ["setsid", "--wait", "--ctty", *CTL, *arguments], env=environment, **options
     ) as process:

@@ -28,6 +28,7 @@ from etcdpy.client.errors import (
 from etcdpy.client.settings import BadEndpoint, Endpoint
 from etcdpy.client.transport.retry import Attempts, Backoff, Decision, is_unprocessed
 from etcdpy.client.transport.token_cache import TokenCache
+from etcdpy.foundation.text_input import find_wrapping
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -358,21 +359,14 @@ class Caller:
         return "" if self.settings.user is None else await self._token_cache.get(deadline)
 
     async def _authenticate(self, deadline: float | None) -> str:
-        password = self.settings.password
-        second = self.settings.second_password
-        assert password is not None, "there is no user"
-        try:
-            return await self._log_in(password, deadline)
-        except AuthFailed:
-            if not second or second == password:
-                raise
-        return await self._log_in(second, deadline)
-
-    async def _log_in(self, password: str, deadline: float | None) -> str:
         left = None if deadline is None else max(deadline - time.monotonic(), 0.0)
-        request = pb.AuthenticateRequest(name=self.settings.user, password=password)
+        request = pb.AuthenticateRequest(name=self.settings.user, password=self.settings.password)
         try:
             return (await self.call(rpcs.AUTHENTICATE, request, timeout=left)).token
+        except AuthFailed as error:
+            if extra := find_wrapping(request.password):
+                raise AuthFailed(f"{error.text} (the password has {extra})", error.code) from None
+            raise
         except EtcdError as error:
             if error.text != TEXT_AUTH_NOT_ENABLED:
                 raise

@@ -15,7 +15,7 @@ from etcdpy.commands.ctl.client import go_error_text, open_client, read_password
 from etcdpy.commands.ctl.log_lines import log_line
 from etcdpy.commands.ctl.printer import write
 from etcdpy.commands.ctl.standard_input import read_line
-from etcdpy.foundation.text_input import as_argument, text_bytes, typed_text
+from etcdpy.foundation.text_input import text_bytes
 from etcdpy.proto import auth_pb2 as auth
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -79,13 +79,13 @@ def auth_status(arguments: Sequence[str], options: Options) -> None:
 def user_add(arguments: Sequence[str], options: Options) -> None:
     """Add a user. The password comes from a flag, from `user:password`, from a prompt or from stdin."""
     check_argument_count(arguments, 1, "user add command requires user name as its argument")
-    name = typed_text(arguments[0])
+    name = arguments[0]
     password = ""
     has_no_password = options.is_set("no-password")
     if has_no_password and options.text("new-user-password"):
         log_line("warn", "--new-user-password has no effect together with --no-password")
     if not has_no_password:
-        password = typed_text(options.text("new-user-password"))
+        password = options.text("new-user-password")
         if not password:
             user, colon, rest = name.partition(":")
             if colon and not user:
@@ -102,7 +102,7 @@ def user_add(arguments: Sequence[str], options: Options) -> None:
 def _read_new_password(name: str, options: Options) -> str:
     """Prompt for a password twice. With `--interactive=false`, read it once from standard input."""
     if not options.is_set("interactive"):
-        return typed_text(as_argument(first_field(read_line())))
+        return first_field(read_line())
     password = read_password(f"Password of {name}: ")
     if not password:
         raise CommandError("empty password", EXIT_BAD_ARGUMENTS)
@@ -114,14 +114,14 @@ def _read_new_password(name: str, options: Options) -> str:
 def user_delete(arguments: Sequence[str], options: Options) -> None:
     check_argument_count(arguments, 1, "user delete command requires user name as its argument")
     client = open_client(options)
-    request = pb.AuthUserDeleteRequest(name=typed_text(arguments[0]))
+    request = pb.AuthUserDeleteRequest(name=arguments[0])
     _confirm(client, rpcs.USER_DELETE, request, f"User {arguments[0]} deleted")
 
 
 def user_get(arguments: Sequence[str], options: Options) -> None:
     """Print the roles of a user. With `--detail`, also print the permissions of each role."""
     check_argument_count(arguments, 1, "user get command requires user name as its argument")
-    name = typed_text(arguments[0])
+    name = arguments[0]
     client = open_client(options)
     response = _call(client, rpcs.USER_GET, pb.AuthUserGetRequest(name=name))
     if not options.is_set("detail"):
@@ -156,13 +156,13 @@ def user_passwd(arguments: Sequence[str], options: Options) -> None:
     check_argument_count(arguments, 1, "user passwd command requires user name as its argument")
     password = _read_new_password(arguments[0], options)
     client = open_client(options)
-    request = pb.AuthUserChangePasswordRequest(name=typed_text(arguments[0]), password=password)
+    request = pb.AuthUserChangePasswordRequest(name=arguments[0], password=password)
     _confirm(client, rpcs.USER_CHANGE_PASSWORD, request, "Password updated")
 
 
 def user_grant_role(arguments: Sequence[str], options: Options) -> None:
     check_argument_count(arguments, 2, "user grant command requires user name and role name as its argument")
-    user, role = map(typed_text, arguments)
+    user, role = arguments
     client = open_client(options)
     request = pb.AuthUserGrantRoleRequest(user=user, role=role)
     _confirm(client, rpcs.USER_GRANT_ROLE, request, f"Role {role} is granted to user {user}")
@@ -170,7 +170,7 @@ def user_grant_role(arguments: Sequence[str], options: Options) -> None:
 
 def user_revoke_role(arguments: Sequence[str], options: Options) -> None:
     check_argument_count(arguments, 2, "user revoke-role requires user name and role name as its argument")
-    user, role = map(typed_text, arguments)
+    user, role = arguments
     client = open_client(options)
     request = pb.AuthUserRevokeRoleRequest(name=user, role=role)
     _confirm(client, rpcs.USER_REVOKE_ROLE, request, f"Role {role} is revoked from user {user}")
@@ -179,14 +179,14 @@ def user_revoke_role(arguments: Sequence[str], options: Options) -> None:
 def role_add(arguments: Sequence[str], options: Options) -> None:
     check_argument_count(arguments, 1, "role add command requires role name as its argument")
     client = open_client(options)
-    request = pb.AuthRoleAddRequest(name=typed_text(arguments[0]))
+    request = pb.AuthRoleAddRequest(name=arguments[0])
     _confirm(client, rpcs.ROLE_ADD, request, f"Role {arguments[0]} created")
 
 
 def role_delete(arguments: Sequence[str], options: Options) -> None:
     check_argument_count(arguments, 1, "role delete command requires role name as its argument")
     client = open_client(options)
-    request = pb.AuthRoleDeleteRequest(role=typed_text(arguments[0]))
+    request = pb.AuthRoleDeleteRequest(role=arguments[0])
     _confirm(client, rpcs.ROLE_DELETE, request, f"Role {arguments[0]} deleted")
 
 
@@ -194,7 +194,7 @@ def role_get(arguments: Sequence[str], options: Options) -> None:
     """Print the permissions of a role."""
     check_argument_count(arguments, 1, "role get command requires role name as its argument")
     client = open_client(options)
-    response = _call(client, rpcs.ROLE_GET, pb.AuthRoleGetRequest(role=typed_text(arguments[0])))
+    response = _call(client, rpcs.ROLE_GET, pb.AuthRoleGetRequest(role=arguments[0]))
     client.printer.show(responses.role(response, arguments[0]))
 
 
@@ -209,7 +209,7 @@ def role_grant_permission(arguments: Sequence[str], options: Options) -> None:
     if len(arguments) < 3:
         text = "role grant command requires role name, permission type, and key [endkey] as its argument"
         raise CommandError(text, EXIT_BAD_ARGUMENTS)
-    role, kind = map(typed_text, arguments[:2])
+    role, kind = arguments[:2]
     if kind.upper() not in auth.Permission.Type.keys():  # noqa: SIM118 - protobuf's wrapper is no mapping
         raise CommandError(f"invalid permission type: {kind}", EXIT_BAD_ARGUMENTS)
     key, end = _key_range(arguments[2:], options)
@@ -224,7 +224,7 @@ def role_revoke_permission(arguments: Sequence[str], options: Options) -> None:
     if len(arguments) < 2:
         text = "role revoke-permission command requires role name and key [endkey] as its argument"
         raise CommandError(text, EXIT_BAD_ARGUMENTS)
-    role = typed_text(arguments[0])
+    role = arguments[0]
     key, end = _key_range(arguments[1:], options)
     client = open_client(options)
     request = pb.AuthRoleRevokePermissionRequest(role=role, key=key, range_end=end)

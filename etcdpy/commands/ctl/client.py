@@ -19,7 +19,6 @@ from etcdpy.client.etcdctl_settings import (
     KEEPALIVE_TIME_S_MIN,
     VARIABLE_PREFIX,
     TlsOptions,
-    plain_password,
     split_user,
     variable_name,
     variable_value,
@@ -40,7 +39,7 @@ from etcdpy.commands.ctl.standard_input import read_line
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_setting, looks_secret
 from etcdpy.foundation.systems.terminal import is_input_terminal
-from etcdpy.foundation.text_input import BOM, as_argument, typed_text
+from etcdpy.foundation.text_input import check_variable_names
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -214,7 +213,6 @@ def create_client(
             endpoints=endpoints,
             user=user[0] if user else None,
             password=user[1] if user else None,
-            second_password=plain_password(user[1]) if user else None,
             token=token or None,
             tls=load_tls(tls),
             timeout=options.seconds("command-timeout"),
@@ -233,15 +231,25 @@ def create_client(
 def apply_environment(options: Options) -> Options:
     """Return the options merged with the values of the `ETCDCTL_*` environment variables.
 
-    Raises CommandError if a flag and its variable are both set.
+    Raises CommandError if a flag and its variable are both set, or if a file's quotes or mark were kept.
     """
+    try:
+        merged = Options(_read_variables(options), options.given, options.argv)
+    except ValueError as error:
+        raise CommandError(str(error), EXIT_BAD_ARGUMENTS) from None
+    if merged.is_set("debug"):
+        _log_flags(merged.values)
+    return merged
+
+
+def _read_variables(options: Options) -> dict[str, Value]:
+    check_variable_names(os.environ, VARIABLE_PREFIX)
     flag_of_variable = {variable_name(flag.name): flag for flag in flags.GLOBAL}
     values: dict[str, Value] = dict(options.values)
     for variable, text in sorted(os.environ.items()):
         flag = flag_of_variable.get(variable)
         if flag is None:
-            is_ours = variable.removeprefix(BOM).startswith(VARIABLE_PREFIX)
-            if is_ours and variable not in (API_VARIABLE, *WATCH_VARIABLES):
+            if variable.startswith(VARIABLE_PREFIX) and variable not in (API_VARIABLE, *WATCH_VARIABLES):
                 shown = hide_in_setting(text, is_secret=looks_secret(variable))
                 log_line(
                     "warn", "unrecognized environment variable", environment_variable=f"{variable}={shown}"
@@ -256,10 +264,7 @@ def apply_environment(options: Options) -> Options:
                 values[flag.name] = flag.parse(text)
             except ValueError as error:  # etcdctl also ignores a variable with an invalid value
                 log_line("warn", "ignored invalid value", environment_variable=variable, error=str(error))
-    merged = Options(values, options.given, options.argv)
-    if merged.is_set("debug"):
-        _log_flags(values)
-    return merged
+    return values
 
 
 def _log_flags(values: Mapping[str, Value]) -> None:
@@ -329,11 +334,11 @@ def read_credentials(
         if options.text(password):
             log_line("warn", f"--{password} has no effect without --{user}")
         return None
-    name, given = split_user(typed_text(name), typed_text(options.text(password)))
-    return name, read_password("Password: ", keep_mark=True) if given is None else given
+    name, given = split_user(name, options.text(password))
+    return name, read_password("Password: ") if given is None else given
 
 
-def read_password(prompt: str, *, keep_mark: bool = False) -> str:
+def read_password(prompt: str) -> str:
     """Read a line from standard input, without echo if that is a terminal. Raises CommandError."""
     write(prompt)
     if is_input_terminal():
@@ -341,17 +346,16 @@ def read_password(prompt: str, *, keep_mark: bool = False) -> str:
 
         try:
             password = getpass.getpass("", stream=sys.stderr)
-        except UnicodeDecodeError as error:  # the terminal does not use UTF-8
-            password = os.fsdecode(error.object).removesuffix("\n")
-            write("\n")
+        except UnicodeDecodeError:  # its message would quote the password
+            raise CommandError("the password must be UTF-8; set the terminal to that encoding") from None
         except EOFError:
             raise CommandError("failed to ask password: no line of text was entered") from None
         except KeyboardInterrupt:  # on Windows, `getpass` reads Ctrl-C as a character
             raise CommandError("interrupted", EXIT_INTERRUPTED) from None
     else:
-        password = as_argument(read_line(keep_mark=keep_mark)).removesuffix("\n").removesuffix("\r")
+        password = read_line().removesuffix("\n").removesuffix("\r")
         write("\n")
-    return typed_text(password)
+    return password
 
 
 @contextmanager

@@ -27,7 +27,7 @@ from etcdpy.commands.ctl import responses
 from etcdpy.commands.ctl.client import CommandClient, command_errors, open_client
 from etcdpy.commands.ctl.printer import Printer, write
 from etcdpy.foundation.durations import parse_duration
-from etcdpy.foundation.text_input import text_bytes, unwrap
+from etcdpy.foundation.text_input import text_bytes
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -169,7 +169,7 @@ def _parse_ttl(options: Options) -> int:
     if "lease" in options.given or options.is_set("ignore-lease"):
         text = "--ttl grants a new lease, so it cannot be set with --lease or --ignore-lease"
         raise CommandError(text, EXIT_BAD_ARGUMENTS)
-    text = unwrap(options.text("ttl"))
+    text = options.text("ttl").strip()
     # A bare number means seconds, as in `lease grant` and `lock --ttl`.
     with value_errors("bad --ttl ({}), expecting a duration such as 30s, 5m or 24h"):
         seconds = parse_duration(f"{text}s" if text.isdigit() else text)

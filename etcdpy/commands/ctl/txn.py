@@ -26,7 +26,7 @@ from etcdpy.commands.ctl.kv import delete_request, put_request, range_request
 from etcdpy.commands.ctl.log_lines import log_line
 from etcdpy.commands.ctl.printer import write
 from etcdpy.commands.ctl.standard_input import read_line
-from etcdpy.foundation.text_input import as_argument, text_bytes
+from etcdpy.foundation.text_input import text_bytes
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -98,9 +98,9 @@ def parse_compare(line: str) -> pb.Compare:
         raise _malformed(f"{line} (unknown target {target})")
     if operator not in RESULTS:
         raise _malformed(f"{line} (unknown operator {operator})")
-    compare = pb.Compare(result=RESULTS[operator], target=TARGETS[target], key=text_bytes(as_argument(key)))
+    compare = pb.Compare(result=RESULTS[operator], target=TARGETS[target], key=text_bytes(key))
     if compare.target == pb.Compare.VALUE:
-        compare.value = text_bytes(as_argument(value))
+        compare.value = text_bytes(value)
         return compare
     try:
         number = parse_int(value, 16 if target == "lease" else 10)
@@ -144,7 +144,7 @@ def _split_compare(text: str) -> tuple[str, str, str | None]:
 def parse_operation(line: str) -> pb.RequestOp:
     """Parse an operation such as `put key "a value"`, including its flags. Raises CommandError."""
     with value_errors(code=EXIT_INVALID_INPUT):
-        words = [as_argument(word) for word in split_words(line)]
+        words = split_words(line)
     if len(words) < 2:
         raise CommandError(f"invalid txn compare request: {line}", EXIT_INVALID_INPUT)
     try:

@@ -30,7 +30,7 @@ from etcdpy.commands.ctl.standard_input import read_line
 from etcdpy.commands.ctl.streams import ResumingWatch
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.systems.processes import start_command
-from etcdpy.foundation.text_input import as_argument, text_bytes
+from etcdpy.foundation.text_input import text_bytes
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -135,7 +135,7 @@ def _run_interactively(options: Options, keys_from_environment: tuple[str, ...])
     for line in iter(read_line, ""):
         line = line.removesuffix("\n")
         with value_errors(code=EXIT_INVALID_INPUT):
-            words = [as_argument(word) for word in split_words(line)]
+            words = split_words(line)
         match words[:1]:
             case []:
                 sys.stderr.write(f"Invalid command: {line} (watch and progress supported)\n")

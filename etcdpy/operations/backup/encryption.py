@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.foundation.escaping import printable
-from etcdpy.foundation.text_input import decode_text, split_list, unwrap
+from etcdpy.foundation.text_input import decode_text, split_list
 from etcdpy.operations.backup.errors import SettingError, WrongKeyError
 from etcdpy.operations.backup.location import import_extra
 
@@ -160,7 +160,7 @@ def _parse_identities(text: str, source: str) -> list[Any]:
             f"{source} is encrypted; decrypt it first, for example with --identity <(age -d FILE)"
         )
     keys = []
-    for number, line in enumerate(map(unwrap, text.splitlines()), 1):
+    for number, line in enumerate(map(str.strip, text.splitlines()), 1):
         if not line or line.startswith(("#", "Public key: ")):  # `age-keygen 2>&1` adds "Public key"
             continue
         try:

@@ -9,7 +9,7 @@ from typing import Any, Final
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from etcdpy.foundation.installation import EXTRAS, install_command
-from etcdpy.foundation.text_input import unwrap
+from etcdpy.foundation.text_input import is_quoted
 from etcdpy.operations.backup.errors import SettingError
 
 FORMS: Final = "file:///DIRECTORY, s3://BUCKET/FOLDER, gs://BUCKET/FOLDER or az://CONTAINER/FOLDER"
@@ -39,7 +39,9 @@ class Location:
 
 def parse_url(text: str) -> Location:
     """Validate and parse the URL of an archive. A path that begins with `/` or `.` is a directory."""
-    url = unwrap(text)
+    url = text.strip()
+    if is_quoted(url):
+        raise SettingError("the backup URL has quotes around it; remove them")
     # The name of a directory may have bytes that the locale cannot decode. Python keeps them as surrogates.
     is_directory = url.startswith(("/", ".", "file://"))
     if not (url.encode(errors="replace").decode() if is_directory else url).isprintable():

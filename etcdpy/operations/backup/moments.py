@@ -14,7 +14,6 @@ from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING
 
 from etcdpy.config.value_types import BadValue, parse_long_duration
-from etcdpy.foundation.text_input import unwrap
 from etcdpy.operations.backup.decision import Choice
 from etcdpy.operations.backup.errors import DamagedError, NotRestorableError, SettingError
 
@@ -42,7 +41,7 @@ class Moment:
 def parse_time(text: str) -> int:
     """Parse an RFC 3339 time into Unix nanoseconds. Raises SettingError if it is invalid or has no zone."""
     example = "such as 2026-01-31T14:05:00Z or 2026-01-31T15:05:00+01:00"
-    plain = re.sub(r"( [+-]\d{4}) [A-Z]{3,5}$", r"\1", unwrap(text).upper())  # as Go prints it
+    plain = re.sub(r"( [+-]\d{4}) [A-Z]{3,5}$", r"\1", text.strip().upper())  # as Go prints it
     plain = re.sub(r" *(UTC|GMT)$", "Z", plain)
     plain = re.sub(r" +(?=[+-]\d\d:?\d\d$)", "", plain)
     # `fromisoformat` reads 14.30 and 14:30.5 as fractions of a second.
@@ -69,7 +68,7 @@ def parse_age(text: str, now_ns: int) -> int | None:
     Raises:
         SettingError: the age has a sign, or reaches back before 1970.
     """
-    age = unwrap(text).removesuffix(" ago")
+    age = text.strip().removesuffix(" ago")
     if not age[-1:].isalpha():  # a duration of 0 needs no unit, but "0" may be meant as a revision
         return None
     try:

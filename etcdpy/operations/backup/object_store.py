@@ -15,7 +15,7 @@ from urllib.parse import quote
 
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import HIDDEN, hide_in_message, looks_secret
-from etcdpy.foundation.text_input import decode_text, unwrap
+from etcdpy.foundation.text_input import bare_value, decode_text
 from etcdpy.operations.backup.errors import (
     BackupError,
     MissingError,
@@ -82,7 +82,7 @@ class ObjectStore:
         options: dict[str, object] = {"connect_timeout": CONNECT_TIMEOUT, "timeout": REQUEST_TIMEOUT}
         if settings.get("endpoint", "").startswith("http://"):
             options["allow_http"] = True
-        if location.scheme == "s3" and (bundle := unwrap(os.environ.get("AWS_CA_BUNDLE", ""))):
+        if location.scheme == "s3" and (bundle := _variable("AWS_CA_BUNDLE")):
             options["root_certificate"] = _read_certificates(Path(bundle))
         if "endpoint" in settings and location.scheme == "gs":
             settings["base_url"] = settings.pop("endpoint")
@@ -206,11 +206,18 @@ def _settings(location: Location) -> dict[str, str]:
     settings = {"endpoint": location.endpoint, "region": location.region}
     for setting, variables in _VARIABLES[location.scheme].items():
         for variable in variables:
-            value = unwrap(os.environ.get(variable, ""))
+            value = _variable(variable)
             if not value.isprintable():
                 raise SettingError(f"{variable} contains a control character or an invisible one")
             settings[setting] = settings.get(setting) or value
     return {name: value for name, value in settings.items() if value}
+
+
+def _variable(name: str) -> str:
+    try:
+        return bare_value(name, os.environ.get(name, ""))
+    except ValueError as error:
+        raise SettingError(str(error)) from None
 
 
 def _read_certificates(path: Path) -> str:
@@ -266,6 +273,6 @@ def _reason(text: str) -> str:
         text += f" ({cause[1] or cause[2]})"
     for name, value in os.environ.items():
         is_secret = name.startswith(("AWS_", "AZURE_", "GOOGLE_")) and looks_secret(name)
-        if is_secret and len(secret := unwrap(value)) >= SECRET_LENGTH_MIN:
+        if is_secret and len(secret := value.strip()) >= SECRET_LENGTH_MIN:
             text = text.replace(secret, HIDDEN).replace(quote(secret, safe=""), HIDDEN)
     return printable(" ".join(text.split())[:REASON_LENGTH_MAX])

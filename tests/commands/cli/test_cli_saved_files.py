@@ -237,12 +237,23 @@ def test_wrong_flag_gets_a_remedy(flag, hint):
     assert hint in caught.value.hint
 
 
-@pytest.mark.parametrize("form", ["{}\r", '"{}"', "'{}'", '"{}"\r', " {} ", "\u201c{}\u201d"], ids=ascii)
+@pytest.mark.parametrize("form", ["{}\r", " {} "], ids=ascii)
 def test_variables_lose_what_an_environment_file_adds(form):
     values = {"NAME": "a", "PRE_VOTE": "false", "LISTEN_PEER_URLS": "http://127.0.0.1:1", "WAL_DIR": ""}
-    config, warnings = read(environment={f"ETCD_{name}": form.format(one) for name, one in values.items()})
+    config, _ = read(environment={f"ETCD_{name}": form.format(one) for name, one in values.items()})
     assert config == read(environment={f"ETCD_{name}": one for name, one in values.items()})[0]
-    assert {one.get("variable-name") for one in warnings} >= {f"ETCD_{name}" for name in values}
+
+
+@pytest.mark.parametrize("value", ['"data"', "'data'\r", '""', "\u201cdata\u201d"], ids=ascii)
+def test_a_variable_in_quotes_is_refused(value):
+    with pytest.raises(ConfigError, match="ETCD_DATA_DIR has quotes around it"):
+        read(environment={"ETCD_DATA_DIR": value})
+
+
+@pytest.mark.parametrize("name", ["ETCD_NAME", "ETCD_ROOT_PASSWORD", "ALLOW_NONE_AUTHENTICATION"])
+def test_a_variable_after_a_byte_order_mark_is_refused(name):
+    with pytest.raises(ConfigError, match=f"{name} starts with a byte order mark"):
+        read(environment={f"\ufeff{name}": "a"})
 
 
 def test_environment_file_with_only_cr_is_refused():
@@ -268,7 +279,6 @@ def test_existing_directory_and_token_keep_their_quotes(tmp_path):
     [
         ("ETCD_CLIENT_CERT_AUHT", "did you mean ETCD_CLIENT_CERT_AUTH?"),
         ("ETCD_NAME ", "did you mean ETCD_NAME?"),
-        ("\ufeffETCD_NAME", "save the environment file as UTF-8 without a byte order mark"),
         ("ETCD_SERVICE_HOST", None),
     ],
     ids=ascii,

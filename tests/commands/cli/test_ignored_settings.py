@@ -43,12 +43,12 @@ def start_once(config):
         ("backup-url: ./archive", "--backup-recipient=age1x", "would not be encrypted"),
     ],
 )
-@pytest.mark.parametrize("prefix", [None, "", "\ufeff"])
-def test_the_start_is_refused(check, monkeypatch, content, flag, consequence, prefix):
+@pytest.mark.parametrize("is_variable", [False, True])
+def test_the_start_is_refused(check, monkeypatch, content, flag, consequence, is_variable):
     name, _, value = flag.partition("=")
-    if prefix is not None:
-        monkeypatch.setenv(f"{prefix}ETCD_{name[2:].upper().replace('-', '_')}", value)
-    (error,) = check(content, *([flag] if prefix is None else []))
+    if is_variable:
+        monkeypatch.setenv(f"ETCD_{name[2:].upper().replace('-', '_')}", value)
+    (error,) = check(content, *([] if is_variable else [flag]))
     assert name in error
     assert consequence in error
 

@@ -158,11 +158,6 @@ def test_a_config_file_can_name_the_revocation_lists(tmp_path):
     assert (config.client_crl_file, config.peer_crl_file) == ("a", "b")
 
 
-def test_a_variable_after_a_byte_order_mark_is_refused():
-    with pytest.raises(ConfigError, match="byte order mark"):
-        load(HTTPS.split(), {"\ufeffETCD_CLIENT_CERT_AUTH": "true\r"}, [])
-
-
 def test_the_start_is_refused_before_anything_is_written(tmp_path, capfd):
     data = tmp_path / "data"
     with pytest.raises(ConfigError, match="no client URL has TLS"):

@@ -97,7 +97,7 @@ def served_open(monkeypatch):
         ({}, ""),
         ({"ALLOW_NONE_AUTHENTICATION": "yes"}, ""),
         ({"ALLOW_NONE_AUTHENTICATION": "YES", "ETCD_ROOT_PASSWORD": "x"}, "x"),
-        ({"\ufeffETCD_ROOT_PASSWORD": "x\r", "ALLOW_NONE_AUTHENTICATION": '"no"\r'}, "x"),
+        ({"ETCD_ROOT_PASSWORD": "x\r", "ALLOW_NONE_AUTHENTICATION": "no\r"}, "x"),
     ],
 )
 def test_variables_are_read_and_removed(environment, password):
@@ -109,12 +109,26 @@ def test_variables_are_read_and_removed(environment, password):
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
 def test_password_file_loses_its_byte_order_mark(tmp_path, encoding):
     file = tmp_path / "password"
-    file.write_bytes("grün \r\n".encode(encoding))
-    assert password_of({"ETCD_ROOT_PASSWORD_FILE": f"{file}\r", "ETCD_ROOT_PASSWORD": ""}) == "grün "
-    for content, text in (("grün".encode("latin-1"), "is not UTF-8; save it"), (b"\n", "is empty")):
-        file.write_bytes(content)
-        with pytest.raises(ConfigError, match=f"{file} {text}"):
-            password_of({"ETCD_ROOT_PASSWORD_FILE": str(file)})
+    file.write_bytes("\r\ngrün\r\n  \r\n".encode(encoding))
+    assert password_of({"ETCD_ROOT_PASSWORD_FILE": f"{file}\r", "ETCD_ROOT_PASSWORD": ""}) == "grün"
+
+
+@pytest.mark.parametrize(
+    ("content", "text"),
+    [
+        (b"gr\xfcn", "is not UTF-8; save it"),
+        (b" \n", "is empty"),
+        (b"# root\nhunter2\n", "has 2 lines of text"),
+        (b"hunter2 \r\n", "has white space around it"),
+        (b'"hunter2"\n', "has quotes around it"),
+    ],
+)
+def test_an_unclear_password_file_is_refused(tmp_path, content, text):
+    file = tmp_path / "password"
+    file.write_bytes(content)
+    with pytest.raises(ConfigError, match=f"{file} {text}") as caught:
+        password_of({"ETCD_ROOT_PASSWORD_FILE": str(file)})
+    assert "hunter2" not in str(caught.value)
 
 
 @pytest.mark.parametrize(
@@ -122,7 +136,7 @@ def test_password_file_loses_its_byte_order_mark(tmp_path, encoding):
     [
         ({"ETCD_ROOT_PASSWORD": ""}, "ETCD_ROOT_PASSWORD is empty"),
         ({"ETCD_ROOT_PASSWORD": '""'}, "ETCD_ROOT_PASSWORD is empty"),
-        ({"\ufeffETCD_ROOT_PASSWORD": "\r"}, "ETCD_ROOT_PASSWORD is empty"),
+        ({"ETCD_ROOT_PASSWORD": "\ufeff\r"}, "ETCD_ROOT_PASSWORD is empty"),
         ({"ETCD_ROOT_PASSWORD": "", "ALLOW_NONE_AUTHENTICATION": "yes"}, "ETCD_ROOT_PASSWORD is empty"),
         ({"ETCD_ROOT_PASSWORD_FILE": ""}, "ETCD_ROOT_PASSWORD_FILE is empty"),
         ({"ALLOW_NONE_AUTHENTICATION": "no"}, "set ETCD_ROOT_PASSWORD"),

@@ -42,7 +42,7 @@ def ctl(server, tmp_path_factory):
 
 
 @pytest.mark.parametrize(
-    "form", [":{port}", "{host}:{port},", '"{host}:{port}"', "'http://{host}:{port}/v3'\r"], ids=ascii
+    "form", [":{port}", "{host}:{port},", '"{host}:{port}"', "http://{host}:{port}/v3\r"], ids=ascii
 )
 def test_endpoints_are_accepted(ctl, server, form):
     text = form.format(host="127.0.0.1", port=server.client_port)
@@ -50,8 +50,8 @@ def test_endpoints_are_accepted(ctl, server, form):
     assert ctl("endpoint", "health", ETCDCTL_ENDPOINTS=text)[0] == 0
 
 
-def test_variables_lose_cr_and_quotes_and_invalid_ones_are_logged(ctl):
-    code, out, err = ctl("put", "a", "b", ETCDCTL_WRITE_OUT='"json"\r', ETCDCTL_DIAL_TIMEOUT="5")
+def test_variables_lose_cr_and_invalid_ones_are_logged(ctl):
+    code, out, err = ctl("put", "a", "b", ETCDCTL_WRITE_OUT="json\r", ETCDCTL_DIAL_TIMEOUT="5")
     assert (code, out[:1]) == (0, b"{")
     assert '"environment-variable":"ETCDCTL_DIAL_TIMEOUT","error":"time: missing unit' in err
 
@@ -89,6 +89,7 @@ def test_bytes_that_are_not_utf8_are_kept(ctl):
         (["user", "add", "latin", "--interactive=false"], b"gr\xfcn\n", "must be UTF-8"),
         (["get", "a", "--user=root"], b"gr\xfcn\n", "must be UTF-8"),
         (["role", "add", "gr\udcfcn"], b"", "must be UTF-8"),
+        (["get", "a", "--endpoints='a:1'"], b"", "remove the quotes"),
         (["get", "a", "--endpoints=a:1 b:2"], b"", "with commas between endpoints"),
     ],
     ids=ascii,
@@ -110,10 +111,11 @@ def test_passwords_from_files(ctl):
     try:
         for user in (*SAMPLE, "twice"):
             assert ctl("user", "get", user, f"--user={user}:grün")[0] == 0, user
-        for user in ("root", "old"):
-            assert ctl("user", "get", user, f"--user={user}", stdin="grün\r\n".encode("utf-8-sig"))[0] == 0
-        assert ctl("get", "a", ETCDCTL_USER="root\r", ETCDCTL_PASSWORD="grün\r")[0] == 0
-        assert ctl("get", "a", ETCDCTL_USER='"root:grün"')[0] == 0
-        assert "authentication failed" in ctl("get", "a", "--user=root:\ufeffblau")[2]
+        assert ctl("get", "a", "--user=root", stdin="grün\r\n".encode("utf-8-sig"))[0] == 0
+        assert ctl("user", "get", "old", "--user=old:\ufeffgrün")[0] == 0
+        assert "has a line end" in ctl("get", "a", ETCDCTL_USER="root\r", ETCDCTL_PASSWORD="grün\r")[2]
+        assert "ETCDCTL_USER has quotes" in ctl("get", "a", ETCDCTL_USER='"root:grün"')[2]
+        assert "has a byte order mark" in ctl("get", "a", "--user=root:\ufeffgrün")[2]
+        assert "starts with a byte order mark" in ctl("get", "a", **{"\ufeffETCDCTL_USER": "root:grün"})[2]
     finally:
         assert ctl("auth", "disable", "--user=root:grün")[0] == 0

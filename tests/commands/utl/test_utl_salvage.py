@@ -383,7 +383,7 @@ def test_authentication_stays_on_without_the_users(utl: Utl, data: Path, truth: 
     result = salvage(utl, data)
     assert (result.served.is_auth_enabled, result.served.keys) == (True, truth.keys)
     assert "--root-password-file" in result.warnings
-    (utl.directory / "password").write_text(f"{PASSWORD}\n")
+    (utl.directory / "password").write_text(f"{PASSWORD}\n", "utf-16")
     assert salvage(utl, data, "--root-password-file=password", maintains=True).served.is_auth_enabled
 
 
@@ -536,7 +536,7 @@ def test_logs_can_have_directories_of_their_own(utl: Utl, data: Path, truth: Ser
         ("--data-dir=new --from-wal-dir=used", "holds no log"),
         ("--data-dir=new --bump-revision=0", "must be between"),
         ("--data-dir=new --initial-cluster=default=http://localhost:2380,b=http://b:1", "one member"),
-        ("--data-dir=new --root-password-file=used/file", "must have 1 to 72 bytes"),
+        ("--data-dir=new --root-password-file=used/file", "used/file is empty"),
         ("--data-dir=new -w table", "simple and json"),
     ],
 )

@@ -15,7 +15,7 @@ NOW = 1_700_000_000 * SECOND
 
 @pytest.mark.parametrize(
     ("text", "seconds"),
-    [("10m", 600), ("1h30m", 5400), ("1.5h", 5400), ("2d", 172_800), ("1d1s", 86_401), (" '10m ago'", 600)],
+    [("10m", 600), ("1h30m", 5400), ("1.5h", 5400), ("2d", 172_800), ("1d1s", 86_401), (" 10m ago", 600)],
 )
 def test_forms_of_an_age(text, seconds):
     assert parse_age(text, NOW + 999) == NOW - seconds * SECOND

@@ -271,7 +271,7 @@ def test_each_recipient_can_read_with_standard_tools_and_nobody_else():
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_identity_files_as_editors_save_them(tmp_path, encoding):
     path = tmp_path / "key.txt"
-    path.write_bytes(f"# public key: {PUBLIC}\r\n\r\n {OTHER_PRIVATE} \r\n'{PRIVATE}'".encode(encoding))
+    path.write_bytes(f"# public key: {PUBLIC}\r\n\r\n {OTHER_PRIVATE} \r\n{PRIVATE}".encode(encoding))
     history = small(recipients=Recipients([f'"{PUBLIC}"\r']), identities=Identities.from_files([path]))
     assert history.archive.read_segment(history.id, 6)[1] == history.entries(6, 7)
 

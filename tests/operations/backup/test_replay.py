@@ -264,7 +264,7 @@ def test_temporary_files_are_private_and_removed(recording, tmp_path, monkeypatc
     "text",
     [
         "2023-11-14T22:13:20Z",
-        " '2023-11-14t22:13:20.000z' ",
+        " 2023-11-14t22:13:20.000z ",
         "2023-11-14 23:13:20+01:00",
         "2023-11-14 17:13:20 -0500",
         "2023-11-14 22:13:20 UTC",

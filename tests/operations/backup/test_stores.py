@@ -274,7 +274,7 @@ def test_a_full_disk_at_each_step_is_an_error_and_damages_nothing(tmp_path, monk
         ("file:///a/b%20c@d", ("file", "", "/a/b c@d", "")),
         ("file://localhost/a", ("file", "", "/a", "")),
         ("./archive", ("file", "", "./archive", "")),
-        ('"S3://bucket//a/b/"\r', ("s3", "bucket", "a/b", "")),
+        ("S3://bucket//a/b/\r", ("s3", "bucket", "a/b", "")),
         ("gs://bucket", ("gs", "bucket", "", "")),
         ("az://box/a?endpoint=http://[::1]:9/account/", ("az", "box", "a", "http://[::1]:9/account")),
     ],
@@ -439,15 +439,16 @@ def test_the_endpoint_may_come_from_the_environment(refusing, monkeypatch):
     assert "/north-1/" in refusing.requests[0][1]["Authorization"]
 
 
-def test_line_ends_and_quotes_around_keys_are_removed(refusing, monkeypatch):
+def test_keys_lose_line_ends_and_must_not_have_quotes(refusing, monkeypatch):
     url = f"s3://bucket?endpoint=http://127.0.0.1:{refusing.server_port}"
-    monkeypatch.setenv("AWS_ACCESS_KEY_ID", f'"{ACCESS_KEY}"\r\n')
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", f"{ACCESS_KEY}\r\n")
     with pytest.raises(StoreError, match="403 Forbidden"):
         open_store(url).create("name", b"data")
     assert f"Credential={ACCESS_KEY}/" in refusing.requests[0][1]["Authorization"]
-    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "two\nlines")
-    with pytest.raises(SettingError, match="AWS_ACCESS_KEY_ID contains a control character"):
-        open_store(url)
+    for key, cause in (("two\nlines", "contains a control character"), ('"key"', "has quotes around it")):
+        monkeypatch.setenv("AWS_ACCESS_KEY_ID", key)
+        with pytest.raises(SettingError, match=f"AWS_ACCESS_KEY_ID {cause}"):
+            open_store(url)
 
 
 class Answering(Refusing):

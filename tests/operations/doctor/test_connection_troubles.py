@@ -144,7 +144,7 @@ def test_doctor_names_the_cause(stage, cause, prepare):
 
 def test_nothing_is_found_with_a_certificate_or_a_login(stage):
     with_tls = stage.doctor(secure_url(stage), trusting(stage), *known_client(stage), "--hash")
-    with_user = stage.doctor(stage.shared.plain.endpoint, f"--user=alice:{PASSWORD}\r")  # from a file
+    with_user = stage.doctor(stage.shared.plain.endpoint, f"--user=alice:{PASSWORD}")
     for report in (with_tls, with_user):
         assert report["findings"] == []
         assert {one["check"] for one in report["unchecked"]} <= {"the volume"}  # etcd does not report it

@@ -164,7 +164,7 @@ def test_an_embedded_read_replica_neither_joins_nor_requests_its_promotion(tmp_p
     [
         (["--join="], {}, ""),
         ([], {"ETCD_JOIN": ""}, ""),
-        ([], {"ETCD_JOIN": '""\r'}, ""),
+        ([], {"ETCD_JOIN": "\r"}, ""),
         ([], {}, 'join: ""'),
         ([], {}, "join:"),
         ([], {"ETCD_INITIAL_CLUSTER": ""}, ""),
@@ -204,7 +204,6 @@ def test_an_ignored_value_creates_no_cluster_of_one(tmp_path):
     for flags, environment in (
         ([file, JOIN], {}),
         ([file], {"ETCD_JOIN": url}),
-        ([], {"\ufeffETCD_JOIN": url}),
     ):
         with pytest.raises(ConfigError, match="ETCD_JOIN is ignored"):
             check_initial_cluster(load(flags, environment, []))

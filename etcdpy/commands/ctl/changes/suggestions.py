@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.parser import value_text
 from etcdpy.commands.ctl.printed_commands import ctl_command
-from etcdpy.foundation.text_input import unwrap
 
 if TYPE_CHECKING:
     from etcdpy.commands.commandline.parser import Options
@@ -46,4 +45,4 @@ def archive_flags(options: Options, timeline: str) -> list[str]:
     if not timeline:
         return []
     identities = (f"--identity={path}" for path in options.texts("identity"))
-    return [f"--from-backup={unwrap(options.text('from-backup'))}", f"--timeline={timeline}", *identities]
+    return [f"--from-backup={options.text('from-backup').strip()}", f"--timeline={timeline}", *identities]

@@ -18,7 +18,7 @@ from etcdpy.commands.ctl.files.formats.guess import format_hint
 from etcdpy.commands.ctl.files.formats.traefik import parse_traefik
 from etcdpy.commands.ctl.files.formats.tree import parse_tree
 from etcdpy.commands.ctl.files.tokens import FileError
-from etcdpy.foundation.text_input import BOM, decode_text, wide_encoding
+from etcdpy.foundation.text_input import BOM, decode_text
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -89,8 +89,8 @@ def _decode(data: bytes) -> str:
     try:
         text = decode_text(data)
     except UnicodeDecodeError as error:
-        line = _with_line_feeds(decode_text(data[: error.start], "replace")).count("\n") + 1
-        encoding = (wide_encoding(data) or "utf-8").upper()
+        line = _with_line_feeds(error.object[: error.start].decode(error.encoding)).count("\n") + 1
+        encoding = error.encoding.upper().removesuffix("-LE").removesuffix("-BE")
         raise FileError(line, f"the text is not valid {encoding}; save the file as UTF-8") from None
     return _with_line_feeds(text.lstrip(BOM))
 

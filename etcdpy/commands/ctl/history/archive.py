@@ -17,7 +17,6 @@ from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.history.changes import Change, Findings, Gap, NewestChanges
 from etcdpy.commands.ctl.rollback import archive as rollback_archive
 from etcdpy.commands.ctl.rollback.evidence import SAMPLE_KEYS, check_keys
-from etcdpy.foundation.text_input import unwrap
 from etcdpy.operations.backup.catalog import Catalog, time_text
 from etcdpy.operations.backup.errors import DamagedError, MissingError, NotRestorableError, WrongKeyError
 from etcdpy.proto.kv_pb2 import KeyValue
@@ -52,7 +51,7 @@ def search_archive(
 def _wait_for_revision(history: History, options: Options, revision: int) -> Lineage:
     """Return the cluster's lineage once it has a revision, or after `UPLOAD_WAIT_S`."""
     archive = rollback_archive.connect_archive(options)
-    timeline_id = unwrap(options.text("timeline"))
+    timeline_id = options.text("timeline").strip()
     deadline = time.monotonic() + rollback_archive.UPLOAD_WAIT_S
     with Progress("Reading the archive", in_bytes=False):
         while True:

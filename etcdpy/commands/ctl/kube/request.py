@@ -12,7 +12,7 @@ from etcdpy.commands.ctl.changes.suggestions import archive_flags, cluster_comma
 from etcdpy.commands.ctl.kube.kinds import BUILT_IN, Kind, find_kinds
 from etcdpy.commands.ctl.kube.layout import DEFAULT_PREFIX, Layout, Place
 from etcdpy.commands.ctl.rollback.request import Span, archive_problems, check_problems
-from etcdpy.foundation.text_input import text_bytes, unwrap
+from etcdpy.foundation.text_input import text_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -39,7 +39,7 @@ def parse_layout(options: Options) -> Layout:
         ),
     )
     check_problems(problems)
-    path = posixpath.normpath("/" + unwrap(options.text("etcd-prefix")).lstrip("/"))
+    path = posixpath.normpath("/" + options.text("etcd-prefix").strip().lstrip("/"))
     return Layout(text_bytes(path.rstrip("/") + "/"))
 
 
@@ -62,7 +62,7 @@ def parse_object(arguments: Sequence[str], options: Options) -> tuple[str, str]:
 
 def parse_revisions(arguments: Sequence[str], options: Options) -> Span:
     """Check the command line of `undelete --revisions`. Raises CommandError."""
-    found = re.fullmatch(r"([0-9]{1,19})(?:-([0-9]{1,19}))?", unwrap(options.text("revisions")))
+    found = re.fullmatch(r"([0-9]{1,19})(?:-([0-9]{1,19}))?", options.text("revisions").strip())
     span = Span(int(found[1]), int(found[2] or found[1])) if found else Span(0, 0)
     problems = (
         (bool(arguments), "--revisions takes no KIND/NAME; -n selects a namespace"),

@@ -18,7 +18,6 @@ from etcdpy.commands.ctl.rollback.evidence import SAMPLE_KEYS, OtherHistory, che
 from etcdpy.commands.ctl.rollback.request import Target
 from etcdpy.commands.time_flags import read_time
 from etcdpy.foundation.systems.features import HAS_UNIX_FEATURES, needs_unix
-from etcdpy.foundation.text_input import unwrap
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog, time_text
 from etcdpy.operations.backup.encryption import Identities
@@ -67,7 +66,7 @@ def open_archive(history: History, options: Options, revision: int) -> Iterator[
         archive = connect_archive(options)
         current = history.header().revision
         moment = replace(moment, cluster_revision=current)
-        lineage = _find_moment(history, archive, unwrap(options.text("timeline")), moment, current)
+        lineage = _find_moment(history, archive, options.text("timeline").strip(), moment, current)
         timeline = lineage.own
         with refusing_other_history(timeline):
             target = choose_files(lineage.timeline_at(moment), moment).revision
@@ -185,7 +184,7 @@ def refusing_other_history(timeline: TimelineCatalog) -> Iterator[None]:
 def connect_archive(options: Options) -> Archive:
     """Return the archive of `--from-backup`, with the keys of `--identity`. Raises BackupError."""
     identities = Identities.from_files(map(Path, options.texts("identity")))
-    return Archive(RetryingStore(open_store(unwrap(options.text("from-backup")))), identities=identities)
+    return Archive(RetryingStore(open_store(options.text("from-backup").strip())), identities=identities)
 
 
 def require_named(timeline: TimelineCatalog, options: Options) -> None:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.ctl.changes.history import Selection
 from etcdpy.commands.ctl.changes.suggestions import archive_flags, cluster_command
-from etcdpy.foundation.text_input import text_bytes, unwrap
+from etcdpy.foundation.text_input import text_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -46,7 +46,7 @@ class Span:
 
 def parse_span(options: Options) -> Span | None:
     """Return the revisions of `--revert`, if it is given. Raises CommandError."""
-    return parse_span_text(unwrap(options.text("revert"))) if "revert" in options.given else None
+    return parse_span_text(options.text("revert").strip()) if "revert" in options.given else None
 
 
 def parse_span_text(word: str) -> Span:
@@ -107,7 +107,7 @@ def archive_problems(options: Options, time_flag: str) -> Iterable[tuple[bool, s
     given = options.given
     return (
         *(
-            (name in given and not unwrap(options.text(name)), f"--{name} is empty")
+            (name in given and not options.text(name).strip(), f"--{name} is empty")
             for name in (time_flag, "from-backup", "timeline")
         ),
         *(

@@ -31,7 +31,7 @@ from etcdpy.commands.ctl.transfer.plan import Transfer, TransferPlan
 from etcdpy.commands.ctl.transfer.report import TransferReport, UndoReport
 from etcdpy.commands.ctl.transfer.revisions import RunRevisions
 from etcdpy.commands.ctl.transfer.writer import TransferWriter
-from etcdpy.foundation.text_input import text_bytes, unwrap
+from etcdpy.foundation.text_input import text_bytes
 from etcdpy.state.usage.labels import key_label
 
 if TYPE_CHECKING:
@@ -72,7 +72,7 @@ def _parse(arguments: Sequence[str], options: Options, *, is_move: bool) -> Tran
         ),
     )
     check_problems(problems)
-    reverted = RunRevisions(unwrap(options.text("revert"))) if "revert" in options.given else None
+    reverted = RunRevisions(options.text("revert").strip()) if "revert" in options.given else None
     return Transfer(source, destination, is_move, reverted, since)
 
 

@@ -10,7 +10,12 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CommandError
+from etcdpy.commands.commandline.errors import (
+    EXIT_BAD_ARGUMENTS,
+    EXIT_BAD_FEATURE,
+    CommandError,
+    value_errors,
+)
 from etcdpy.commands.utl.data_directory import create_data_directory, resolve_layout
 from etcdpy.commands.utl.database import REVISION_MAX, require_exists
 from etcdpy.commands.utl.lock import lock_for_reading
@@ -19,6 +24,7 @@ from etcdpy.commands.utl.revision_bump import revision_above, suggest_bump
 from etcdpy.commands.utl.salvage.rebuild import rebuilt
 from etcdpy.commands.utl.salvage.report import Result, write_json, write_text
 from etcdpy.commands.utl.snapshot import read_member_flags
+from etcdpy.foundation.text_input import read_password_file
 from etcdpy.server.startup.unfinished_recovery import unfinished_exchange
 from etcdpy.state.auth import passwords
 from etcdpy.storage import wal
@@ -147,8 +153,9 @@ def read_root_password(file: str) -> bytes | None:
     """Return the hash of the password in a file, if one is given."""
     if not file:
         return None
-    password = Path(file).read_bytes().rstrip(b"\r\n")
-    if not 0 < len(password) <= passwords.PASSWORD_BYTES_MAX:
+    with value_errors("--root-password-file: {}", code=EXIT_BAD_ARGUMENTS):
+        password = read_password_file(file).encode()
+    if len(password) > passwords.PASSWORD_BYTES_MAX:
         raise CommandError(
             f"--root-password-file: {file} must have 1 to {passwords.PASSWORD_BYTES_MAX} bytes",
             EXIT_BAD_ARGUMENTS,
