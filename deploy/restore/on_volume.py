@@ -1,4 +1,4 @@
-"""The program of the Jobs that recover.py creates. Each calls `etcdpyutl recover` on one member's volume.
+"""The program of the Jobs that recover.py creates. Each calls `etcdpyutl` on one member's volume.
 
 The only argument is the step as JSON. The last line of the output is its result as JSON.
 """
@@ -19,23 +19,11 @@ IDENTITY = Path("/etc/etcd-identity/key.txt")
 
 def call(*words: str, errors: int | None = None) -> dict[str, Any]:
     """Return the command's exit code. A dry run adds its JSON, and any other run prints its report."""
-    # A new volume lacks the directory. The path cannot be mistyped, because the member has the same variable.
-    command = ["etcdpyutl", "recover", f"--data-dir={os.environ['ETCD_DATA_DIR']}", "--new-disk", *words]
+    command = ["etcdpyutl", *words]
     if "--dry-run" not in words:
         return {"exit_code": subprocess.run(command, stderr=errors, check=False).returncode}
     done = subprocess.run([*command, "--write-out=json"], stdout=subprocess.PIPE, check=False)
     return {"exit_code": done.returncode, **json.loads(done.stdout or "{}")}
-
-
-def add_backup(words: list[str]) -> list[str]:
-    """Replace the word BACKUP with the pod's archive, or leave it out if the pod has none."""
-    url = os.environ.get("ETCD_BACKUP_URL") or "none"
-    if url == "none":
-        if "--choose=BACKUP" in words or not any(word != "BACKUP" and word[0] != "-" for word in words):
-            sys.exit("There is nothing to recover from, because the pods have no backup. Pass --snapshot")
-        return [word for word in words if word != "BACKUP"]
-    words = [{"BACKUP": url, "--choose=BACKUP": f"--choose={url}"}.get(word, word) for word in words]
-    return words + [f"--identity={IDENTITY}"] * IDENTITY.exists()
 
 
 def run_step(step: dict[str, Any]) -> dict[str, Any]:
@@ -49,15 +37,22 @@ def run_step(step: dict[str, Any]) -> dict[str, Any]:
     os.chdir(uploads)
     while not all(map(os.path.exists, step["files"])):
         time.sleep(0.2)
-    words = step["words"]
+    # A new volume lacks the directory. The path cannot be mistyped, because the member has the same variable.
+    member = [f"--data-dir={data}", "--new-disk"]
+    identity = [f"--identity={IDENTITY}"] * IDENTITY.exists()
+    command = ["recover", *member]
     if step["step"] == "inspect":
-        call("--in-place", errors=subprocess.DEVNULL)  # this fails unless it finishes an interrupted run
-    if step["step"] == "check":
-        description = call("--dry-run")
-        if description["exit_code"]:
-            sys.exit("This image is too old. Pass --image with etcdpy 0.8.0 or later")
-        Path("nothing").write_text(json.dumps(description))
-    result = call(*(add_backup(words) if "BACKUP" in words else words))
+        # This fails unless it finishes an interrupted run.
+        call(*command, "--in-place", errors=subprocess.DEVNULL)
+    elif step["step"] == "check":
+        usage = subprocess.run(["etcdpyutl", "--help"], stdout=subprocess.PIPE, text=True, check=False)
+        if "recover-cluster" not in usage.stdout:
+            sys.exit("This image is too old. Pass --image with etcdpy 0.10.0 or later")
+        Path("nothing").write_text(json.dumps(call(*command, "--dry-run")))
+        command = ["recover-cluster", *identity]
+    elif step["step"] in ("try", "build"):
+        command = ["recover-cluster", *member, *identity]
+    result = call(*command, *step["words"])
     if result["exit_code"] or step["step"] != "try":
         shutil.rmtree(uploads)
     return result

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Recover etcdpy's StatefulSet from its volumes, its backup or a snapshot.
 
-The script stops the pods, calls `etcdpyutl recover` on each volume, and starts the pods. That command decides
-about the data, and moves it. Nothing is deleted. After an interruption, repeat the command.
+The script stops the pods, calls `etcdpyutl` on each volume, and starts the pods. That program decides about
+the data, and moves it. Nothing is deleted. After an interruption, repeat the command.
 """
 
 from __future__ import annotations
@@ -31,10 +31,8 @@ MOMENTS = ["time", "revision", "index"]
 PASSED_ON = [*MOMENTS, "timeline", "allow-missing-log", "skip-hash-check"]
 # The flags that decide which data the cluster gets. A finished recovery is not repeated with the same.
 DECISIVE = ["volume", "choose", "no-backup", "bump-revision", *PASSED_ON, "go-back"]
-HOW_TO_CHOOSE = (
-    "To choose, give this script --volume=POD, --choose=volume, --choose=backup, --timeline or --no-backup. "
-    "In place of --identity, it takes key.txt from the Secret {}-backup-identity"
-)
+# The steps that call `etcdpyutl recover-cluster`, which finds the sources. The others call `recover`.
+SOURCE_STEPS = ("check", "try", "build")
 
 
 class Stop(Exception):
@@ -82,17 +80,19 @@ def format_flags(options: argparse.Namespace, names: list[str]) -> list[str]:
     return [f"--{name}" if value is True else f"--{name}={value}" for name, value in values.items() if value]
 
 
-def list_sources(options: argparse.Namespace, volumes: list[str]) -> list[str]:
-    """Return the sources for `recover`. The backup is one even if it is not chosen, for its revision."""
-    backup = [] if options.no_backup else ["BACKUP"]
-    if options.snapshot:
-        return ["snapshot", "--choose=snapshot", *backup]
-    if options.takes_volume and volumes:
-        return [*volumes, *backup, *([f"--choose={volumes[0]}"] if options.choose else [])]
-    if options.no_backup or (options.takes_volume and (options.choose or options.volume)):
-        raise Stop("no such volume has data")
-    # Choosing the backup does not settle a doubt about its timeline.
-    return [*backup, *(["--choose=BACKUP"] if options.timeline else [])]
+def describe_remedy(result: Json, name: str) -> str:
+    """Return what this script offers against a failure of `etcdpyutl`, as the end of a sentence."""
+    failure = result.get("failure")
+    if "commands" in result and result.get("code") == "timeline":
+        return ". To choose, give this script one of these timelines as --timeline"
+    if "commands" in result:
+        return ". To choose, give this script --volume=POD --choose=volume, or --choose=backup"
+    remedy = ""
+    if failure == "key":
+        remedy = f". In place of --identity, this script takes key.txt from the Secret {name}-backup-identity"
+    if failure in ("key", "archive") and not result["needs_archive"]:
+        remedy += f". If the {failure} is lost, pass --no-backup"
+    return remedy
 
 
 def member_container(pod: Json) -> Json:
@@ -127,7 +127,7 @@ def make_job(stateful_set: Json, pod_name: str, step: Json, image: str = "") -> 
         data = {"emptyDir": {}}
     pod["volumes"] += [{"name": "data", **data}, {"name": "etcdpy-identity", "secret": identity}]
     # The backup's claim may be lost too, and would keep the pod from starting.
-    if "BACKUP" not in step["words"]:
+    if step["step"] not in SOURCE_STEPS or "--without=archive" in step["words"]:
         pod["volumes"] = [volume for volume in pod["volumes"] if volume["name"] != "backup"]
         container["volumeMounts"] = [mount for mount in mounts if mount["name"] != "backup"]
     pod.pop("topologySpreadConstraints", None)
@@ -209,7 +209,6 @@ class Recovery:
         self._uploads = f"recovery-upload-{os.urandom(4).hex()}"
         self._uploaded_to = ""
         self._old_cluster = ""
-        self._advice = "" if options.go_back else f". {HOW_TO_CHOOSE.format(self._name)}"
         self._files: dict[str, Path] = {}
         if options.snapshot:
             self._files["snapshot"] = options.snapshot
@@ -267,20 +266,25 @@ class Recovery:
     def _check_sources(self) -> None:
         """Try the image, the backup and its key while the pods still run. `nothing` is an empty volume."""
         options = self._options
-        words = list_sources(options, ["nothing"])
-        if options.snapshot:
-            words = [word.replace("snapshot", "nothing") for word in words]
         volumes = {volume["name"]: volume for volume in self._set["spec"]["template"]["spec"]["volumes"]}
         mounted = volumes.get("backup", {}).get("persistentVolumeClaim")
         claim = mounted and self._namespace.get("pvc", mounted["claimName"])
         # A running pod may be the only one that can mount the backup's claim.
-        if options.go_back or (claim and "ReadWriteMany" not in claim["spec"]["accessModes"]):
-            words = ["nothing"]
-        words += format_flags(options, PASSED_ON) if "BACKUP" in words else []
-        result = self._run_job(self._initial_pods[0], "check", [*words, "--dry-run"])
-        # A doubt about the timeline is no error yet, because the volumes may settle it.
-        if result.get("exit_code") and "commands" not in result:
-            raise Stop(f"nothing was stopped or changed{self._advice}")
+        is_exclusive = claim and "ReadWriteMany" not in claim["spec"]["accessModes"]
+        if options.go_back or options.no_backup or is_exclusive:
+            words = ["--recover", "--choose=nothing", "--without=archive"]
+        elif options.snapshot or options.choose == "volume":
+            words = ["--recover", "--choose=nothing", *format_flags(options, PASSED_ON)]
+        elif options.takes_volume:
+            words = ["--recover", *format_flags(options, PASSED_ON)]
+        else:
+            words = format_flags(options, PASSED_ON)
+        result = self._run_job(self._initial_pods[0], "check", ["nothing", *words, "--dry-run"])
+        # The volumes may have the data, or settle a doubt about the timeline.
+        is_open = "commands" in result or (options.takes_volume and result.get("failure") == "no-source")
+        if result.get("exit_code") and not is_open:
+            remedy = describe_remedy({**result, "needs_archive": "--recover" not in words}, self._name)
+            raise Stop(f"nothing was stopped or changed{remedy}")
 
     def _stop_pods(self) -> None:
         print("Stopping the pods.", flush=True)
@@ -321,14 +325,15 @@ class Recovery:
         # `recover` names another pod if this guess is wrong.
         pods = (used if options.takes_volume else []) or set(self._initial_pods) & set(volumes)
         target = options.volume or max(sorted(pods), key=lambda pod: volumes[pod].get("revision_max") or 0)
+        if options.takes_volume and (options.choose or options.volume) and not used:
+            raise Stop("no such volume has data")
         if options.takes_volume and len(used) > 1:
-            backup = [] if options.choose or options.no_backup else ["BACKUP"]
-            words = self._words_for(target, [*self._volumes_for(target, used), *backup])
+            words = self._words_for(target, ["--without=archive"] if options.choose else [])
             choice = self._call(target, "try", [*words, "--dry-run"])
             target = choice["chosen"] if "run_on" in choice else target
         if options.choose == "volume" and not options.volume and volumes[target].get("damage"):
             raise Stop(f"the newest volume is damaged. To take it alone, pass --volume={target}")
-        words = self._words_for(target, list_sources(options, self._volumes_for(target, used)))
+        words = self._words_for(target, [f"--choose={target}"] if options.choose == "volume" else [])
         self._call(target, "try", [*words, "--dry-run"])
         guard = f"{self._name}-existing"
         if target not in self._initial_pods and not self._namespace.get("configmap", guard):
@@ -351,15 +356,17 @@ class Recovery:
             self._call(pod, "go-back", ["--in-place", f"--go-back={copy_name}", self._resume])
         return plan
 
-    def _volumes_for(self, target: str, used: list[str]) -> list[str]:
-        """Return the target's own directory, and the descriptions of the other pods that have data."""
-        return [self._settings["ETCD_DATA_DIR"]] * (target in used) + [pod for pod in used if pod != target]
-
-    def _words_for(self, target: str, sources: list[str]) -> list[str]:
+    def _words_for(self, target: str, more: list[str]) -> list[str]:
+        """Return the arguments of `recover-cluster` that build the member `target`."""
+        options = self._options
+        pods = [name for name in self._files if name != "snapshot"]
         peer_url = self._settings["ETCD_INITIAL_ADVERTISE_PEER_URLS"].replace("$(ETCD_NAME)", target)
-        others = [f"--other-member={name}" for name in self._files if name != "snapshot"]
-        flags = [*format_flags(self._options, [*PASSED_ON, "bump-revision"]), self._resume]
-        return [*sources, *others, "--in-place", f"--initial-cluster={target}={peer_url}", *flags]
+        words = [*pods, f"--name={target}", f"--initial-advertise-peer-urls={peer_url}", "--without-login"]
+        words += ["--recover"] if options.takes_volume else []
+        words += ["--snapshot=snapshot"] if options.snapshot else []
+        words += ["--without=archive"] if options.no_backup else []
+        words += [f"--without={pod}" for pod in pods if options.volume not in (None, pod)]
+        return [*words, *more, *format_flags(options, [*PASSED_ON, "bump-revision"]), self._resume]
 
     def _set_aside(self, pods: list[str], plan: Json) -> None:
         self._save("set-aside", plan)
@@ -395,7 +402,9 @@ class Recovery:
                 f"the Job has built nothing. To accept these losses, pass --volume={pod} --choose=volume"
             )
         if result.get("exit_code"):
-            raise Stop(f"the Job has built nothing, for the reason above{self._advice}")
+            raise Stop(
+                f"the Job has built nothing, for the reason above{describe_remedy(result, self._name)}"
+            )
         return result
 
     def _run_job(self, pod: str, step: str, words: list[str]) -> Any:

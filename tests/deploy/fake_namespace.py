@@ -39,7 +39,7 @@ class FakeNamespace(recover.Namespace):
     Attributes:
         interrupts: the script is interrupted after a request for which this returns True.
         job_status: if set, Jobs do not run, and their pods have this status.
-        is_image_old: whether `etcdpyutl` is that of 0.7.0, which cannot describe a member.
+        is_image_old: whether `etcdpyutl` is that of 0.9.0, which lacks `recover-cluster`.
     """
 
     def __init__(

@@ -245,7 +245,7 @@ def test_values_that_0_6_0_lacks_are_optional():
 
 @pytest.mark.parametrize("reads_backup", [False, True])
 def test_job_of_the_script_has_one_members_claim_and_is_behind_no_service(reads_backup):
-    step = {"step": "build", "words": ["BACKUP"] * reads_backup}
+    step = {"step": "build", "words": ["--without=archive"] * (not reads_backup)}
     pod = make_job(only(render(ALL_VALUES), "StatefulSet"), "etcd-1", step)["spec"]["template"]
     claims = filter(None, (volume.get("persistentVolumeClaim") for volume in pod["spec"]["volumes"]))
     assert [claim["claimName"] for claim in claims] == ["archive"] * reads_backup + ["data-etcd-1"]

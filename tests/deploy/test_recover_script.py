@@ -156,7 +156,7 @@ def test_mistakes_are_found_while_the_pods_still_run(tmp_path, lost, mistake):
     space = FakeNamespace(tmp_path / "claims", *lost.volumes, backup_url=urls.get(mistake, lost.archive))
     space.scale(3)
     space.is_image_old = mistake == "image"
-    reason = {"image": "too old", "no backup": "have no backup"}.get(mistake, "nothing was stopped")
+    reason = "too old" if mistake == "image" else "nothing was stopped or changed$"
     with pytest.raises(Stop, match=reason):
         space.recover("--revision=999" if mistake == "revision" else "--choose=backup")
     assert len(space.objects["pods"]) == 3

@@ -58,6 +58,13 @@ def recover(arguments: Sequence[str], options: Options) -> None:
     command.recover(arguments, options)
 
 
+def recover_cluster(arguments: Sequence[str], options: Options) -> None:
+    """Run `recover-cluster`, which is imported lazily like `salvage`."""
+    from etcdpy.commands.utl.recover import whole_cluster
+
+    whole_cluster.recover_cluster(arguments, options)
+
+
 WRITE_OUT = Flag(
     "write-out",
     "simple",
@@ -223,6 +230,17 @@ RECOVER_FLAGS = (
     *(flag for flag in MOMENT_FLAGS if flag is not TIMELINE),
     RETRY_TIMEOUT,
 )
+RECOVER_CLUSTER_FLAGS = (
+    Flag("recover", False, "Take the best of the members, the archive and the snapshot"),
+    Flag("snapshot", "", "Take this snapshot; with --recover, it is one more source"),
+    Flag("without", (), "Leave out a member or `archive` (repeatable)"),
+    Flag("without-login", False, "Accept data without authentication, although a root password is set"),
+    *(
+        flag
+        for flag in RECOVER_FLAGS
+        if flag.name not in ("in-place", "set-aside", "other-member", "require-auth")
+    ),
+)
 
 
 def _backup_command(
@@ -365,6 +383,16 @@ ROOT = Command(
             "If no source is provably the best, it builds nothing, and prints the command for each choice.",
             example="  # All steps: docs/operate/disaster-recovery.md\n"
             f"  {NAME} recover m1.etcd m2.etcd s3://backups/etcd --data-dir=m1.etcd --in-place",
+        ),
+        define_command(
+            f"{NAME} recover-cluster <member>... --data-dir {{member's dir}}",
+            "For scripts: finds the sources among all members and their backup, and recovers in place",
+            recover_cluster,
+            RECOVER_CLUSTER_FLAGS,
+            long="Runs `recover --in-place` for the scripts of Compose and Kubernetes.\n"
+            "The arguments are the data directories or the descriptions of all members, also empty ones.\n"
+            "By default, it takes the archive at ETCD_BACKUP_URL.\n"
+            "--choose takes a member, `archive` or `snapshot`.",
         ),
         define_command(
             f"{NAME} salvage <data dir> --data-dir {{output dir}}",

@@ -21,6 +21,7 @@ Read `decision` first, then `recovery`.
     losses      the writes that each choice gives up
     timelines   the choice among the timelines of an archive, also pure; `timeline_facts` reads them
     command     the forms of the command
+    whole_cluster   `recover-cluster`, which finds the sources for the scripts in `deploy`
     recovery    the steps
     arguments   the sources and the new member, from the command line
     source      the base class of `directory`, `archive` and `snapshot`, which collect facts and load data

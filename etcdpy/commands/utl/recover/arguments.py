@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import glob
 import os
-import shlex
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -23,6 +22,7 @@ from etcdpy.commands.utl.recover.replaced import Replaced, is_same_place
 from etcdpy.commands.utl.salvage.command import check_apart, check_bump, check_source
 from etcdpy.commands.utl.snapshot import read_member_flags
 from etcdpy.commands.utl.verify import is_bbolt
+from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.operations.backup.location import parse_url
 from etcdpy.operations.fencing.files import is_set_aside
 from etcdpy.server.startup.bootstrap import MOVING_PATTERN
@@ -40,10 +40,16 @@ if TYPE_CHECKING:
 
 # Where `restore.sh` of 0.7.0 keeps the new data while it renames the old.
 RESTORED_NAME = "member.restored"
+# The name of the source that `recover-cluster --snapshot` gives. Its path may be /dev/stdin.
+SNAPSHOT = "snapshot"
 
 
 def is_url(name: str) -> bool:
     return "://" in name
+
+
+def path_of(name: str, options: Options) -> Path:
+    return Path(options.text("snapshot") if name == SNAPSHOT and "snapshot" in options.given else name)
 
 
 def check_flags(names: Sequence[str], options: Options) -> None:
@@ -68,7 +74,7 @@ def find_directories(names: Sequence[str], options: Options) -> dict[str, Layout
     """Return the sources that are data directories, by name. Raises CommandError."""
     paths = [name for name in names if not is_url(name)]
     for name in paths:
-        require_exists(Path(name))
+        require_exists(path_of(name, options))
     directories = [name for name in paths if Path(name).is_dir()]
     wal_dirs = _read_wal_dirs(directories, options)
     return {name: _find_layout(name, wal_dirs.get(name, ""), options) for name in directories}
@@ -203,11 +209,11 @@ def read_cluster(
 def choice_command(options: Options, *flags: str) -> str:
     """Return the command with more flags. It keeps all sources, so its revision exceeds theirs."""
     if options.text("script"):
-        return f"{options.text('resume-command') or options.text('script')} {shlex.join(flags)}"
+        return f"{options.text('resume-command') or options.text('script')} {SHELL.command(flags)}"
     words = [word for word in options.argv if word.partition("=")[0] != "--dry-run"]
     end = words.index("--") if "--" in words else len(words)
     target = [] if options.text("data-dir") else ["--data-dir=recovered.etcd"]
-    return shlex.join(["etcdpyutl", *words[:end], *target, *flags, *words[end:]])
+    return SHELL.command(["etcdpyutl", *words[:end], *target, *flags, *words[end:]])
 
 
 def _check_form(names: Sequence[str], options: Options) -> None:
@@ -276,7 +282,7 @@ def _find_layout(name: str, wal_dir: str, options: Options) -> Layout:
     if is_bbolt(layout.backend):
         raise CommandError(
             f"{name} is a data directory of etcd. Convert it first: "
-            f"etcdpyutl import --from={shlex.quote(str(layout.snap_dir.parent.parent))} --data-dir=NEW"
+            f"etcdpyutl import --from={SHELL.quote(str(layout.snap_dir.parent.parent))} --data-dir=NEW"
         )
     is_empty = not (has_member_data(layout) or unfinished_exchange(layout))
     if is_empty and is_target:

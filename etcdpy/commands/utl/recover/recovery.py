@@ -74,6 +74,10 @@ if TYPE_CHECKING:
     from etcdpy.server.startup.bootstrap import Layout
 
 
+class AuthenticationIsOff(CommandError):
+    """The new cluster would be open, although `--require-auth` forbids that."""
+
+
 class Recovery:
     """The open sources, and the choice among them. The new member belongs in `layout`."""
 
@@ -241,7 +245,8 @@ class Recovery:
         options = self._options
         with errors_of(name):
             if not arguments.is_url(name):
-                self._snapshots.append(SnapshotSource(name, options, scratch_dir, stack))
+                path = arguments.path_of(name, options)
+                self._snapshots.append(SnapshotSource(name, path, options, scratch_dir, stack))
                 return self._snapshots[-1]
             catalog = open_catalog(name, options)
             if not catalog.timelines and options.text("choose") not in ("", name):
@@ -265,7 +270,7 @@ class Recovery:
         will_have_auth = switch is None and any(map(os.environ.get, (PASSWORD, PASSWORD_FILE)))
         if self._options.is_set("require-auth") and not (has_auth or will_have_auth):
             cause = f"{PASSWORD} is not set" if switch is None else "`auth disable` has turned it off"
-            raise CommandError(
+            raise AuthenticationIsOff(
                 f"this data has no authentication, and {cause}. Anyone could use the cluster, so nothing was "
                 f"built. {SEE_RECOVERY}"
             )

@@ -195,7 +195,7 @@ def _read_etcd(layout: Layout, options: Options) -> OldData:
         member = next((record for record in tail.members if record.id == tail.identity.member_id), None)
     without_hash = replace(options, values={**options.values, "skip-hash-check": True})
     with suppress(*UNREADABLE), ExitStack() as stack:
-        database = SnapshotSource(str(layout.backend), without_hash, None, stack)
+        database = SnapshotSource(str(layout.backend), layout.backend, without_hash, None, stack)
         facts = replace(facts, revision=database.facts.revision)
         stored = database.read_members(None)
         members = OldMembers(stored.ids | members.ids, stored.peer_urls | members.peer_urls)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shlex
 import shutil
 import sys
 from dataclasses import dataclass
@@ -14,6 +13,7 @@ from etcdpy.commands.utl.recover.decision import Code
 from etcdpy.commands.utl.recover.facts import Kind
 from etcdpy.commands.utl.recover.way_back import describe
 from etcdpy.foundation.escaping import printable
+from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.operations.backup.catalog import time_text
 from etcdpy.server.startup.unfinished_recovery import in_place_command
 
@@ -322,7 +322,7 @@ def _next_steps(member: NewMember) -> list[str]:
     if member.wal_dir:
         flags.append(f"--wal-dir={member.wal_dir}")
     login = " and --join-password-file with the password of root" if member.has_auth else ""
-    start = f"Start this member with its usual flags and {shlex.join(flags)}."
+    start = f"Start this member with its usual flags and {SHELL.command(flags)}."
     set_aside = (
         "For each other member, run `etcdpyutl recover --data-dir=DIR --set-aside` with its --data-dir and "
         "any --wal-dir. Add --new-disk if its directory is lost."

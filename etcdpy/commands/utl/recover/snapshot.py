@@ -6,7 +6,6 @@ import json
 from collections import deque
 from contextlib import ExitStack, contextmanager, suppress
 from itertools import islice
-from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final
 
 from google.protobuf.message import DecodeError
@@ -35,6 +34,7 @@ from etcdpy.storage.wal.entry_reader import EntryUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+    from pathlib import Path
 
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.utl.recover.directory import DirectorySource
@@ -47,15 +47,18 @@ _COMPARED_RECORDS: Final = 10
 class SnapshotSource(Source):
     """A file that `snapshot restore` accepts. It stays open, because a pipe can be read only once."""
 
-    def __init__(self, name: str, options: Options, scratch_dir: Path | None, stack: ExitStack) -> None:
+    def __init__(
+        self, name: str, path: Path, options: Options, scratch_dir: Path | None, stack: ExitStack
+    ) -> None:
         super().__init__(options)
         needs_digest = not options.is_set("skip-hash-check")
-        opened = open_backup(Path(name), needs_digest=needs_digest, directory=scratch_dir)
+        opened = open_backup(path, needs_digest=needs_digest, directory=scratch_dir)
         self._file = stack.enter_context(ExitStack())
         try:
             self._contents = self._file.enter_context(opened)
         except CommandError as error:
-            raise CommandError(str(error) if name in str(error) else f"{name}: {error}") from error
+            text = str(error).replace(str(path), name)
+            raise CommandError(text if name in text else f"{name}: {text}") from error
         with Progress(f"Reading {name}", in_bytes=False):
             self._newest = deque(self._contents.items(Bucket.KEY), maxlen=_COMPARED_RECORDS)
         self._last_record = main_of(self._newest[-1][0]) if self._newest else 0
