@@ -21,7 +21,6 @@ from etcdpy.commands.utl.recover.description import DescriptionSource, is_descri
 from etcdpy.commands.utl.recover.recovery import AuthenticationIsOff
 from etcdpy.config.image_variables import PASSWORD, PASSWORD_FILE
 from etcdpy.config.settings import NONE
-from etcdpy.foundation.text_input import unwrap
 from etcdpy.operations.backup.errors import BackupError, WrongKeyError
 from etcdpy.server.core.origin import ORIGIN_NAME
 
@@ -72,7 +71,7 @@ def _find_candidates(members: Sequence[str], options: Options) -> dict[str, Cand
     candidates = {name: _read_member(name, options) for name in members}
     if "snapshot" in options.given:
         candidates[SNAPSHOT] = Candidate(SNAPSHOT)
-    url = unwrap(os.environ.get("ETCD_BACKUP_URL", ""))
+    url = os.environ.get("ETCD_BACKUP_URL", "")
     if url not in ("", NONE):
         candidates[ARCHIVE] = Candidate(f"file://{url}" if url.startswith("/") else url)
     return candidates
