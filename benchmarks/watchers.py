@@ -26,9 +26,9 @@ slowest read of another client in these phases, and the watches that are left af
     other     a role that no watcher has loses a permission
     all       all watchers lose their permission, and one of their keys is written
 
-The exit code is 1 if a figure exceeds its limit. With up to ten watches on a connection, that is 1.1 times
-etcd's figure plus 1 ms. With more, --baseline takes the place of etcd. A crowded load gets half of
-etcd's p99. A change of accounts may delay a read by 50 ms, and must leave no watch.
+The exit code is 1 if a figure exceeds its limit. In the grid, that is 1.1 times etcd's figure, plus 1 ms
+for a p99. A crowded load gets half of etcd's p99. A change of accounts may delay a read by 50 ms, and must
+leave no watch.
 """
 
 from __future__ import annotations
@@ -46,7 +46,6 @@ from statistics import median, quantiles
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.client import AsyncClient, Client, prefix
-from etcdpy.state.mvcc.watch.watcher import FEW_WATCHERS_MAX
 from tests.support.programs import reference_kind
 from tests.support.proxies import GrpcProxy
 from tests.support.scrape import scrape
@@ -234,8 +233,7 @@ def find_limit(figure: str, row: dict[str, float]) -> float:
         return {"quiet": inf, "left": 0}.get(rest.rpartition(" ")[2], ACCOUNT_DELAY_MS_MAX)
     if load in CROWDS:
         return row["etcd"] / 2 if rest == "p99" else inf
-    watches = int(load.partition("x")[2])
-    return 1.1 * row.get("etcd" if watches <= FEW_WATCHERS_MAX else "baseline", inf) + 1
+    return 1.1 * row["etcd"] + (0 if rest.endswith("p50") else 1)
 
 
 def main() -> int:

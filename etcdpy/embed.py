@@ -379,7 +379,7 @@ class Server:
             await self._console.stop()
         if self._listeners is not None:
             if not self.member.is_stopped:
-                self.member.state.hub.drain()  # events of acknowledged writes may be in a pause
+                self.member.state.hub.drain()  # events of acknowledged writes may still be queued
             await self._listeners.stop()
         await self._transfer_leadership()
         self._startup.cancel()

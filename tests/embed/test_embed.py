@@ -16,7 +16,6 @@ from etcdpy.config.settings import Config
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.startup.bootstrap import DataDirectoryError
 from etcdpy.state.cluster.urls import Url
-from etcdpy.state.mvcc.watch import pauses as watch_pauses
 from etcdpy.storage.backend import BackendFull
 from etcdpy.storage.backend.backend import write_batch
 from tests.state.mvcc_watch.conftest import RecordingSink
@@ -233,16 +232,14 @@ def test_client_library_with_the_same_messages_can_be_imported() -> None:
     assert other_class is not pb.PutRequest
 
 
-@pytest.mark.patches
-def test_a_stopping_member_sends_the_events_of_a_pause(monkeypatch) -> None:
-    monkeypatch.setattr(watch_pauses, "SEND_S_PER_RESPONSE", 600)
+def test_a_stopping_member_sends_its_queued_events() -> None:
     sink = RecordingSink()
 
     async def scenario() -> None:
         async with embed.member() as etcd, AsyncClient(etcd.client_urls, timeout=60) as client:
-            etcd.member.state.hub.watch(b"a", watch_id=0, sink=sink)
-            await client.put("a", "sent at once")
-            await client.put("a", "paused")
+            for watch_id in range(20_000):  # one event needs many steps
+                etcd.member.state.hub.watch(b"a", watch_id=watch_id, sink=sink)
+            await client.put("a", "value")
 
     asyncio.run(scenario())
-    assert sink.keys(0) == [(2, [b"a"]), (3, [b"a"])]
+    assert len(sink.batches) == 20_000

@@ -33,7 +33,6 @@ from etcdpy.server.requests.member_api import MemberApi
 from etcdpy.state.lease import Lessor
 from etcdpy.state.lease.stalls import Stalls
 from etcdpy.state.mvcc import Store
-from etcdpy.state.mvcc.watch.outbox import Outbox
 from etcdpy.state.mvcc.watch.states import WatcherStates
 from etcdpy.state.mvcc.watch.watcher import Cause, WatcherState
 from etcdpy.storage.wal import Log as WalLog
@@ -340,22 +339,14 @@ def heartbeat_commits_all() -> Any:
 def forget_slow_watchers() -> Any:
     """A watcher whose buffer was full for an event continues with the next one."""
     move = WatcherStates.move
-    create_outbox = Outbox.__init__
-
-    def create_linked_outbox(self: Outbox, source: Any, states: Any, on_backlog: Any) -> None:
-        create_outbox(self, source, states, on_backlog)
-        states.outbox = self
 
     def skip_refused(self: Any, watcher: Any, cause: Cause, next_revision: int) -> None:
         if cause is not Cause.REFUSED:
             move(self, watcher, cause, next_revision)
         elif watcher.state is WatcherState.UNSYNCED:
-            self.outbox.sync(watcher, Cause.CAUGHT_UP, self._source.revision + 1)
+            move(self, watcher, Cause.CAUGHT_UP, self._source.revision + 1)
 
-    stack = ExitStack()
-    stack.enter_context(patch.object(Outbox, "__init__", create_linked_outbox))
-    stack.enter_context(patch.object(WatcherStates, "move", skip_refused))
-    return stack
+    return patch.object(WatcherStates, "move", skip_refused)
 
 
 def forward_revocations() -> Any:

@@ -12,5 +12,5 @@ lease_expiry        revokes expired leases and checkpoints the others
 publishing          announces this member's name and client URLs
 raft_snapshots      writes Raft snapshots and shortens the log
 usage_scans         measures which key prefixes use the most space
-watch_delivery      decides when watch events are sent
+watch_delivery      runs the watch hub
 """

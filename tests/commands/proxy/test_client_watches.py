@@ -45,7 +45,7 @@ class Stream:
 
 def deliver(watcher, revision):
     event = kv.Event(kv=kv.KeyValue(key=b"k", mod_revision=revision))
-    is_taken = watcher.deliver(at(revision), EncodedEvents([event], Namespace(b"")))
+    is_taken = watcher.deliver(at(revision), EncodedEvents(at(revision), [event], Namespace(b""), 1))
     if is_taken:
         watcher.next_revision = revision + 1
     return is_taken
@@ -112,11 +112,21 @@ def test_a_large_response_of_the_cluster_is_split_between_revisions():
     value = bytes(RESPONSE_BYTES_MAX // 3)
     revisions = [2, 3, 4, 5, 6, 6, 6, 6, 7, 9]
     events = [kv.Event(kv={"key": b"k", "value": value, "mod_revision": revision}) for revision in revisions]
-    assert watcher.deliver(at(9), EncodedEvents(events, Namespace(b"")))
+    assert watcher.deliver(at(9), EncodedEvents(at(9), events, Namespace(b""), 1))
     responses = stream.sent[1:]
     assert [event for response in responses for event in response.events] == events[1:]
     found = [(response.header.revision, len(response.events), response.fragment) for response in responses]
     assert found == [(4, 2, False), (5, 1, False), (6, 4, False), (9, 2, False)]
+
+
+def test_only_revisions_from_before_the_creation_share_a_response():
+    stream = Stream()
+    watcher = stream.create(9)
+    watcher.created(at(10))
+    events = [kv.Event(kv={"key": b"k", "mod_revision": revision}) for revision in (9, 10, 11, 12, 12, 14)]
+    assert watcher.deliver(at(14), EncodedEvents(at(14), events, Namespace(b""), 1))
+    found = [(response.header.revision, len(response.events)) for response in stream.sent[1:]]
+    assert found == [(10, 2), (11, 1), (12, 2), (14, 1)]
 
 
 def test_progress_does_not_fall_for_a_watch_that_is_catching_up():

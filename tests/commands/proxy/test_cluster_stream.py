@@ -154,7 +154,7 @@ def revisions_of(response):
     return [event.kv.mod_revision for event in response.events]
 
 
-def test_events_that_arrive_before_a_round_share_a_response(run):
+def test_events_that_arrive_before_a_round_keep_their_own_responses(run):
     async def scenario(proxy):
         responses = await proxy.watch(b"k")
         stream, watch_id = proxy.watches[b"k"]
@@ -163,8 +163,9 @@ def test_events_that_arrive_before_a_round_share_a_response(run):
             response = pb.WatchResponse(header={}, watch_id=watch_id, events=[put_event(b"k", revision)])
             packs.append(pack(response.SerializeToString()))
         stream.on_response(pb.WatchResponse.FromString(b"".join(packs)))
-        response = await responses.get()
-        assert (response.header.revision, revisions_of(response)) == (103, [101, 102, 103])
+        for revision in (101, 102, 103):
+            response = await responses.get()
+            assert (response.header.revision, revisions_of(response)) == (revision, [revision])
 
     run(scenario)
 

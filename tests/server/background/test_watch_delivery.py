@@ -1,4 +1,4 @@
-"""The first event is delivered at once. Each batch is followed by a pause in proportion to its responses."""
+"""Each revision is delivered at once, in a response of its own, unless writes outrun the delivery."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from etcdpy.server.background.watch_delivery import WatchDelivery
 from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.server.core.counters import WatchTimes
 from etcdpy.state.mvcc import WatchHub
+from etcdpy.state.mvcc.watch.events import BACKLOG_RESPONSES
 from etcdpy.state.mvcc.watch.sets import ProgressTimers
 from etcdpy.state.mvcc.watch.watcher import WatchConnection
 from tests.simulation.clock import SimClock
@@ -23,16 +24,14 @@ class Bench:
 
     def __init__(self):
         self.clock = SimClock()
-        self.timers = 0
         self.store = FakeStore()
         self.hub = WatchHub(self.store)
         scheduler = Scheduler(lambda step: self.call_later(0.002, step), self.clock.time, slice_s=0.0)
-        self.delivery = WatchDelivery(self.hub, scheduler, self.clock.time, self, WatchTimes())
+        self.delivery = WatchDelivery(self.hub, scheduler, self.clock.time, WatchTimes())
         self.batches = defaultdict(list)
         self.connection = WatchConnection()
 
     def call_later(self, delay_s, callback):
-        self.timers += 1
         self.clock.later(delay_s, lambda _: callback())
 
     def deliver(self, watcher, revision, events):
@@ -70,128 +69,41 @@ def bench():
     return Bench()
 
 
-@pytest.mark.parametrize(
-    ("clients", "watchers", "pause_s"),
-    [
-        (1, 1, 0.000_015),
-        (1, 10, 0.000_15),
-        (200, 1, 0.003),
-        (20, 10, 0.003),
-        (1, 11, 0.0033),
-        (1, 100, 0.03),
-        (2, 100, 0.03),
-        (10, 100, 0.075),
-        (10, 20, 0.015),
-        (80, 11, 0.0132),
-        (1, 1000, 0.1),
-    ],
-)
-def test_the_events_of_a_pause_form_one_batch(bench, clients, watchers, pause_s):
+@pytest.mark.parametrize(("clients", "watchers"), [(1, 1), (1, 100), (200, 1), (10, 100)])
+def test_each_revision_is_sent_at_once(bench, clients, watchers):
     watcher = bench.connect(b"a", clients, watchers)
     bench.put(b"a", b"a", b"a")
-    bench.wait(0.99 * pause_s)
-    assert (bench.batches[watcher], bench.timers) == ([1], 1)
-    bench.wait(0.02 * pause_s)
-    assert bench.batches[watcher] == [1, 2]
-    bench.wait(pause_s)
-    bench.put(b"a")
-    assert (bench.batches[watcher], bench.timers) == ([1, 2, 1], 1)
-
-
-@pytest.mark.parametrize(
-    "disturb",
-    [
-        lambda bench: None,
-        lambda bench: bench.delivery.tick(bench.clock.now, 0.1),
-        lambda bench: bench.hub.cancel(bench.watch(b"lock")),
-        lambda bench: bench.watch(b"other", start=1),
-        lambda bench: bench.hub.request_progress([bench.watch(b"other")], lambda revision: None),
-    ],
-    ids=["nothing", "ticks", "a lock", "catching up", "progress requests"],
-)
-def test_a_crowd_that_needs_several_steps_keeps_its_pauses(bench, disturb):
-    watcher = bench.watch(b"a", 4000)
-    for _ in range(50):
-        bench.put(b"a")
-        disturb(bench)
-        bench.wait(0.005)
-    bench.wait(0.1)
-    assert (len(bench.batches[watcher]), sum(bench.batches[watcher])) == (4, 50)
-
-
-@pytest.mark.parametrize(("keys", "ranges", "watchers"), [(1, 1, 100), (1, 100, 1), (5, 1, 20)])
-def test_the_responses_of_all_crowds_count_together(bench, keys, ranges, watchers):
-    names = [b"%d" % number for number in range(keys)]
-    for name in names:
-        for number in range(ranges):
-            bench.watch(name, watchers, b"%b/%d" % (name, number))
-    for _ in range(100):
-        bench.put(*names)
-        bench.wait(0.01)
-    bench.wait(0.1)
-    assert bench.hub.delivered_events == 10_000
-    assert bench.hub.delivered_responses < 4000
-
-
-def test_a_full_batch_does_not_wait_for_its_pause(bench):
-    watcher = bench.watch(b"a", 100)
-    bench.put(*[b"a"] * 100)
-    assert bench.batches[watcher] == [1, 48, 48]
-    bench.wait(0.1)
-    assert bench.batches[watcher] == [1, 48, 48, 3]
-
-
-def test_a_watcher_does_not_wait_for_the_crowd_of_another_key(bench):
-    crowd = bench.watch(b"a", 1000)
-    waiter = bench.watch(b"lock")
-    bench.put(b"a", b"a", b"lock")
-    assert bench.batches[waiter] == [1]
-    bench.put(b"lock")
-    bench.wait(0.001)
-    assert (bench.batches[waiter], bench.batches[crowd]) == ([1, 1], [1])
-    bench.wait(0.1)
-    assert bench.batches[crowd] == [1, 1]
-
-
-@pytest.mark.parametrize(("key", "clients", "watchers"), [(b"b", 12, 1), (b"a", 12, 1), (b"b", 1, 12)])
-def test_clients_do_not_wait_for_the_backlog_of_another(bench, key, clients, watchers):
-    bench.watch(b"a", 400)
-    watcher = bench.connect(key, clients, watchers)
-    bench.put(b"a", b"a")
-    bench.wait(0.001)
-    bench.batches.clear()
-    bench.put(key, key)
-    bench.wait(0.004)
-    assert sum(bench.batches[watcher]) == 2
-
-
-def test_a_proxy_with_one_watch_for_each_key_gets_no_long_pause(bench):
-    keys = [b"%d" % number for number in range(1000)]
-    watchers = [bench.watch(key) for key in keys]
-    bench.put(*keys, keys[-1])
-    bench.wait(0.0001)
-    assert bench.batches[watchers[-1]] == [1, 1]
-
-
-def test_a_connection_that_is_no_longer_crowded_stops_waiting(bench):
-    bench.connect(b"a", 1, 1000)
-    watcher = bench.watch(b"a", 10)
-    eleventh = bench.watch(b"b")
-    bench.put(b"a", b"a")
-    assert bench.batches[watcher] == [1]
-    bench.hub.cancel(eleventh)
-    bench.delivery.tick(bench.clock.now, 0.1)
-    bench.put(b"a")
     assert bench.batches[watcher] == [1, 1, 1]
 
 
-def test_short_eleventh_watches_do_not_end_the_pauses_of_another_client(bench):
-    crowd = bench.connect(b"a", 1, 100)
-    bench.watch(b"a", 10)
-    for _ in range(20):
-        bench.hub.cancel(bench.watch(b"lock"))
+def test_many_revisions_of_one_batch_of_entries_are_no_backlog(bench):
+    watcher = bench.watch(b"a")
+    for _ in range(1000):
+        bench.hub.collect(bench.store.revision + 1, bench.store.write((b"a", b"value")))
+    bench.delivery.deliver()
+    assert bench.batches[watcher] == [1] * 1000
+
+
+def test_revisions_share_a_response_only_behind_a_backlog(bench):
+    watcher = bench.watch(b"a", 1100)
+    other = bench.watch(b"b")
+    bench.put(*[b"a"] * (BACKLOG_RESPONSES + 50), b"b", b"b")
+    bench.hub.drain()
+    bench.put(b"a", b"a")
+    bench.hub.drain()
+    assert bench.batches[watcher] == [1] * BACKLOG_RESPONSES + [50, 1, 1]
+    assert bench.batches[other] == [1, 1]
+
+
+def test_a_watcher_catches_up_although_the_outbox_is_never_empty(bench):
+    bench.watch(b"a", 4000)
+    bench.put(b"old", b"a")
+    watcher = bench.watch(b"old", start=1)
+    for _ in range(3):
         bench.put(b"a")
-    assert bench.batches[crowd] == [1]
+        bench.wait(0.002)
+    assert bench.hub.outbox.has_queued
+    assert bench.batches[watcher] == [1]
 
 
 def test_a_step_serves_whole_connections(bench):
@@ -221,32 +133,6 @@ def test_a_step_fills_its_writes_from_the_backlog(bench, clients, keys_of_each, 
     assert len(bench.batches) == responses
     bench.hub.drain()
     assert list(bench.batches.values()) == [[1]] * clients * keys_of_each
-
-
-def test_full_batches_of_a_crowd_do_not_keep_another_watcher_waiting(bench):
-    bench.watch(b"a", 4000)
-    waiter = bench.watch(b"lock")
-    bench.put(b"a", b"lock")
-    for _ in range(10):
-        bench.put(*[b"a"] * 30)
-        bench.wait(0.002)
-    assert bench.batches[waiter] == [1]
-
-
-def test_progress_creation_and_cancellation_do_not_wait_for_a_pause(bench):
-    watcher = bench.watch(b"a", 100)
-    bench.put(b"a", b"a")
-    answers = []
-    bench.hub.request_progress(
-        [watcher], lambda revision: answers.append((revision, *bench.batches[watcher]))
-    )
-    assert answers == [(3, 1, 1)]
-    bench.put(b"a")
-    newcomer = bench.watch(b"a")
-    assert (bench.batches[watcher], bench.batches[newcomer]) == ([1, 1, 1], [])
-    bench.put(b"a")
-    bench.hub.cancel(newcomer)
-    assert bench.batches[newcomer] == [1]
 
 
 def ticks_with_progress(interval_s: float, times: list[float]) -> list[int]:

@@ -9,7 +9,7 @@ import pytest
 from etcdpy.state.mvcc.watch import NO_DELETE, NO_PUT, EmptyWatchRange, WatchHub
 from etcdpy.state.mvcc.watch import history as watch_history
 from etcdpy.state.mvcc.watch import outbox as watch_outbox
-from etcdpy.state.mvcc.watch.watcher import TRANSITIONS, Cause, WatcherState
+from etcdpy.state.mvcc.watch.watcher import STEP_ROWS_MAX, TRANSITIONS, Cause, WatcherState
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -133,7 +133,7 @@ def test_watcher_with_a_future_start_revision_waits_for_it(hub: WatchHub, put: W
     assert sink.keys(1) == [(4, [b"a"])]
 
 
-def test_older_events_are_delivered_in_one_response(hub: WatchHub, put: Write, sink: Any) -> None:
+def test_older_events_have_a_response_each(hub: WatchHub, put: Write, sink: Any) -> None:
     put(b"a")
     put(b"b")
     put(b"a")
@@ -157,7 +157,7 @@ def test_catch_up_ends_between_revisions(store: Any, hub: WatchHub, put: Write, 
     assert hub.catch_up()
     assert hub.catch_up()
     assert not hub.catch_up()
-    assert sink.keys(1) == [(6, [b"a", b"b"] * 2), (6, [b"a", b"b"] * 2), (6, [b"a", b"b"])]
+    assert sink.keys(1) == [(3, [b"a", b"b"] * 2), (5, [b"a", b"b"] * 2), (6, [b"a", b"b"])]
 
 
 def test_catch_up_that_ends_early_skips_watchers_further_on(
@@ -171,8 +171,8 @@ def test_catch_up_that_ends_early_skips_watchers_further_on(
     hub.watch(b"a", start_revision=4, watch_id=2, sink=sink)
     while hub.catch_up():
         pass
-    assert sink.keys(1) == [(5, [b"a"])] * 4
-    assert sink.keys(2) == [(5, [b"a"])] * 2
+    assert sink.keys(1) == [(revision, [b"a"]) for revision in (2, 3, 4, 5)]
+    assert sink.keys(2) == [(4, [b"a"]), (5, [b"a"])]
 
 
 @pytest.mark.patches
@@ -185,7 +185,7 @@ def test_catch_up_is_limited_by_bytes(
     hub.watch(b"a", start_revision=2, watch_id=1, sink=sink)
     assert hub.catch_up()
     assert not hub.catch_up()
-    assert sink.keys(1) == [(3, [b"a"]), (3, [b"a"])]
+    assert sink.keys(1) == [(2, [b"a"]), (3, [b"a"])]
 
 
 def test_unsynced_watchers_share_one_scan(store: Any, hub: WatchHub, put: Write, sink: Any) -> None:
@@ -373,8 +373,8 @@ def test_missed_revisions_are_read_from_a_restored_store(
     hub.restore(received)
     hub.catch_up()
     hub.publish(6, received.write((b"a", b"v")))
-    assert sink.keys(1) == [(5, [b"a"] * 3), (6, [b"a"])]
-    assert sink.keys(2) == [(5, [b"a"] * 2), (6, [b"a"])]
+    assert sink.keys(1) == [(revision, [b"a"]) for revision in (3, 4, 5, 6)]
+    assert sink.keys(2) == [(revision, [b"a"]) for revision in (4, 5, 6)]
     assert sink.keys(3) == [(6, [b"a"])]
 
 
@@ -411,7 +411,7 @@ def collect(store: Any, hub: WatchHub) -> Write:
     return write
 
 
-def test_collected_revisions_are_delivered_in_one_response(hub: WatchHub, collect: Write, sink: Any) -> None:
+def test_collected_revisions_have_a_response_each(hub: WatchHub, collect: Write, sink: Any) -> None:
     hub.watch(b"a", watch_id=1, sink=sink)
     hub.watch(b"a", b"c", watch_id=2, sink=sink)
     collect(b"a", b"b")
@@ -421,10 +421,10 @@ def test_collected_revisions_are_delivered_in_one_response(hub: WatchHub, collec
     assert hub.pending_revisions == 2  # nobody watches x
     hub.flush()
     assert sink.keys(1) == [(2, [b"a"])]
-    assert sink.keys(2) == [(4, [b"a", b"b", b"b"])]
-    assert (hub.pending_revisions, hub.delivered_events, hub.delivered_responses) == (0, 4, 2)
+    assert sink.keys(2) == [(2, [b"a", b"b"]), (4, [b"b"])]
+    assert (hub.pending_revisions, hub.delivered_events, hub.delivered_responses) == (0, 4, 3)
     hub.flush()
-    assert len(sink.batches) == 2
+    assert len(sink.batches) == 3
 
 
 def test_watcher_added_between_collected_revisions_receives_only_later_ones(
@@ -433,7 +433,6 @@ def test_watcher_added_between_collected_revisions_receives_only_later_ones(
     hub.watch(b"a", watch_id=1, sink=sink)
     collect(b"a")
     hub.watch(b"a", watch_id=2, sink=sink)
-    assert sink.keys(1) == [(2, [b"a"])]
     hub.watch(b"a", start_revision=4, watch_id=3, sink=sink)  # waits for one of the collected revisions
     collect(b"a")
     collect(b"a")
@@ -482,10 +481,12 @@ def test_responses_of_several_revisions_are_limited_in_size(hub: WatchHub, colle
     """Clients limit the size of a message, so large revisions are not joined. One revision is never split."""
     hub.watch(b"a", b"c", watch_id=1, sink=sink)
     large = bytes(watch_outbox.PENDING_BYTES_MAX // 2)
+    for _ in range(STEP_ROWS_MAX + watch_outbox.BACKLOG_RESPONSES):
+        collect(b"a")
+    hub.flush()
     collect(b"a", value=b"small")
     for _ in range(2):
         collect(b"a", value=large)
     collect(b"a", b"b", value=large)
-    hub.flush()
-    assert [revision for revision, _ in sink.keys(1)] == [3, 4, 5]
-    assert [len(keys) for _, keys in sink.keys(1)] == [2, 1, 2]
+    hub.drain()
+    assert [len(keys) for _, keys in sink.keys(1)[-4:]] == [1, 2, 1, 2]

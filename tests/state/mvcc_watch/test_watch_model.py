@@ -5,7 +5,6 @@ The model is a queue of expected events for each watcher. A sink checks each res
 
 from __future__ import annotations
 
-import math
 import random
 from collections import Counter, deque
 from dataclasses import dataclass, field
@@ -57,6 +56,14 @@ def test_split_responses_against_the_model(seed: int, monkeypatch: pytest.Monkey
     play(seed)
 
 
+@pytest.mark.patches
+@pytest.mark.sized
+@pytest.mark.parametrize("seed", range(sized(24, 600)))
+def test_backlogs_against_the_model(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(watch_outbox, "BACKLOG_RESPONSES", 1)
+    play(seed)
+
+
 def play(seed: int) -> None:
     rng = random.Random(seed)
     machine = WatchMachine(rng, [1, 2, 5, 1024][seed % 4])
@@ -64,8 +71,7 @@ def play(seed: int) -> None:
         machine.write: 20,
         machine.watch: 10,
         machine.catch_up: 25,
-        machine.hub.flush: 1,
-        machine.flush_due: 8,
+        machine.hub.flush: 6,
         machine.cancel: 3 + 6 * (seed % 2),
         machine.tick: 3,
         machine.block: 3,
@@ -77,7 +83,6 @@ def play(seed: int) -> None:
         machine.settle: 2,
         machine.damage: 3 * (seed % 3 == 2),
     }
-    # Both connections begin just short of being crowded, so that they cross the limit in both directions.
     for _ in range(18 * (seed % 2)):
         machine.watch()
     for change in rng.choices(list(weights), list(weights.values()), k=200):
@@ -95,6 +100,7 @@ class Expected:
     """Whether the watcher can only lag because of the hub, so that compactions must wait for it."""
     events: deque[Event] = field(default_factory=deque)
     reached: int = 0
+    may_merge: bool = False
 
 
 class CheckingSink:
@@ -115,9 +121,13 @@ class CheckingSink:
             assert expected.reached <= revision <= machine.store.revision
             for event in received:
                 self.check_event(watcher, event, expected.events.popleft())
+            assert all(event.mod_revision > revision for event in expected.events), "the header is ahead"
+            if not expected.may_merge and watch_outbox.BACKLOG_RESPONSES > 2:
+                assert received[0].kv.mod_revision == revision, "revisions are merged"
             machine.delivered.update(events=len(received), responses=1)
         else:
             expected.is_protected = False
+            expected.may_merge = True
         if machine.rng.random() < 0.02:
             machine.cancel()
         return accepts
@@ -208,6 +218,7 @@ class WatchMachine:
             filters=filters,
         )
         self.open[watcher] = Expected(start or now + 1, filters, is_protected=not 0 < start <= now)
+        self.open[watcher].may_merge = 0 < start <= now
         self.expect(watcher, self.written)
 
     def cancel(self) -> None:
@@ -226,10 +237,6 @@ class WatchMachine:
         for sink in self.sinks:
             sink.capacity = -1
             self.hub.resume(sink)
-
-    def flush_due(self) -> None:
-        self.now += self.rng.choice([0, 0.001])
-        assert self.hub.flush_due(self.now) > self.now
 
     def tick(self) -> None:
         self.hub.tick(self.now)
@@ -275,8 +282,8 @@ class WatchMachine:
 
     def settle(self) -> None:
         self.resume()
-        while self.hub.flush_due(self.now) < math.inf or self.is_scheduled:
-            self.now += 0.01
+        self.hub.flush()
+        while self.is_scheduled:
             self.catch_up()
         assert not any(expected.events for expected in self.open.values())
         assert not self.store.holds
@@ -298,11 +305,6 @@ class WatchMachine:
             one.prev_kv for one in self.open if one.state is WatcherState.SYNCED
         )
         assert Counter(events=hub.delivered_events, responses=hub.delivered_responses) == self.delivered
-        for sink in self.sinks:
-            watchers = sink.connection.watchers
-            assert set(watchers) == {watcher for watcher in self.open if watcher.sink is sink}
-            assert sink.connection.is_crowded or len(watchers) <= 10
-            assert all(watcher.group_key[-1] == sink.connection.is_crowded for watcher in watchers)
         assert hub.needs_ticks or not states["SYNCED"]
         if not (hub.pending_revisions or self.is_scheduled):
             assert not any(self.open[one].events for one in self.open if one.state is not WatcherState.VICTIM)

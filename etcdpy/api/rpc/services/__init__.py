@@ -16,6 +16,7 @@
     paged_reads          reads and sends any large response in steps
     read_sizes           estimates the size of a read that has to wait
     unfinished_reply     ends a partly sent response with a status
+    watch_backlog        decides whether revisions may share a response
     watch_rights         checks the permissions of new and open watches
 
 A method receives a call and the serialized request. It responds before it returns, or later from a callback.

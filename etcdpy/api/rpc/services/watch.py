@@ -8,6 +8,9 @@ the server is low on memory, `deliver` refuses events and the hub remembers each
 stream can send again, it resumes delivery from the hub. The responses to a client's requests cannot be
 deferred in this way, so a backed-up stream stops reading requests.
 
+A watcher gets one response for each revision. Only if its stream has refused events because of a `Backlog`,
+the hub merges the revisions that it has missed.
+
 The hub has to read refused events from the store again, in a *catch-up pass* that serves many watchers at
 once. If a stream took only the first responses of each pass, the same revisions would be read again and
 again. So a stream that has accepted one response of a pass also accepts the others, as far as memory allows.
@@ -23,6 +26,7 @@ from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError, to_rpc_error
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method
 from etcdpy.api.rpc.services.base import Service
+from etcdpy.api.rpc.services.watch_backlog import Backlog
 from etcdpy.api.rpc.services.watch_packs import PACKS_METADATA, encode_user_label, pack
 from etcdpy.api.rpc.services.watch_rights import STEP_WATCHERS_MAX, RightsChecks, StreamRights
 from etcdpy.proto.rpc_pb2 import WatchCreateRequest, WatchRequest, WatchResponse
@@ -40,11 +44,11 @@ if TYPE_CHECKING:
 # A client with more unsent bytes than this counts as slow. This is several times the typical flow-control
 # window, but small compared with the largest response.
 PENDING_BYTES_MAX: Final = 1024 * 1024
-# All watches of a stream may get a batch at the same moment, and then even a fast client has many unsent
-# bytes. While memory is plentiful, the limit is therefore at least this much for each watch.
+# All watches of a stream may get an event at the same moment, and then even a fast client has many unsent
+# bytes. While memory is plentiful and there is no backlog, the limit is therefore this much for each watch.
 PENDING_BYTES_PER_WATCH: Final = 256 * 1024
 # Each queued response costs our gRPC proxy time, however small it is. A watcher that is refused gets several
-# revisions in one response later, so the limit for the proxy is low.
+# revisions in one response later, which the proxy splits for its clients. So its limit is low.
 PROXY_PENDING_BYTES_MAX: Final = 128 * 1024
 # etcd's estimate of gRPC's per-message overhead. Responses larger than `max_request_bytes` plus this are
 # fragmented.
@@ -109,6 +113,7 @@ class WatchStream:
         self._slow_bytes = PROXY_PENDING_BYTES_MAX if self._reads_packs else PENDING_BYTES_MAX
         # Whether `deliver` has refused events for a slow client. If so, `_on_writable` must resume the hub.
         self._has_refused = False
+        self._backlog = Backlog()
         self._origin: object = None
         """The `EncodedEvents.origin` of the last catch-up pass from which a response was accepted."""
         self._awaits_memory = False
@@ -254,7 +259,8 @@ class WatchStream:
         if self._rights.checked_at != self._checks.withdrawals and not self._rights.allows(watcher):
             return False
         call = self._call
-        if call.pending_bytes > self._slow_bytes and not self._may_queue(events):
+        pending_bytes = call.pending_bytes
+        if pending_bytes > self._slow_bytes and not self._may_queue(events):
             self._has_refused = True
             return False
         shared = self._shared
@@ -262,6 +268,7 @@ class WatchStream:
             return False
         if events.origin is not None:
             self._origin = events.origin
+        self._backlog.add(pending_bytes, 1)
         prefix = self._header(revision)
         watch_id = watcher.watch_id
         if watch_id:
@@ -276,8 +283,7 @@ class WatchStream:
 
     def _may_queue(self, events: EncodedEvents) -> bool:
         """Return whether a stream with many unsent bytes takes another response."""
-        call = self._call
-        if not self._reads_packs and call.pending_bytes <= self._pending_bytes_max():
+        if not self._has_backlog() and self._call.pending_bytes <= self._pending_bytes_max():
             return True
         if events.origin is None or events.origin is not self._origin:
             return False
@@ -287,6 +293,9 @@ class WatchStream:
         if shared.memory.used + events.size <= shared.short_bytes // 2:
             return True
         return self._memory_of(events) == 0
+
+    def _has_backlog(self) -> bool:
+        return self._reads_packs or self._backlog.is_long(len(self._watchers))
 
     def _memory_of(self, events: EncodedEvents) -> int:
         """Return the memory that sending events adds, which is 0 if another response has queued their bytes.
@@ -324,7 +333,7 @@ class WatchStream:
     def _resume_with_memory(self) -> None:
         self._awaits_memory = False
         self._has_waited = True
-        self._hub.resume(self)
+        self._hub.resume(self, had_backlog=self._has_backlog())
 
     def _send_large(self, watcher: Watcher, prefix: bytes, events: EncodedEvents) -> None:
         """Send events without copying them for each watcher."""
@@ -362,7 +371,7 @@ class WatchStream:
             self._call.resume_reading()
         if self._has_refused:
             self._has_refused = False
-            self._hub.resume(self)
+            self._hub.resume(self, had_backlog=self._has_backlog())
 
     def _close(self) -> None:
         if self._is_open:

@@ -18,6 +18,7 @@ from etcdpy.api.rpc.services.watch import (
     PENDING_BYTES_MAX,
     fragments,
 )
+from etcdpy.api.rpc.services.watch_backlog import Backlog
 from etcdpy.client.errors import CompactedError, EtcdError, PermissionDenied, WatchEnded
 from etcdpy.client.transport.retry import is_token_refused
 from etcdpy.commands.proxy.grpc.cluster import rpc_error
@@ -33,6 +34,8 @@ if TYPE_CHECKING:
 
 # Larger responses are fragmented if the client requests it. The size matches a member's default limit.
 FRAGMENT_BYTES: Final = 1536 * 1024 + GRPC_OVERHEAD_BYTES
+# Copying events up to this size for each client costs less than sending them as a shared part.
+SMALL_RESPONSE_BYTES: Final = 1024
 FILTERS: Final = frozenset({pb.WatchCreateRequest.NOPUT, pb.WatchCreateRequest.NODELETE})
 # Reading from a client pauses at this many unanswered requests.
 QUEUED_REQUESTS_MAX: Final = 1024
@@ -57,6 +60,7 @@ class ClientWatches:
         self._watchers: dict[int, ClientWatch] = {}
         self._next_id = 0
         self._slow: list[ClientWatch] = []
+        self.backlog = Backlog()
         self._has_waited = False
         self._accepted: pb.ResponseHeader | None = None
         self._queue: deque[ClientWatch | pb.WatchCancelRequest | pb.WatchProgressRequest] = deque()
@@ -245,6 +249,10 @@ class ClientWatches:
             return True
         return False
 
+    def has_backlog(self) -> bool:
+        """Return whether the client is so far behind that revisions may share a response."""
+        return self.call.pending_bytes > PENDING_BYTES_MAX and self.backlog.is_long(len(self._watchers))
+
     def pause(self, watcher: ClientWatch) -> None:
         """Pause a watch until the client has read its pending responses."""
         self._slow.append(watcher)
@@ -311,6 +319,8 @@ class ClientWatch:
         self.awaits_progress = False
         self.is_progress_due = False
         self._has_missed_events = False
+        self._created_revision = 0  # the revisions up to this one were history when the watch started
+        self._id_field = b""
         self._watches = watches
         self._request = request
 
@@ -322,12 +332,14 @@ class ClientWatch:
         """Queue the `created` response, unless this is an existing watch resuming on a new cluster watch."""
         if not self.is_accepted:
             self.is_accepted = True
+            self._created_revision = header.revision
             self.header.CopyFrom(header)
             self._watches.advance()
 
     def open(self) -> None:
         """Send the `created` response, and catch up on what happened while it waited for earlier ones."""
         self.is_open = True
+        self._id_field = pb.WatchResponse(watch_id=self.watch_id).SerializeToString()
         self._send(created=True)
         self.header.revision = min(self.header.revision, self.next_revision - 1)
         if self.error is not None:
@@ -344,18 +356,20 @@ class ClientWatch:
         if not self._watches.accepts(header):
             self._watches.pause(self)
             return False
-        wanted = events.responses(self.next_revision)
+        merged_revision = header.revision if self._watches.has_backlog() else self._created_revision
+        wanted = events.responses(self.next_revision, merged_revision)
         if wanted and call.client.shared.is_short and not self._watches.has_memory(wanted):
             self._watches.pause(self)
             return False
         self.header = header
+        self._watches.backlog.add(call.pending_bytes, len(wanted))
         bytes_max = FRAGMENT_BYTES if self._request.fragment else sys.maxsize
-        for revision, blocks in wanted:
-            envelope = pb.WatchResponse(header=header, watch_id=self.watch_id)
-            if revision != header.revision:  # some clients resume after the header's revision
-                envelope.header.revision = revision
-            for parts in fragments(envelope.SerializeToString(), blocks, bytes_max):
-                call.send_parts(parts)
+        for header_field, blocks in wanted:
+            if len(blocks) == 1 and len(blocks[0]) <= SMALL_RESPONSE_BYTES:
+                call.send(header_field + self._id_field + blocks[0])
+            else:
+                for parts in fragments(header_field + self._id_field, blocks, bytes_max):
+                    call.send_parts(parts)
         return True
 
     def progress_requested(self) -> None:

@@ -3,7 +3,7 @@
 Sending an event to a thousand clients takes much longer than receiving it. If each event were sent before
 the next is read, the unread ones would pile up in grpcio, and so would the answers to new watches. So each
 round is followed by a pause as long as the round itself, in which the proxy only reads. The events of that
-time reach each client in one response.
+time reach each client in one write.
 """
 
 from __future__ import annotations

@@ -1,12 +1,17 @@
-"""Encodes the events of one response from the cluster once, for all clients that receive them."""
+"""Encodes events from the cluster once, for all clients that receive them.
+
+The cluster's responses do not show how the events should be divided for a client: a member merges revisions
+if the proxy lags, and a shared watch may be another client's replay. So the proxy divides them itself.
+"""
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.wire.protobuf import encode_varint
-from etcdpy.state.mvcc.watch.events import join_fields, split_responses
+from etcdpy.state.mvcc.watch.events import is_backlog, join_fields, split_responses, split_revisions
 
 if TYPE_CHECKING:
     from etcdpy.commands.proxy.grpc.namespace import Namespace
@@ -19,42 +24,50 @@ class Response(NamedTuple):
     """The events of one response to a client.
 
     Attributes:
-        revision: the revision of the last event.
+        header: the encoded header field. It names the last event's revision, as clients may resume after it.
         blocks: the events, joined so that the work for each client does not grow with their number. A
             fragment ends only between blocks.
     """
 
-    revision: int
+    header: bytes
     blocks: list[bytes]
 
 
 class EncodedEvents:
-    """The events of one response, as fields of a WatchResponse. Their keys lose the namespace prefix."""
+    """The events for the `watchers` of a cluster watch, as fields of a WatchResponse.
 
-    def __init__(self, events: list[kv.Event], namespace: Namespace) -> None:
+    Their keys lose the namespace prefix.
+    """
+
+    def __init__(
+        self, header: pb.ResponseHeader, events: list[kv.Event], namespace: Namespace, watchers: int
+    ) -> None:
         if namespace.prefix:
             namespace.leave_events(events)
-        self._events = events
+        self._envelope = pb.WatchResponse(header=header)
+        serialized = (event.SerializeToString() for event in events)
+        self._fields = [_EVENT + encode_varint(len(data)) + data for data in serialized]
         self._revisions = [event.kv.mod_revision for event in events]
-        self._responses: dict[int, list[Response]] = {}
+        self._is_backlog = is_backlog(len(set(self._revisions)), watchers)
+        self._responses: dict[tuple[int, int], list[Response]] = {}
 
-    def responses(self, from_revision: int) -> list[Response]:
-        """Return the events from `from_revision` onward.
+    def responses(self, from_revision: int, merged_revision: int) -> list[Response]:
+        """Return the events from `from_revision` onward. Those up to `merged_revision` share responses."""
+        revisions = self._revisions
+        first = bisect_left(revisions, from_revision)
+        merged_end = len(revisions) if self._is_backlog else bisect_right(revisions, merged_revision, first)
+        responses = self._responses.get((first, merged_end))
+        if responses is None:
+            responses = [self._encode(start, end) for start, end in self._find_borders(first, merged_end)]
+            self._responses[first, merged_end] = responses
+        return responses
 
-        etcd puts up to 1,000 revisions of any size into a response, so a client may need several.
-        """
-        first = bisect_left(self._revisions, from_revision)
-        if first not in self._responses:
-            self._responses[first] = _encode(self._events[first:], self._revisions[first:])
-        return self._responses[first]
+    def _find_borders(self, first: int, merged_end: int) -> list[tuple[int, int]]:
+        # etcd puts up to 1,000 revisions of any size into a response, which may be too much for a client.
+        merged = split_responses(self._fields[first:merged_end], self._revisions[first:merged_end])
+        borders = [(first + start, first + end) for start, end in merged if start < end]
+        return borders + split_revisions(self._revisions, merged_end)
 
-
-def _encode(events: list[kv.Event], revisions: list[int]) -> list[Response]:
-    if not events:
-        return []
-    serialized = (event.SerializeToString() for event in events)
-    fields = [_EVENT + encode_varint(len(data)) + data for data in serialized]
-    return [
-        Response(revisions[end - 1], join_fields(fields[start:end]))
-        for start, end in split_responses(fields, revisions)
-    ]
+    def _encode(self, start: int, end: int) -> Response:
+        self._envelope.header.revision = self._revisions[end - 1]
+        return Response(self._envelope.SerializeToString(), join_fields(self._fields[start:end]))

@@ -176,7 +176,7 @@ class ClusterWatch:
                     watcher.progress(header, is_periodic=batch.is_in_order)
             return
         self.next_revision = batch.revision + 1
-        events = EncodedEvents(batch.events, self._watches.namespace)
+        events = EncodedEvents(header, batch.events, self._watches.namespace, len(self.watchers))
         self._watches.coalesced_events += len(self.watchers) - 1
         for watcher in list(self.watchers):
             if watcher.next_revision > batch.revision:

@@ -1,7 +1,7 @@
 """Brings unsynced watchers up to date, with passes over the store's history (`history`).
 
 A pass sends past events straight to the sinks. The outbox may still have earlier events for a watcher that
-has fallen behind since they were collected, so a step may run only while the outbox's queue is empty.
+has been deferred since they were collected, so no step may run while `Outbox.blocks_catch_up` is true.
 """
 
 from __future__ import annotations
@@ -46,11 +46,12 @@ class CatchUp:
         """Whether a watcher is unsynced, or a pass is still open."""
         return bool(self._watchers.unsynced or self._passes)
 
-    def resume(self, sink: WatchSink) -> None:
+    def resume(self, sink: WatchSink, had_backlog: bool) -> None:
         """Make the victims of a sink unsynced."""
         victims = list(self._watchers.victims.get(sink, ()))
         self._turns.resume(sink, victims)
         for watcher in victims:
+            watcher.may_merge = watcher.may_merge or had_backlog
             self._states.move(watcher, Cause.RESUMED, watcher.next_revision)
 
     def forget(self, sink: WatchSink) -> None:
@@ -67,6 +68,7 @@ class CatchUp:
 
         Running passes alternate with new ones, so that a large revision does not block other watchers.
         """
+        assert not self._outbox.blocks_catch_up, "past events would overtake queued ones"
         served = {revision for history in self._passes for revision in history.revisions}
         revisions = [revision for revision in self._watchers.unsynced if revision not in served]
         self._turns.advance()
@@ -144,7 +146,6 @@ class CatchUp:
             if any(map(self._has_history, watchers)):
                 readable.append(revision)
         for watcher in lost[:watchers_max]:
-            self._outbox.flush()
             if watcher.state is WatcherState.UNSYNCED:  # unless a sink has just cancelled it
                 self._states.move(watcher, Cause.COMPACTED, watcher.next_revision)
                 watcher.sink.compacted(watcher, compact_revision)
@@ -162,7 +163,11 @@ class CatchUp:
 
     def _deliver_history(self, watcher: Watcher, events: EncodedEvents | None, last: int) -> bool:
         """Deliver an unsynced watcher's events up to the revision `last`. Return whether more may follow."""
-        accepted = events is None or watcher.sink.deliver(watcher, self._source.revision, events)
+        assert watcher.sent_revision < watcher.next_revision, f"{watcher} would get events twice"
+        assert last <= self._source.revision, f"revision {last} is not published"
+        accepted = events is None or watcher.sink.deliver(watcher, last, events)
+        if accepted:
+            watcher.sent_revision = last
         if accepted and events is not None:
             watcher.is_quiet = False
             watcher.served_turn = self._turns.current
@@ -173,7 +178,7 @@ class CatchUp:
         if not accepted:
             self._states.move(watcher, Cause.REFUSED, watcher.next_revision)
         elif last == self._source.revision:
-            self._outbox.sync(watcher, Cause.CAUGHT_UP, last + 1)
+            self._states.move(watcher, Cause.CAUGHT_UP, last + 1)
         else:
             self._states.move(watcher, Cause.READ_SOME, last + 1)
         return accepted

@@ -7,6 +7,7 @@ already serialized: parsing and reserializing it would cost more than the rest o
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.wire.key_values import encode_deleted
@@ -31,6 +32,11 @@ PART_BYTES_MAX: Final = 64 * 1024
 # watcher that catches up must not exceed that. So a response with several revisions has at most this many
 # bytes of events.
 RESPONSE_BYTES_MAX: Final = 512 * 1024
+# Many programs read only the first event of a response. That works with etcd, which merges revisions only for
+# a watcher that starts in the past, or whose stream has this many unsent responses.
+BACKLOG_RESPONSES: Final = 128
+# A backlog of at most this many responses, for all its watchers together, takes only one step to send.
+_STEP_RESPONSES: Final = 1024
 # Sending this many bytes costs about as much as one small response, so it counts as one row of work.
 _ROW_BYTES: Final = 16 * 1024
 
@@ -107,8 +113,23 @@ def join_fields(fields: list[bytes]) -> list[bytes]:
     return parts
 
 
+def is_backlog(revisions: int, watchers: int) -> bool:
+    """Return whether so many revisions wait for each of the watchers that they should share responses."""
+    return revisions >= BACKLOG_RESPONSES and revisions * watchers > _STEP_RESPONSES
+
+
+def split_revisions(revisions: list[int], start: int = 0) -> list[tuple[int, int]]:
+    """Return the start and end position of each revision, given the revision of each event."""
+    responses: list[tuple[int, int]] = []
+    while start < len(revisions):
+        end = bisect_right(revisions, revisions[start], start)
+        responses.append((start, end))
+        start = end
+    return responses
+
+
 def split_responses(fields: list[bytes], revisions: list[int]) -> list[tuple[int, int]]:
-    """Divide encoded events into responses, and return the start and end position of each.
+    """Divide encoded events into few responses, and return the start and end position of each.
 
     `revisions` has the revision of each event. A revision above `RESPONSE_BYTES_MAX` gets its own response.
     """

@@ -7,7 +7,8 @@ A *pass* starts at one revision, and serves the watchers whose next revision is 
 usually reads, encodes and delivers several revisions in one step. A revision that is too large for one step
 gets its own pass, which reads all of the revision's rows and then delivers them to every waiting watcher.
 
-A watcher can receive several responses from one pass, because clients limit the size of a message.
+A watcher that lags through no fault of its client gets one response for each revision, as if it were synced.
+For the others, revisions share a response up to a size that clients accept.
 """
 
 from __future__ import annotations
@@ -16,7 +17,14 @@ from bisect import bisect_left
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.state.mvcc.watch.events import EncodedEvents, EventEncoder, join_fields, split_responses
+from etcdpy.state.mvcc.watch.events import (
+    EncodedEvents,
+    EventEncoder,
+    is_backlog,
+    join_fields,
+    split_responses,
+    split_revisions,
+)
 from etcdpy.state.mvcc.watch.index import WatcherGroup, WatcherIndex
 from etcdpy.state.mvcc.watch.watcher import WatcherState
 from etcdpy.storage.backend import READ_ERRORS
@@ -215,7 +223,7 @@ class HistoryPass:
         rows = 0
         for group in self._readers.groups():
             # Watchers at the same revision share the same bytes.
-            batches: dict[int, list[tuple[EncodedEvents | None, int]]] = {}
+            batches: dict[tuple[int, bool], list[tuple[EncodedEvents | None, int]]] = {}
             for watcher in list(group.watchers):
                 if rows >= self._rows_max:
                     rows = 0
@@ -227,16 +235,19 @@ class HistoryPass:
                     rows += WATCHER_ROWS
                     fail(watcher, self._unreadable[group][1])
                     continue
-                if revision not in batches:
-                    batches[revision] = self._responses_from(group, revision)
+                form = (revision, watcher.may_merge and not self.is_large)
+                if form not in batches:
+                    batches[form] = self._responses_from(group, revision, watcher.may_merge)
                 # Between two steps, another pass could take over the watcher and send it the same events. So
                 # all of one watcher's responses go out in one step.
-                for events, last in batches[revision]:
+                for events, last in batches[form]:
                     rows += WATCHER_ROWS if events is None else max(events.rows, WATCHER_ROWS)
                     if not deliver(watcher, events, last):
                         break
 
-    def _responses_from(self, group: WatcherGroup, revision: int) -> list[tuple[EncodedEvents | None, int]]:
+    def _responses_from(
+        self, group: WatcherGroup, revision: int, may_merge: bool
+    ) -> list[tuple[EncodedEvents | None, int]]:
         """Return a group's responses from `revision` on, each with the last revision that it covers."""
         if group in self._parts:
             events = EncodedEvents(self._parts.pop(group), self._counts[group], origin=self._origin)
@@ -247,8 +258,24 @@ class HistoryPass:
         first = bisect_left(history.revisions, revision)
         fields = history.fields[first:]
         revisions = history.revisions[first:]
+        if not may_merge:
+            borders = split_revisions(revisions)
+            if not is_backlog(len(borders), len(group.watchers)):
+                return self._one_for_each_revision(fields, revisions, borders)
         responses: list[tuple[EncodedEvents | None, int]] = []
         for start, end in split_responses(fields, revisions):
             last = revisions[end] - 1 if end < len(revisions) else self.last
             responses.append((EncodedEvents(fields[start:end], origin=self._origin), last))
+        return responses
+
+    def _one_for_each_revision(
+        self, fields: list[bytes], revisions: list[int], borders: list[tuple[int, int]]
+    ) -> list[tuple[EncodedEvents | None, int]]:
+        """Return the responses that a synced watcher would have got, whose headers name their revisions."""
+        responses: list[tuple[EncodedEvents | None, int]] = [
+            (EncodedEvents(fields[start:end], origin=self._origin), revisions[start])
+            for start, end in borders
+        ]
+        if revisions[-1] < self.last:
+            responses.append((None, self.last))
         return responses

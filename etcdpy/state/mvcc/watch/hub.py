@@ -24,7 +24,6 @@ from etcdpy.state.mvcc.watch.outbox import Outbox
 from etcdpy.state.mvcc.watch.sets import ProgressTimers
 from etcdpy.state.mvcc.watch.states import WatcherStates
 from etcdpy.state.mvcc.watch.watcher import (
-    FEW_WATCHERS_MAX,
     Cause,
     EmptyWatchRange,
     WatchConnection,
@@ -121,7 +120,7 @@ class WatchHub:
     @property
     def needs_ticks(self) -> bool:
         """Whether `tick` may have anything to do."""
-        return len(self._stream_timers) > 0 or self._watchers.synced.has_groups or self._states.has_thinned
+        return len(self._stream_timers) > 0 or self._watchers.synced.has_groups
 
     @property
     def streams(self) -> int:
@@ -188,13 +187,10 @@ class WatchHub:
             filters=mask,
             fragment=fragment,
         )
-        watcher.connection.watchers[watcher] = None
-        if len(watcher.connection.watchers) > FEW_WATCHERS_MAX and not watcher.connection.is_crowded:
-            self._regroup(watcher.connection, is_crowded=True)
         if start_revision in (0, self._source.revision + 1):
-            self.outbox.flush_batch_of(watcher)
-            self.outbox.sync(watcher, Cause.START_NOW, self._source.revision + 1)
+            self._states.move(watcher, Cause.START_NOW, self._source.revision + 1)
         elif start_revision <= self._source.revision:
+            watcher.may_merge = True
             self._states.move(watcher, Cause.START_IN_PAST, start_revision)
         else:
             self._states.move(watcher, Cause.START_IN_FUTURE, start_revision)
@@ -204,25 +200,8 @@ class WatchHub:
 
     def cancel(self, watcher: Watcher) -> None:
         """Remove a watcher. Cancelling a closed watcher is harmless."""
-        self.outbox.flush_batch_of(watcher)
+        self.flush()
         self._states.move(watcher, Cause.CANCELLED, watcher.next_revision)
-
-    def _regroup(self, connection: WatchConnection, *, is_crowded: bool) -> None:
-        """Move the watchers of a connection that becomes crowded, or ceases to be."""
-        connection.is_crowded = is_crowded
-        synced = self._watchers.synced
-        for watcher in connection.watchers:
-            if watcher.state is not WatcherState.SYNCED:
-                watcher.update_group_key()
-                continue
-            # The old and the new group have collected different revisions. Close both batches, or the watcher
-            # would miss some events or get them twice.
-            self.outbox.close_batch_of(watcher)
-            synced.remove(watcher)
-            watcher.update_group_key()
-            self.outbox.close_batch_of(watcher)
-            synced.add(watcher)
-        self.outbox.start_sending()
 
     # New events.
 
@@ -240,8 +219,7 @@ class WatchHub:
     def collect(self, revision: int, events: Sequence[Event]) -> None:
         """Encode the events of one revision for the next `flush`.
 
-        Revisions are delivered in batches, because one response with five events costs the client half as
-        much as five responses. The caller must pass every revision of the store, in order.
+        The caller must pass every revision of the store, in order.
         """
         assert revision == self._source.revision + 1, f"revision {revision} published after {self.revision}"
         self._source.revision = revision
@@ -253,8 +231,7 @@ class WatchHub:
         positions_by_group: dict[WatcherGroup, list[int]] = {}
         for position, event in enumerate(events):
             if self.outbox.is_overrun:
-                self.outbox.close_all()
-                self._states.defer(watchers.synced.watchers(), revision)
+                self.outbox.defer(watchers.synced.watchers(), revision)
                 watchers.synced = WatcherIndex()  # much faster than sweeping its empty groups
                 return
             groups = watchers.synced.find(event.key)
@@ -274,10 +251,6 @@ class WatchHub:
         self.outbox.count_revision()
         encoder = EventEncoder(self._source.store.previous)
         budget = StepBudget()
-        fan_out = 0
-        for group in positions_by_group:
-            if group.is_crowded:
-                fan_out += len(group.watchers)
         for group, positions in positions_by_group.items():
             prev_kv = group.prev_kv
             fields: list[bytes] = []
@@ -291,10 +264,9 @@ class WatchHub:
                 # watchers, after their earlier events.
                 self._source.explain(error)
             if len(fields) == len(positions):
-                self.outbox.add(group, revision, fields, fan_out)
+                self.outbox.add(group, revision, fields)
             else:
-                self.outbox.close_all()
-                self._states.defer(list(group.watchers), revision)
+                self.outbox.defer(list(group.watchers), revision)
 
     def put_off(self, revision: int, spans: list[tuple[bytes, bytes]]) -> None:
         """Publish a revision without its events. Affected watchers read them from the store later.
@@ -305,8 +277,7 @@ class WatchHub:
         self._source.revision = revision
         if revision in self._watchers.waiting:
             self._start_waiting(revision)
-        self.outbox.close_all()
-        self._states.defer(self._watchers.synced.overlapping(spans), revision)
+        self.outbox.defer(self._watchers.synced.overlapping(spans), revision)
 
     def _start_waiting(self, revision: int) -> None:
         watchers = list(self._watchers.waiting[revision])
@@ -314,18 +285,11 @@ class WatchHub:
             self._states.defer(watchers, revision)
             return
         for watcher in watchers:
-            self.outbox.sync(watcher, Cause.START_NOW, revision + 1)
-
-    def flush_due(self, now: float) -> float:
-        """Deliver the collected events of the groups whose pauses have ended. Return when the next is due.
-
-        Any work beyond one step is left to `catch_up`. Call this again after each of its steps.
-        """
-        return self.outbox.flush_due(now)
+            self._states.move(watcher, Cause.START_NOW, revision + 1)
 
     def flush(self) -> None:
-        """Deliver all collected events, without a pause. Any work beyond one step is left to `catch_up`."""
-        self.outbox.flush()
+        """Deliver all collected events. Any work beyond one step is left to `catch_up`."""
+        self.outbox.start_sending()
 
     # Older events.
 
@@ -333,7 +297,7 @@ class WatchHub:
         """Run one step: send from the outbox, then serve lagging watchers. Return whether work remains."""
         if self.outbox.has_queued:
             self.outbox.send_step()
-        if not self.outbox.has_queued:
+        if not self.outbox.blocks_catch_up:
             self._catch_up.step(min(limit_watchers, self._source.rows_max))
             self.outbox.start_sending()
         return self.has_unsynced
@@ -345,10 +309,13 @@ class WatchHub:
         """
         self._states.hold_back(sink)
 
-    def resume(self, sink: WatchSink) -> None:
-        """Let a sink's blocked (victim) watchers catch up, now that the sink accepts responses again."""
+    def resume(self, sink: WatchSink, *, had_backlog: bool = True) -> None:
+        """Let a sink's blocked (victim) watchers catch up, now that the sink accepts responses again.
+
+        Unless the sink `had_backlog` of many responses, they still get one response for each revision.
+        """
         self._states.end_hold_back(sink)
-        self._catch_up.resume(sink)
+        self._catch_up.resume(sink, had_backlog)
 
     def end_all(self, error: Exception) -> None:
         """End all watchers, because the events that they have received may be wrong."""
@@ -368,7 +335,7 @@ class WatchHub:
         self.flush()
         self._catch_up.close_passes()
         self._states.break_holds()
-        self.outbox.close_all()
+        self.outbox.block_catch_up()
         watchers = self._watchers
         first_missed = self._source.revision + 1
         self._source.switch_to(store)
@@ -395,9 +362,6 @@ class WatchHub:
         Returns:
             The number of streams whose interval has ended.
         """
-        for connection in self._states.take_thinned(1 + self._source.rows_max // FEW_WATCHERS_MAX):
-            if connection.is_crowded and len(connection.watchers) <= FEW_WATCHERS_MAX:
-                self._regroup(connection, is_crowded=False)
         self._watchers.synced.sweep(self._source.rows_max)
         for watcher in self._states.progress_timers.restart_expired(now, self._source.rows_max):
             if watcher.is_quiet:

@@ -1,9 +1,8 @@
 """Find the watchers of a key, in groups, so that events are encoded once per group.
 
 A `WatcherGroup` holds the watchers that receive identical bytes: same key or range, same `prev_kv` and same
-filters. A thousand clients that watch one prefix form one group; crowded connections have separate ones.
-Groups that watch a single key are kept in a dict. Groups that watch a range are kept in an interval tree with
-one entry per distinct range.
+filters. A thousand clients that watch one prefix form one group. Groups that watch a single key are kept in
+a dict. Groups that watch a range are kept in an interval tree with one entry per distinct range.
 
 Changing the tree is much slower than any other operation on a watcher. Empty groups are therefore not removed
 until `sweep` is called, which makes it cheap to remove thousands of watchers at once.
@@ -26,27 +25,19 @@ _RANGE_ROWS: Final = 8
 class WatcherGroup:
     """Watchers that receive the same events in the same form, in order of arrival.
 
-    `due_at` and `is_queued` belong to `pauses.Pauses`. `recipients` caches `list_by_connection`.
+    Attributes:
+        recipients: caches `list_by_connection` until the watchers change.
+        unsent_revisions: the revisions that the outbox has for the group.
     """
 
-    __slots__ = (
-        "due_at",
-        "filters",
-        "is_crowded",
-        "is_queued",
-        "prev_kv",
-        "recipients",
-        "watchers",
-    )
+    __slots__ = ("filters", "prev_kv", "recipients", "unsent_revisions", "watchers")
 
-    def __init__(self, prev_kv: bool, filters: int, is_crowded: bool) -> None:
+    def __init__(self, prev_kv: bool, filters: int) -> None:
         self.prev_kv = prev_kv
         self.filters = filters
-        self.is_crowded = is_crowded
         self.watchers: dict[Watcher, None] = {}
         self.recipients: tuple[Watcher, ...] | None = None
-        self.due_at = 0.0
-        self.is_queued = False
+        self.unsent_revisions = 0
 
     def accepts(self, event_type: int) -> bool:
         """Whether events of this type pass the filters."""
@@ -85,17 +76,12 @@ class WatcherIndex:
         """Return all groups, in order of arrival."""
         return list(self._by_group_key.values())
 
-    def group_of(self, watcher: Watcher) -> WatcherGroup | None:
-        """Return the group to which a watcher belongs or would be added, or None if there is none yet."""
-        return self._by_group_key.get(watcher.group_key)
-
     def add(self, watcher: Watcher) -> None:
         """Add a watcher that is not in the index."""
         group = self._by_group_key.get(watcher.group_key)
         if group is None:
             self.sweep(1)  # so that empty groups cannot pile up
-            _, _, prev_kv, filters, is_crowded = watcher.group_key
-            group = WatcherGroup(prev_kv, filters, is_crowded)
+            group = WatcherGroup(watcher.prev_kv, watcher.filters)
             self._by_group_key[watcher.group_key] = group
             self._add_group(watcher.key, watcher.range_end, group)
         elif not group.watchers:
@@ -139,7 +125,7 @@ class WatcherIndex:
                 firsts.append(first)
                 lasts.append(last)
         found: list[Watcher] = []
-        for (key, range_end, _, _, _), group in self._by_group_key.items():
+        for (key, range_end, _, _), group in self._by_group_key.items():
             place = bisect_left(lasts, key)
             if place < len(firsts) and (range_end == OPEN_END or firsts[place] < (range_end or key + b"\0")):
                 found += group.watchers

@@ -1,9 +1,11 @@
-"""Sends new events to synced watchers: in batches, in order, and a bounded number at a time.
+"""Sends new events to synced watchers: in order, and a bounded number at a time.
 
-A response costs much more than another event in it, so the events for each group of watchers first gather in
-an *open batch*. When the group's pause ends (`pauses`), the batch is *closed*: its recipients are
-fixed, and it joins a queue. A batch can have thousands of recipients, and serving them at once would block
-the event loop. So the queue is sent in *steps*, strictly in order.
+The events of a revision for one group of watchers form a *batch*, whose recipients are fixed when it joins
+the queue. A batch can have thousands of recipients, and serving them at once would block the event loop. So
+the queue is sent in *steps*, strictly in order.
+
+Many programs read only the first event of a response, so a batch has one revision, as in etcd. But writes can
+outrun the steps. A group with a backlog therefore has an *open* batch, which also takes later revisions.
 
 A progress response tells a client that it has all events up to a revision. It must not overtake them, so
 progress requests wait in the same queue.
@@ -12,11 +14,9 @@ progress requests wait in the same queue.
 from __future__ import annotations
 
 from collections import deque
-from math import inf
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.state.mvcc.watch.events import EncodedEvents
-from etcdpy.state.mvcc.watch.pauses import Pauses
+from etcdpy.state.mvcc.watch.events import BACKLOG_RESPONSES, EncodedEvents
 from etcdpy.state.mvcc.watch.watcher import STEP_ROWS_MAX, Cause, WatcherState
 
 if TYPE_CHECKING:
@@ -30,11 +30,8 @@ if TYPE_CHECKING:
 # watcher group of an event and for each KiB of it, until its queue is empty. Once the matches exceed this
 # many steps of work, the watchers are deferred and read from the store later.
 UNSENT_STEPS_MAX: Final = 32
-# Merge the events of several revisions into one response up to this size, since clients limit message sizes.
+# An open batch takes revisions up to this size, since clients limit message sizes.
 PENDING_BYTES_MAX: Final = 64 * 1024
-# A batch with this many events is sent without waiting for its pause. A larger one saves a client little
-# more time, and lets fast writers get further ahead of the watchers.
-PENDING_EVENTS_MAX: Final = 48
 # Writing to a connection takes about as long as making this many responses.
 RESPONSES_PER_WRITE: Final = 8
 # The server's memory budget sees a response only after its write. So `_fill_writes`, which adds responses
@@ -46,22 +43,37 @@ class _Batch:
     """The encoded, undelivered events of one or more revisions for one watcher group.
 
     Attributes:
-        fan_out: the number of watchers, in all crowded groups, that receive events of the first revision.
-        watchers: the recipients, fixed when the batch is closed.
+        revisions: the number of revisions that have events in the batch.
         sent: the index in `watchers` of the next recipient.
     """
 
-    __slots__ = ("events", "fan_out", "fields", "first_revision", "revision", "sent", "size", "watchers")
+    __slots__ = (
+        "events",
+        "fields",
+        "first_revision",
+        "group",
+        "revision",
+        "revisions",
+        "sent",
+        "size",
+        "watchers",
+    )
 
-    def __init__(self, revision: int, fields: list[bytes], size: int, fan_out: int) -> None:
-        self.fan_out = fan_out
+    def __init__(self, group: WatcherGroup, revision: int, fields: list[bytes], size: int) -> None:
+        self.group = group
+        self.watchers = group.list_by_connection()
         self.first_revision = revision
         self.revision = revision
+        self.revisions = 1
         self.fields = fields
         self.size = size
-        self.watchers: tuple[Watcher, ...] = ()
         self.sent = 0
         self.events: EncodedEvents | None = None
+
+    def takes(self, size: int) -> bool:
+        """Return whether another revision of `size` bytes fits, and is meant for the same watchers."""
+        is_unsent = self.events is None
+        return is_unsent and self.size + size <= PENDING_BYTES_MAX and self.watchers is self.group.recipients
 
 
 class _ProgressCheck:
@@ -91,10 +103,9 @@ class Outbox:
         self._states = states
         self._watchers = states.sets
         self.on_backlog = on_backlog
-        # At most one batch for each group. All watchers of the group are to receive all of its events.
-        self._open: dict[WatcherGroup, _Batch] = {}
-        self._pauses = Pauses()  # has every group with an open batch
+        self._open: dict[WatcherGroup, _Batch] = {}  # each is the last of its group in the queue
         self._queue: deque[_Batch | _ProgressCheck] = deque()
+        self._awaited: _Batch | _ProgressCheck | None = None  # see `blocks_catch_up`
         self.is_sending = False
         self._step = 0
         self._step_connections = 0  # the connections that have a response from the current step
@@ -105,15 +116,20 @@ class Outbox:
 
     @property
     def has_queued(self) -> bool:
-        """Whether closed batches or progress requests wait for a step."""
+        """Whether batches or progress requests wait for a step."""
         return bool(self._queue)
+
+    @property
+    def blocks_catch_up(self) -> bool:
+        """Whether the queue may have events for deferred watchers, which later ones must not overtake."""
+        return self._awaited is not None
 
     @property
     def is_overrun(self) -> bool:
         """Whether writes are too far ahead of the delivery to collect more events."""
         return self._unsent_matches > UNSENT_STEPS_MAX * self._source.rows_max
 
-    # Open batches.
+    # New events.
 
     def count_matches(self, matches: int) -> None:
         """Count the work of sending an event that is about to be added."""
@@ -125,90 +141,40 @@ class Outbox:
 
     def skip_revision(self) -> None:
         """Note that a revision has no recipient, although its matches may have been counted."""
-        if not (self._open or self._queue):
+        if not self._queue:
             # Only a step resets this count, and none will follow. Without a cap, it would grow until it
             # defers watchers although nothing is unsent.
             self._unsent_matches = min(self._unsent_matches, self._source.rows_max)
 
-    def add(self, group: WatcherGroup, revision: int, fields: list[bytes], fan_out: int) -> None:
-        """Add the encoded events of a revision to a group's open batch."""
+    def add(self, group: WatcherGroup, revision: int, fields: list[bytes]) -> None:
+        """Queue the encoded events of a revision for a group."""
         size = sum(map(len, fields))
-        batch = self._open.get(group)
-        if batch is not None and self._is_full(batch, size):
-            self._close_batch(group)
-            batch = None
-        if batch is None:
-            self._open[group] = _Batch(revision, fields, size, fan_out)
-            self._pauses.add(group)
-        else:
+        has_backlog = self.is_sending and group.unsent_revisions >= BACKLOG_RESPONSES
+        group.unsent_revisions += 1
+        batch = self._open.pop(group, None) if self._open else None
+        if has_backlog and batch is not None and batch.takes(size):
             batch.revision = revision
+            batch.revisions += 1
             batch.fields += fields
             batch.size += size
+        else:
+            batch = _Batch(group, revision, fields, size)
+            self._queue.append(batch)
+        if has_backlog:
+            self._open[group] = batch
 
-    def _is_full(self, batch: _Batch, more_bytes: int) -> bool:
-        if batch.size + more_bytes > PENDING_BYTES_MAX:
-            return True
-        # A batch with many events normally skips its pause. But while the queue is busy, such batches could
-        # refill it faster than it drains, and `flush_due` would never serve the other groups.
-        return len(batch.fields) >= PENDING_EVENTS_MAX and not self.is_sending
+    def defer(self, watchers: list[Watcher], revision: int) -> None:
+        """Let watchers read from the store from `revision` on, after their events in the queue."""
+        if watchers:
+            self.block_catch_up()
+            self._states.defer(watchers, revision)
 
-    def sync(self, watcher: Watcher, cause: Cause, next_revision: int) -> None:
-        """Make a watcher synced, so that it receives the revisions that are collected from now on."""
-        if self._open:
-            # Its group's open batch has earlier events, which the watcher already has or did not ask for.
-            self.close_batch_of(watcher)
-        self._states.move(watcher, cause, next_revision)
-
-    def close_all(self) -> None:
-        """Close all open batches, without sending anything."""
-        if self._open:
-            for group, batch in self._open.items():
-                self._enqueue(group, batch)
-            self._open = {}
-
-    def close_batch_of(self, watcher: Watcher) -> None:
-        """Close the open batch of the group to which a watcher belongs or would be added."""
-        group = self._watchers.synced.group_of(watcher)
-        if group is not None and group in self._open:
-            self._close_batch(group)
-
-    def _close_batch(self, group: WatcherGroup) -> None:
-        self._enqueue(group, self._open.pop(group))
-
-    def _enqueue(self, group: WatcherGroup, batch: _Batch) -> None:
-        needs_steps = len(group.watchers) > self._source.rows_max
-        batch.watchers = group.list_by_connection() if needs_steps else tuple(group.watchers)
-        self._queue.append(batch)
+    def block_catch_up(self) -> None:
+        """Make `blocks_catch_up` true until all that is queued now has been sent."""
+        if self._queue:
+            self._awaited = self._queue[-1]
 
     # Sending.
-
-    def flush_due(self, now: float) -> float:
-        """Send the batches whose pauses have ended, for one step. Return when the next one is due."""
-        if self.is_sending:
-            return inf
-        pauses = self._pauses
-        while pauses.next_due_at <= now:
-            group = pauses.take_first()
-            batch = self._open.get(group)
-            if batch is not None:
-                pauses.start(group, batch.fan_out, now)
-                self._close_batch(group)
-        self.send_step()
-        return pauses.next_due_at
-
-    def flush(self) -> None:
-        """Send all batches without their pauses, for one step."""
-        self.close_all()
-        self.start_sending()
-
-    def flush_batch_of(self, watcher: Watcher) -> None:
-        """Flush only the batch of a watcher that starts or ends.
-
-        Waiters for a busy lock start and end watches all the time. Flushing all batches would end all
-        batching.
-        """
-        self.close_batch_of(watcher)
-        self.start_sending()
 
     def start_sending(self) -> None:
         """Run a step, unless one is running or has been left to the hub's owner."""
@@ -230,16 +196,25 @@ class Outbox:
                     break
             else:
                 rows -= self._check_progress(item)
-            queue.popleft()
+            self._remove_first()
         if queue:
             self._fill_writes()
         if queue:
             self.on_backlog()
             return
         self.is_sending = False
-        if not self._open:
-            self.pending_revisions = 0
+        assert not self._open, "an open batch is not in the queue"
+        self.pending_revisions = 0
         self._unsent_matches = 0
+
+    def _remove_first(self) -> None:
+        item = self._queue.popleft()
+        if item is self._awaited:
+            self._awaited = None
+        if isinstance(item, _Batch):
+            item.group.unsent_revisions -= item.revisions
+            if self._open and self._open.get(item.group) is item:
+                del self._open[item.group]
 
     def _fill_writes(self) -> None:
         """Send further batches, as long as they go to connections that this step has to write to anyway.
@@ -263,7 +238,7 @@ class Outbox:
                 return
             while batch.sent < len(batch.watchers):
                 self._deliver(batch, self._source.rows_max)
-            queue.popleft()
+            self._remove_first()
 
     def _deliver(self, batch: _Batch, rows: int) -> int:
         """Send `batch` to its next watchers, within a budget of about `rows`. Return the cost in rows."""
@@ -281,7 +256,11 @@ class Outbox:
         for watcher in watchers:
             if watcher.state is not synced and not _lacks_only_later(watcher, revision):
                 continue
+            if watcher.sent_revision >= revision:
+                continue  # it has refused an earlier batch, and then read this one from the store
+            assert watcher.sent_revision < batch.first_revision, f"{watcher} has a part of {revision}'s batch"
             if watcher.sink.deliver(watcher, revision, events):
+                watcher.sent_revision = revision
                 watcher.is_quiet = False
                 accepted += 1
                 if watcher.connection.step != self._step:
@@ -299,9 +278,7 @@ class Outbox:
 
     def request_progress(self, watchers: Iterable[Watcher], done: Callable[[int | None], None]) -> None:
         """Queue a progress request behind all events of `watchers`. See `WatchHub.request_progress`."""
-        if self._open:
-            for watcher in watchers:
-                self.close_batch_of(watcher)
+        self._open.clear()  # later revisions must not overtake the response
         self._queue.append(_ProgressCheck(watchers, self._source.revision, done))
         self.start_sending()
 
@@ -315,6 +292,7 @@ class Outbox:
                 check.done(None)
                 return 1 + count // 16
             newest = max(newest, watcher.next_revision - 1)
+            assert watcher.sent_revision <= max(newest, check.revision), f"events of {watcher} came too early"
         # A watcher may have become synced at a later revision while the check waited. Reporting the older
         # revision could move its client backwards, so ask again.
         if newest > check.revision:

@@ -8,16 +8,15 @@ watchers get a *hold*, which delays compactions until they have caught up.
 
 from __future__ import annotations
 
-from itertools import islice
 from typing import TYPE_CHECKING
 
 from etcdpy.state.mvcc.watch.sets import ProgressTimers, WatcherSets
-from etcdpy.state.mvcc.watch.watcher import FEW_WATCHERS_MAX, TRANSITIONS, Cause, WatcherState
+from etcdpy.state.mvcc.watch.watcher import TRANSITIONS, Cause, WatcherState
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from etcdpy.state.mvcc.watch.watcher import WatchConnection, Watcher, WatchSink, WatchSource
+    from etcdpy.state.mvcc.watch.watcher import Watcher, WatchSink, WatchSource
 
 
 class WatcherStates:
@@ -38,14 +37,9 @@ class WatcherStates:
         self.on_unsynced = on_unsynced
         # The sinks that refuse responses because the server lacks memory, not because their clients are slow.
         self._held_back: set[WatchSink] = set()
-        self._thinned: dict[WatchConnection, None] = {}  # crowded connections that may have few watchers now
 
     def move(self, watcher: Watcher, cause: Cause, next_revision: int) -> None:
-        """Move a watcher to the state that `TRANSITIONS` specifies for `cause`, and set its next revision.
-
-        A watcher that becomes synced would also get the earlier events in its group's open batch. So call
-        `Outbox.sync` for that, which closes the batch first.
-        """
+        """Move a watcher to the state that `TRANSITIONS` specifies for `cause`, and set its next revision."""
         state = TRANSITIONS[watcher.state].get(cause)
         assert state is not None, f"{watcher} has no transition for {cause.name}"
         had_unsynced = bool(self.sets.arrivals)
@@ -55,29 +49,10 @@ class WatcherStates:
         elif state is WatcherState.VICTIM and watcher.sink in self._held_back:
             self._hold_history(watcher)
         elif state is WatcherState.CLOSED:
-            self._forget(watcher)
-
-    def _forget(self, watcher: Watcher) -> None:
-        self.progress_timers.discard(watcher)
-        connection = watcher.connection
-        connection.watchers.pop(watcher, None)
-        # A connection with many watches is *crowded*, and its watchers have their own groups. Regrouping
-        # ends the pauses of other clients too, so a short watch at the threshold must not cause it each
-        # time. It is therefore left to the next tick.
-        if connection.is_crowded and len(connection.watchers) <= FEW_WATCHERS_MAX:
-            self._thinned[connection] = None
-
-    @property
-    def has_thinned(self) -> bool:
-        """Whether `take_thinned` has anything to return."""
-        return bool(self._thinned)
-
-    def take_thinned(self, connections_max: int) -> list[WatchConnection]:
-        """Remove and return crowded connections that had few watchers when one of those was closed."""
-        connections = list(islice(self._thinned, connections_max))
-        for connection in connections:
-            del self._thinned[connection]
-        return connections
+            self.progress_timers.discard(watcher)
+        elif state is WatcherState.SYNCED:
+            assert next_revision == self._source.revision + 1, f"{watcher} is synced at {next_revision}"
+            watcher.may_merge = False
 
     # Holds.
 

@@ -14,13 +14,11 @@ if TYPE_CHECKING:
     from etcdpy.state.mvcc.records import Event
     from etcdpy.state.mvcc.watch.events import EncodedEvents
 
-# A connection with more watchers than this is *crowded* (see `pauses`).
-FEW_WATCHERS_MAX: Final = 10
 # Maximum rows or responses per step, unless the store's `rows_max` is lower.
 STEP_ROWS_MAX: Final = 1024
 
-# A key, the end of its range, `prev_kv`, the filters, and whether the connection is crowded.
-GroupKey = tuple[bytes, bytes, bool, int, bool]
+# A key, the end of its range, `prev_kv` and the filters.
+GroupKey = tuple[bytes, bytes, bool, int]
 
 
 class WatcherState(IntEnum):
@@ -154,7 +152,7 @@ class WatchSink(Protocol):
     def deliver(self, watcher: Watcher, revision: int, events: EncodedEvents) -> bool:
         """Accept a response and return True. If full, return False and call `WatchHub.resume` when ready.
 
-        `revision` is the store's revision for the header. The events of one revision are never split.
+        `revision` is for the header: with this response, the watcher has all its events up to that revision.
         """
 
     def compacted(self, watcher: Watcher, compact_revision: int) -> None:
@@ -168,20 +166,15 @@ class WatchSink(Protocol):
 
 
 class WatchConnection:
-    """The open watchers of one client connection, in all its streams.
+    """One client connection. The responses of a step to all its watchers share one write.
 
     Attributes:
-        is_crowded: whether it has more than `FEW_WATCHERS_MAX` watchers, or had since the hub's last tick.
-        read_at: when the client should have read the responses that it was sent.
         step: the hub's last step that has sent it a response.
     """
 
-    __slots__ = ("is_crowded", "read_at", "step", "watchers")
+    __slots__ = ("step",)
 
     def __init__(self) -> None:
-        self.watchers: dict[Watcher, None] = {}
-        self.is_crowded = False
-        self.read_at = 0.0
         self.step = 0
 
 
@@ -190,8 +183,11 @@ class Watcher:
 
     Attributes:
         filters: a bit mask of the event types to omit.
-        group_key: equal for watchers that receive the same events in the same form, and pause together.
+        group_key: equal for watchers that receive the same events in the same form.
         next_revision: the first revision not yet delivered. It is not updated while the watcher is synced.
+        sent_revision: the revision up to which the watcher is known to have all its events.
+        may_merge: whether a response may have several revisions until the watcher is synced, because it has
+            started in the past or its stream had a backlog.
         hold: protects the watcher's history from compaction while it lags through no fault of the client,
             because the hub deferred a revision or the server is short of memory.
         is_quiet: whether there was no response since the last progress tick.
@@ -206,9 +202,11 @@ class Watcher:
         "hold",
         "is_quiet",
         "key",
+        "may_merge",
         "next_revision",
         "prev_kv",
         "range_end",
+        "sent_revision",
         "served_turn",
         "sink",
         "start_revision",
@@ -238,17 +236,14 @@ class Watcher:
         self.prev_kv = prev_kv
         self.filters = filters
         self.fragment = fragment
-        self.group_key: GroupKey
-        self.update_group_key()
+        self.group_key: GroupKey = (key, range_end, prev_kv, filters)
         self.state = WatcherState.NEW
         self.next_revision = start_revision
+        self.sent_revision = 0
+        self.may_merge = False
         self.is_quiet = True
         self.served_turn = 0
         self.hold: ReadHold | None = None
-
-    def update_group_key(self) -> None:
-        """Follow a change of `connection.is_crowded`. The watcher must not be in a `WatcherIndex`."""
-        self.group_key = (self.key, self.range_end, self.prev_kv, self.filters, self.connection.is_crowded)
 
     def __repr__(self) -> str:
         return f"Watcher(id={self.watch_id}, [{self.key!r}, {self.range_end!r}), {self.state.name})"
