@@ -385,7 +385,7 @@ MOVE: Final = _command(
     "mv <source> <destination> [--prefix]",
     "Renames a key or prefix",
     "transfer.command.move",
-    flags.TRANSFER,
+    flags.MOVE,
     long=help_texts.MOVE,
     example=help_texts.MOVE_EXAMPLES,
     title=KEYS,

@@ -233,12 +233,14 @@ ANY_PREFIX: Final = Flag(
 )
 ROLLBACK: Final = (
     Flag("prefix", False, "Roll back all keys with this prefix"),
-    Flag("revert", "", "Revision (17) or revisions (17-20) to undo; later changes are kept"),
+    Flag("revert", "", "Revisions to undo (17, 17-20 or 17-20,23); later changes are kept"),
     Flag("to-rev", 0, "Revision to roll back to"),
     Flag("to-time", "", "Time (2026-12-24T18:00:00Z) or age (10m) instead of --to-rev; needs --from-backup"),
     *ARCHIVE,
     Flag("unchanged-since", 0, "Skip keys that changed after this revision (default: current revision)"),
     Flag("diff", False, "Show how the values differ"),
+    Flag("discard-moved", False, "Also remove values that were moved here, and have no other copy"),
+    ANY_PREFIX,
     *CONFIRMATION,
 )
 KUBE_PREFIX: Final = Flag("etcd-prefix", "/registry", "Prefix of Kubernetes' keys, as the API server has it")
@@ -263,7 +265,7 @@ KUBE_UNDELETE: Final = (
     Flag("deleted-at", 0, "Revision of the deletion, as kube deleted lists it (default: the newest)"),
     *ARCHIVE,
     *KUBE_SNAPSHOT,
-    Flag("allow-other-cluster", False, "Accept a snapshot whose namespace kube-system has another uid"),
+    Flag("allow-other-cluster", False, "Accept a snapshot that lacks this cluster's uid of kube-system"),
     Flag("allow-unreadable", False, "Also write objects whose encryption key or CRD version seems retired"),
     Flag("controller-manager-stopped", False, "Confirm that a controller manager without a Lease is stopped"),
     KUBE_PREFIX,
@@ -295,12 +297,12 @@ TRANSFER: Final = (
     Flag("overwrite", False, "Replace destination keys that have another value or lease"),
     Flag("skip-existing", False, "Leave such keys and their sources alone, and write the others"),
     Flag("unchanged-since", 0, "With --overwrite, keep destination keys written after this revision"),
-    Flag(
-        "include-locks", False, "Also write leased keys that look like locks, such as service registrations"
-    ),
+    Flag("include-locks", False, "Also write keys with a lease, even if they are locks"),
+    Flag("skip-leased", False, "Leave keys with a lease alone, and write the others"),
     Flag("revert", "", "Undo the run that has printed these revisions (17, 17-20 or 17-20,23)"),
     *CONFIRMATION,
 )
+MOVE: Final = (*TRANSFER, ANY_PREFIX)
 USAGE: Final = (
     Flag("depth", 2, "Number of levels below the prefix to show"),
     Flag("separator", "/", "Separator between the levels of a key"),

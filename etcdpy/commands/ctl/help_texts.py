@@ -92,7 +92,8 @@ HISTORY: Final = """Lists the changes of a key, or of all keys with a prefix, ne
 The cluster has the changes since its last compaction. With --from-backup, the command replays the backup
 archive on this machine. That adds the time, the user and the member of each change, and reaches further back.
 
-A deletion of over ten keys is one row. The output ends with the command that undoes the newest change."""
+A deletion of over ten keys is one row. The output ends with the command that undoes the newest change.
+The exit code is 1 if the searched revisions have a gap that neither the archive nor the cluster can fill."""
 
 HISTORY_EXAMPLES: Final = f"""  # Show the last changes of a key, with their values
   {NAME} history /app/color --values
@@ -109,8 +110,9 @@ The command lists the keys that it would create, change and delete, and asks for
 new writes, so watchers see them and other keys are unaffected. The old values come from the cluster's history
 or, with --from-backup, from its backup archive.
 
-A key is skipped if its old or current version has a lease, or if it changes during the rollback. A large
-rollback needs several transactions; if it is interrupted, resume it with the command that it printed.
+A key that differs is skipped if its old or current version has a lease, or if it changes during the rollback.
+The exit code is then 1. The command writes nothing if it would remove the only copy of a moved value.
+A large rollback needs several transactions; if it is interrupted, resume it with the command that it printed.
 
 For deleted Kubernetes objects, use kube undelete."""
 
@@ -225,10 +227,8 @@ _TRANSFER: Final = """The command lists the changes and asks for confirmation.
 It writes nothing if the prefixes overlap, a permission is missing, or a key belongs to Kubernetes.
 If a destination key has another value or lease, it needs --overwrite or --skip-existing.
 
-A value keeps its lease, and expires with it. The preview names such keys. The locks and elections of etcd,
-etcdpy, etcd3gw and Patroni are recognized: cp skips them, and mv writes nothing while one is held.
-A service registration that is named after its lease looks the same, and needs --include-locks.
-Stop the holder of any other lock first, or a second client can get it.
+A key with a lease may be a lock, so it needs --skip-leased or --include-locks. With the latter, a value keeps
+its lease, and expires with it. Stop the holder of a lock first, or a second client can get it.
 
 A large prefix needs several transactions; if the command is interrupted, run it again. With --overwrite,
 use the command that it has printed, whose --unchanged-since keeps what others have written meanwhile.
@@ -237,7 +237,7 @@ It ends with the command that undoes this run, which works until the cluster com
 later writes.
 
 With -w json, the output has source, destination, and the lists of keys and the outcome as rollback does.
-The list with_lease has the keys with a lease, and locks has the skipped locks."""
+The list with_lease has the keys with a lease, and locks has those that were skipped."""
 
 COPY: Final = f"""Copies a key, or all keys with a prefix, as they are at one revision.
 

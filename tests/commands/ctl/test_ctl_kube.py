@@ -84,6 +84,8 @@ def test_a_snapshot_is_a_source(scene, tmp_path):
     assert "No such file" in scene.refused(f"{line}/none")
     assert f"pass --deleted-at={began}" in scene.refused(f"{line}/after")
     assert "9 to create" in scene.kube(f"undelete {line}/after --deleted-at={began} --dry-run")
+    scene.remove(SYSTEM)
+    assert "no uid of kube-system confirms" in scene.refused(f"{line}/before")
     scene.store(SYSTEM.but(life=2))
     assert "the snapshot is of another cluster" in scene.refused(f"{line}/before")
     output = scene.kube(f"undelete {line}/before --allow-other-cluster")
@@ -385,13 +387,14 @@ def test_history_shows_metadata_and_leads_to_undelete(scene):
 
 
 @ETCDPY
-def test_rollback_warns_and_refuses_only_several_transactions_beside_the_controller_manager(scene):
+def test_rollback_creates_no_endangered_object_beside_the_controller_manager(scene):
     began = scene.delete_shop()
-    scene.clock.actions = [scene.renew]
-    output = scene.ctl(f"rollback {scene.root.decode()}{SHOP.key} --revert={scene.revision} --yes")
+    command = f"rollback {scene.root.decode()}{SHOP.key} --revert={scene.revision}"
+    for flag in ("--dry-run", "--yes"):
+        scene.clock.actions = [scene.renew]
+        assert "the controller manager is running" in scene.ctl(f"{command} {flag}", code=1)
+        assert not scene.has(SHOP.marked)
+    output = scene.ctl(f"{command} --yes")
     assert ("(1 terminating)" in output, "kube undelete" in output, scene.has(SHOP.marked)) == (True,) * 3
-    keys = scene.keys
-    scene.text(began - 1, "--yes", code=1)
-    assert ("the controller manager is running" in scene.errors, scene.keys) == (True, keys)
     assert "(4 with owners)" in scene.json(began - 1, "--yes")["problems"][0]["text"]
     assert scene.has(*RESTORED)

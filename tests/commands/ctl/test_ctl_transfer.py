@@ -17,12 +17,10 @@ from etcdpy.client.errors import Code, CompactedError, DeadlineExceeded
 from etcdpy.client.keys import prefix
 from etcdpy.commands.ctl.changes import steps, writer
 from etcdpy.commands.ctl.changes.report import ASKED_KEYS_MAX
+from etcdpy.commands.ctl.changes.revisions import revisions_text
 from etcdpy.commands.ctl.streams import RETRY_SECONDS
 from etcdpy.commands.ctl.transfer import comparison
-from etcdpy.commands.ctl.transfer.locks import is_lock
-from etcdpy.commands.ctl.transfer.revisions import revisions_text
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.proto.kv_pb2 import KeyValue
 from tests.commands.ctl.file_scene import OPERATIONS, REQUEST_BYTES, FileScene, served  # noqa: F401
 from tests.commands.ctl.odd_keys import odd_pairs
 from tests.operations.backup.rolling_back import PATIENT
@@ -54,13 +52,16 @@ class TransferScene(FileScene):
         """Run the command on the last line of an output."""
         return self.run(*PATIENT, "--yes=true", *shlex.split(output.splitlines()[-1])[1:], code=code)
 
-    def follow(self):
+    def follow(self, code=0):
         """Run all commands that the last error has printed, and return their output."""
         lines = [line for line in self.errors.splitlines() if line.startswith("  etcdpyctl ")]
         assert lines, self.errors
         commands = [shlex.split(line.removesuffix(" &&"))[1:] for line in lines]
         return "".join(
-            self.run(*PATIENT, *words, *["--yes"] * ("history" not in words)) for words in commands
+            self.run(*PATIENT, *words)
+            if "history" in words
+            else self.run(*PATIENT, *words, "--yes", code=code)
+            for words in commands
         )
 
     def refuse(self, error, *arguments, code=1):
@@ -101,7 +102,7 @@ def test_odd_keys_and_leases_arrive_and_the_undo_restores_everything(scene, comm
     scene.put_leased("a/session")
     scene.put_leased("b/lock")
     before = scene.contents
-    output = scene.transfer(command, "--overwrite")
+    output = scene.transfer(command, "--overwrite", "--include-locks")
     assert not set(output) & set("\0\r\x1b\x7f\x85\x9b\u2028\u202e")
     sources = {name: content for name, content in before.items() if name.startswith(b"a/")}
     copies = {b"b" + name[1:]: content for name, content in sources.items()}
@@ -181,7 +182,7 @@ def test_keys_of_kubernetes_are_refused(scene):
 def test_the_preview_names_keys_with_a_lease(scene, command, monkeypatch):
     scene.put({f"a/{number}": "" for number in range(ASKED_KEYS_MAX + 1)})
     scene.put_leased("a/session", "b/1")
-    arguments = (*scene.arguments(command)[:-1], "--overwrite")
+    arguments = (*scene.arguments(command)[:-1], "--overwrite", "--include-locks")
     monkeypatch.setattr(steps, "has_terminal", lambda: True)
     monkeypatch.setattr(steps, "read_line", lambda: "no")
     preview = scene.ctl(*arguments, code=1)
@@ -193,6 +194,13 @@ def test_the_preview_names_keys_with_a_lease(scene, command, monkeypatch):
     for flag in ("--dry-run", "--yes"):
         leased = json.loads(scene.ctl(*arguments, flag, "-wjson"))["with_lease"]
         assert list(map(base64.b64decode, leased)) == [scene.root + b"b/1", scene.root + b"b/session"]
+
+
+@contextmanager
+def holding_by_hand(client, name):
+    with client.lease(600) as lease:
+        client.put(name, "me", lease=lease)
+        yield
 
 
 @contextmanager
@@ -209,27 +217,39 @@ def leading(client, name):
         lambda client, name: client.lock(name, ttl=600),
         lambda client, name: client.semaphore(name, 1, ttl=600),
         leading,
+        holding_by_hand,
     ],
-    ids=["lock", "semaphore", "election"],
+    ids=["lock", "semaphore", "election", "home-made"],
 )
 def test_a_held_lock_is_neither_moved_nor_copied(scene, hold):
     scene.put(TEN)
     with hold(scene.client, f"{scene.prefix}a/job"):
-        scene.refuse("the key of a lock or an election", *scene.arguments("mv"))
-        output = scene.transfer("cp")
-        (line,) = [line for line in output.splitlines() if line.startswith("lock ")]
-        _, source, _, destination = line.split()
-        assert scene.client.get(destination).kv is None
-        assert MOVED.items() <= scene.keys.items()
-        scene.undo(output)
         for command in ("cp", "mv"):
-            scene.refuse("of a lock", command, source, f"{scene.prefix}c", "-y")
-            scene.refuse("of a lock", command, f"{scene.prefix}a/1", source, "--overwrite", "-y")
+            scene.refuse("a key with a lease", *scene.arguments(command))
+            output = scene.transfer(command, "--skip-leased")
+            (line,) = [line for line in output.splitlines() if line.startswith("lock ")]
+            _, source, _, destination = line.split()
+            assert (scene.client.get(destination).kv, bool(scene.client.get(source).kv)) == (None, True)
+            assert MOVED.items() <= scene.keys.items()
+            scene.undo(output)
+            scene.refuse("with a lease", command, source, f"{scene.prefix}c", "-y")
+            scene.refuse("with a lease", command, f"{scene.prefix}a/1", source, "--overwrite", "-y")
     scene.transfer("mv")
 
 
+def test_a_move_refuses_a_prefix_that_ends_inside_a_word(scene):
+    scene.put({"app/a": "1", "apple/price": "3"})
+    arguments = ("mv", f"{scene.prefix}app", f"{scene.prefix}old", "--prefix")
+    for flag in ("--yes", "--dry-run"):
+        scene.refuse("ends inside a word", *arguments, flag)
+    scene.undo(scene.ctl(*arguments, "--yes", "--allow-any-prefix"))
+    scene.put({"apple/price": None})
+    scene.ctl(*arguments, "--yes")
+    assert scene.keys == {"old/a": "1"}
+
+
 @both_commands
-def test_a_flag_includes_a_registration_that_looks_like_a_lock(scene, command):
+def test_a_flag_includes_a_registration(scene, command):
     lease = scene.client.call(rpcs.LEASE_GRANT, pb.LeaseGrantRequest(TTL=600)).ID
     scene.client.put(f"{scene.prefix}a/{lease:x}", "address", lease=lease)
     scene.refuse("--include-locks", command, f"{scene.prefix}a/{lease:x}", f"{scene.prefix}c", "-y")
@@ -237,14 +257,6 @@ def test_a_flag_includes_a_registration_that_looks_like_a_lock(scene, command):
     assert scene.contents[b"b/%x" % lease] == (b"address", lease)
     scene.undo(output)
     assert scene.keys == {f"a/{lease:x}": "address"}
-
-
-@pytest.mark.parametrize(
-    "key", [b"/locks/job", b"/service/db/leader", b"job/ff", b"jobs.queue/slots/3/owner"]
-)
-def test_only_a_key_with_a_lease_is_a_lock(key):
-    assert is_lock(KeyValue(key=key, lease=255))
-    assert not is_lock(KeyValue(key=key))
 
 
 def test_missing_permissions_are_found_before_any_write(scene):
@@ -266,11 +278,14 @@ def test_missing_permissions_are_found_before_any_write(scene):
             ("b/z, or another key of the lease", "write", "foreign"),
         )
         for error, permission, folder in steps:
-            scene.transfer("mv", alice, code=1)
+            scene.transfer("mv", alice, "--include-locks", code=1)
             assert error in scene.errors
             assert admin.get(prefix(scene.root)).kvs == before
             admin.role_grant_permission("reader", permission, prefix(scene.prefix + folder))
-        assert PASSWORD not in scene.transfer("mv", alice)
+        assert PASSWORD not in scene.transfer("mv", alice, "--include-locks")
+        moved = admin.get(f"{scene.prefix}b/0").kv.mod_revision
+        scene.ctl(alice, "rollback", f"{scene.prefix}b/0", f"--revert={moved}", "-y", code=1)
+        assert "its only copy" in scene.errors
     assert scene.keys == {**MOVED, "b/z": "leased", "foreign": "leased"}
 
 
@@ -326,7 +341,7 @@ def test_leases_that_end_meanwhile(scene, command):
     scene.put_leased("b/6")
     replaced = scene.contents[b"b/6"][1]
     scene.before_write(lambda: scene.revoke(b"a/0"))
-    output = scene.transfer(command, "--overwrite")
+    output = scene.transfer(command, "--overwrite", "--include-locks")
     assert "the lease has ended: 1 key" in output
     scene.revoke(b"b/5")
     scene.client.call(rpcs.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=replaced))
@@ -337,7 +352,7 @@ def test_leases_that_end_meanwhile(scene, command):
 def test_an_undo_names_the_remedy_for_a_key_that_an_expired_one_has_replaced(scene):
     scene.put({"b/0": "old"})
     scene.put_leased("a/0")
-    output = scene.transfer("mv", "--overwrite")
+    output = scene.transfer("mv", "--overwrite", "--include-locks")
     scene.revoke(b"b/0")
     scene.undo(output, code=1)
     scene.follow()
@@ -371,7 +386,7 @@ def test_the_advice_of_an_undo_keeps_what_was_written_after_it(scene):
     scene.put({"b/0": "later"})
     scene.undo(output, code=1)
     scene.put({"a/0": "latest"})
-    scene.follow()
+    scene.follow(code=1)
     assert scene.keys == {"a/0": "latest", "b/0": "later"}
 
 
@@ -498,16 +513,16 @@ def test_an_undo_ignores_a_key_that_the_run_did_not_write(scene, command, value,
 
 @both_commands
 @pytest.mark.parametrize("selection", [["b/", "--prefix"], ["b/0"]])
-def test_the_history_of_a_destination_warns_against_the_rollback_of_a_move(scene, command, selection):
+def test_the_history_of_a_destination_suggests_no_rollback_that_loses_a_move(scene, command, selection):
     scene.put({"a/0": "only", "a/1": "new", "b/1": "old"})
     scene.transfer(command, "--overwrite")
     history = scene.ctl("history", scene.prefix + selection[0], *selection[1:])
     assert " rollback " in history.splitlines()[-1]
-    assert ("removes the last copy" in history) == (command == "mv")
+    scene.undo(history, code=1 if command == "mv" else 0)
     if command == "mv":
-        (flag,) = re.findall(r"mv SOURCE DESTINATION (--revert=\d+)", history)
-        scene.transfer("mv", flag)
-        assert scene.keys == {"a/0": "only", "a/1": "new", "b/1": "old"}
+        assert "its only copy" in scene.errors
+        scene.follow()
+    assert (scene.keys["a/0"], "b/0" in scene.keys) == ("only", False)
 
 
 def test_the_undo_of_a_copy_keeps_a_key_whose_source_goes_after_the_preview(scene):

@@ -1,13 +1,15 @@
 """`rollback --revert`, the printed undo commands and the guards of `apply`, on etcdpy and on etcd."""
 
 import json
+import shlex
 import signal
 from contextlib import closing
 
 import pytest
 
-from etcdpy.client import Client, rpcs
+from etcdpy.client import Client, op, rpcs
 from etcdpy.client.errors import Code, DeadlineExceeded, NoSpace
+from etcdpy.client.transport import srv
 from etcdpy.commands.ctl.changes import writer
 from etcdpy.commands.ctl.changes.plan import KeyState, Plan
 from etcdpy.commands.ctl.history.past_events import PastEvents
@@ -53,7 +55,9 @@ def test_every_combination_of_before_after_and_now(scene):
     states = {name: name[0 if name[1] == name[2] and "L" not in name else 2] for name in names}
     assert scene.keys == {name: values[state] for name, state in states.items() if state != "-"}
     assert set(report["keys"]["modified"]) == {name for name in names if set(name) == set("-ea")}
-    assert set(report["keys"]["leased"]) == {name for name in names if "L" in name and name[0] != name[1]}
+    assert set(report["keys"]["leased"]) == {
+        name for name in names if "L" in name and name[0] not in name[1:]
+    }
 
 
 def test_two_deployments_are_undone_newest_first_and_the_undo_too(scene):
@@ -97,6 +101,97 @@ def test_an_interrupted_revert_resumes(scene):
     assert second["notes"] == ["Undoing covers only this run, and not the 8 keys already put back before it."]
 
 
+def test_the_undo_leaves_the_writes_between_its_transactions(scene):
+    scene.put(changed="1", deleted="1")
+    scene.save(TWENTY)
+    scene.before_write(lambda: None)
+    scene.before_write(lambda: scene.put(new="theirs", changed="theirs", deleted=None))
+    scene.before_write(lambda: scene.put(newer="theirs"))
+    output = scene.apply("-y")
+    assert output.splitlines()[-1].count(",") == 2
+    assert scene.paste(output)["keys"] == {"deleted": list(TWENTY)}
+    assert scene.keys == {"new": "theirs", "newer": "theirs", "changed": "theirs"}
+    scene.client.compact(scene.revision)
+    scene.revert(output.split("--revert=")[-1].strip(), "-y", code=1)
+    assert "each span between the commas alone" in scene.errors
+
+
+def test_several_spans_are_reverted_key_by_key(scene):
+    start = scene.put(before="0", after="0", between="0", gone="0", twice="0")
+    scene.put(after="own", between="own", twice="own", gone=None)
+    scene.put(before="theirs", after="theirs", between="theirs", brief="theirs")
+    scene.put(before="own", between="own again", twice="own again", brief=None)
+    report = scene.decode(
+        scene.revert(f"{start + 1}-{start + 4},{start + 9}-{start + 12}", "-y", "-wjson", code=1)
+    )
+    assert report["keys"]["modified"] == ["after", "between"]
+    assert scene.keys == {
+        "before": "theirs",
+        "after": "theirs",
+        "brief": "theirs",
+        "between": "own again",
+        "gone": "0",
+        "twice": "0",
+    }
+
+
+@pytest.mark.parametrize("flag", ["--revert={moved}", "--to-rev={before}"])
+@pytest.mark.parametrize("replaced", [None, "old"])
+def test_the_only_copy_of_a_moved_value_stays(scene, flag, replaced):
+    before = scene.put({"a/k": "only", "b/k": replaced})
+    scene.ctl("mv", f"{scene.prefix}a/", f"{scene.prefix}b/", "--prefix", "--overwrite", "-y")
+    command = ("rollback", f"{scene.prefix}b/", "--prefix", flag.format(before=before, moved=before + 1))
+    for confirmation in ("--dry-run", "--yes"):
+        scene.ctl(*command, confirmation, code=1)
+        assert ("its only copy" in scene.errors, scene.keys) == (True, {"b/k": "only"})
+    advice = scene.errors
+    scene.ctl(*command, "--discard-moved", "--dry-run")
+    scene.put({"a/k": "only"})
+    scene.ctl(*command, "--dry-run")
+    scene.put({"a/k": None})
+    scene.run(*shlex.split(advice.splitlines()[-1])[1:], "--yes")
+    assert scene.keys == {"a/k": "only"} | ({"b/k": replaced} if replaced else {})
+
+
+def test_a_move_within_the_prefix_is_reverted_unless_its_source_is_taken(scene):
+    moved = scene.put(a="only") + 1
+    scene.ctl("mv", f"{scene.prefix}a", f"{scene.prefix}b", "-y")
+    scene.revert(moved, "--dry-run")
+    scene.put(a="theirs")
+    scene.revert(moved, "-y", code=1)
+    assert scene.keys == {"a": "theirs", "b": "only"}
+
+
+def test_a_deletion_of_another_value_is_no_move(scene):
+    revision = scene.put(a="1") + 1
+    scene.client.txn([], [op.delete(f"{scene.prefix}a"), op.put(f"{scene.prefix}b", "2")])
+    scene.ctl("rollback", f"{scene.prefix}b", f"--revert={revision}", "-y")
+    assert scene.keys == {}
+
+
+def test_a_prefix_that_ends_inside_a_word_deletes_nothing(scene):
+    then = scene.put({"app/a": "1"})
+    scene.put({"app/a": "2", "apple/price": "3"})
+    command = ("rollback", f"{scene.prefix}app", "--prefix", f"--to-rev={then}")
+    scene.ctl(*command, "-y", code=1)
+    assert ("ends inside a word" in scene.errors, len(scene.keys)) == (True, 2)
+    undo = scene.paste(scene.ctl(*command, "--allow-any-prefix", "--dry-run"))["revert_command"]
+    assert scene.keys == {"app/a": "1"}
+    scene.paste(scene.paste(undo)["revert_command"])
+    assert scene.keys == {"app/a": "1"}
+
+
+def test_a_leased_key_fails_the_rollback_only_if_it_differs(scene):
+    scene.put_leased("session")
+    then = scene.put(a="1")
+    scene.put(a="2")
+    assert scene.json(then, "--dry-run")["keys"] == {"change": ["a"]}
+    scene.put(session=None)
+    for flag in ("--dry-run", "--yes"):
+        assert scene.json(then, flag, code=1)["keys"]["leased"] == ["session"]
+    assert ("because of a lease" in scene.errors, scene.keys) == (True, {"a": "1"})
+
+
 def test_the_merge_reads_its_states_as_streams():
     def state(value):
         for number in range(100):
@@ -128,6 +223,17 @@ def test_a_pasted_preview_goes_to_its_own_cluster(scene, monkeypatch):
     assert (scene.paste(preview)["endpoints"], scene.keys) == ([scene.endpoint], {"a": "1"})
 
 
+def test_a_pasted_command_does_not_follow_the_srv_records_of_the_shell(scene, monkeypatch):
+    then = scene.put(a="1")
+    scene.put(a="2")
+    monkeypatch.setenv("ETCDCTL_DISCOVERY_SRV", "production.test")
+    monkeypatch.setattr(srv, "find_urls", lambda *_: (f"http://{scene.endpoint.removeprefix('http://')}",))
+    scene.run(
+        f"--endpoints=unix://{scene.file}", "rollback", f"{scene.prefix}a", f"--to-rev={then}", "-y", code=128
+    )
+    assert scene.keys == {"a": "2"}
+
+
 def test_a_transaction_that_may_still_commit_has_no_undo_command(scene):
     first = scene.revision + 1
 
@@ -138,7 +244,7 @@ def test_a_transaction_that_may_still_commit_has_no_undo_command(scene):
     scene.on_write = [lambda send: send(), *[delay] * writer.FAILURES_MAX]
     assert "rollback" not in scene.apply("-y", code=1)
     assert "not in force" not in scene.errors
-    for text in ("outcome is unknown", f" history {scene.prefix}k08 ", f"--revert={first}-REVISION"):
+    for text in ("outcome is unknown", f" history {scene.prefix}k08 ", f"--revert={first},REVISION"):
         assert text in scene.errors
 
 

@@ -120,7 +120,7 @@ def test_unchanged_since_takes_a_compacted_revision(scene, is_stale, tmp_path, m
         monkeypatch.setattr(archive, "UPLOAD_WAIT_S", 0)
     scene.put(rewritten="bad", removed=None, other="theirs", new="theirs")
     compact(scene)
-    report = scene.json(good, f"--unchanged-since={mistake}", scene.source, "-y")
+    report = scene.json(good, f"--unchanged-since={mistake}", scene.source, "-y", code=1)
     assert (report["keys"]["modified"], report["unchanged_since"]) == (
         ["flashed", "removed", "rewritten"],
         mistake,

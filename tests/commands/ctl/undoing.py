@@ -23,4 +23,4 @@ class UndoScene(FileScene):
     def deploy(self, pairs=(), **more):
         """Make the prefix match these keys, and return the output."""
         self.save(pairs, **more)
-        return self.apply("--prune", "--yes")
+        return self.apply("--prune", "--allow-any-prefix", "--yes")

@@ -16,9 +16,9 @@ def history_text(scene, *flags, key=None, code=0):
     return scene.run(f"--endpoints={scene.endpoint}", *PATIENT, "history", *selection, *flags, code=code)
 
 
-def history(scene, *flags, key=None):
+def history(scene, *flags, key=None, code=0):
     """Return the JSON result. Its `rows` are (revision, kind, key without the prefix or number of keys)."""
-    result = json.loads(history_text(scene, "-wjson", *flags, key=key))
+    result = json.loads(history_text(scene, "-wjson", *flags, key=key, code=code))
     rows = []
     for change in result["changes"]:
         name = base64.b64decode(change["key"]).removeprefix(scene.root).decode("latin-1")

@@ -158,14 +158,16 @@ def test_the_cluster_supplies_what_the_archive_lacks(start, url, tmp_path):
         *((newest, False), (lost, False), (early, False))
     ]
     scene.client.compact(later)
-    text = history_text(scene, source, "--prefix", key="a")
+    text = history_text(scene, source, "--prefix", key="a", code=1)
     assert (
         f"has a gap. Neither archive nor cluster has revisions {lost} to {lost}: {segment} is missing" in text
     )
     assert f"The history begins after revision {early}." in text
     assert f"--revert={kept} --from-backup=" in text.splitlines()[-1]
     # A single key's own revision shows that the gap has not changed it.
-    assert f"--to-rev={early} --unchanged-since={newest}" in history(scene, source, key="a")["command"]
+    assert (
+        f"--to-rev={early} --unchanged-since={newest}" in history(scene, source, key="a", code=1)["command"]
+    )
 
 
 def test_a_recorded_gap_and_an_unreadable_end_are_explained(start, url, tmp_path):
@@ -180,7 +182,7 @@ def test_a_recorded_gap_and_an_unreadable_end_are_explained(start, url, tmp_path
     (tmp_path / "archive" / base.name).write_bytes(encode_document(manifest))
     (tmp_path / "archive" / lost_segment).unlink()
     (tmp_path / "archive" / last_segment).write_bytes(b"damaged")
-    text = history_text(scene, f"--from-backup={url}")
+    text = history_text(scene, f"--from-backup={url}", code=1)
     assert f"revisions {lost} to {lost}: the store was full." in text
     assert f"Warning: {last_segment} " in text
 

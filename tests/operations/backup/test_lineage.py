@@ -84,9 +84,9 @@ class Generations(KubeScene):
         (self.folder / child.id / "timeline.json").write_bytes(encode_document(lowered))
         self.start(is_new=False)
 
-    def past(self, *flags):
+    def past(self, *flags, code=0):
         """Return the revisions of the history, and where each of its gaps begins."""
-        found = history(self, self.source, *flags)
+        found = history(self, self.source, *flags, code=code)
         gaps = [gap["first_revision"] for gap in found["gaps"] if gap["missing"]]
         return [row[0] for row in found["rows"]], gaps
 
@@ -140,7 +140,7 @@ def test_writes_that_only_the_directory_had_are_a_gap(scene, unarchived):
     scene.start(has_backup=False)
     scene.put(unarchived)
     scene.rebuild("recover", "data")
-    assert scene.past() == ([last], [last + 1])
+    assert scene.past(code=1) == ([last], [last + 1])
     scene.undo(f"--revert={last + 1}", code=1)
     assert "the archive does not have revision" in scene.errors
     scene.undo(f"--to-rev={last}")
@@ -157,7 +157,7 @@ def test_a_deletion_that_was_given_up_and_repeated_is_not_the_parents(scene, is_
         scene.rebuild("recover", "data")
     else:
         scene.start()
-    assert scene.past() == ([last], [last + 1])
+    assert scene.past(code=1) == ([last], [last + 1])
 
 
 @pytest.mark.parametrize("is_compacted", [False, True])
@@ -194,8 +194,8 @@ def test_the_rest_is_a_gap_once_the_search_for_the_fork_reaches_its_limit(scene,
 
     monkeypatch.setattr(forks, "LACKING_KEYS_MAX", 2)
     left_out = f"revisions {proven + 1} to {last} are left out"
-    assert scene.past() == ([proven], [proven + 1])
-    assert left_out in history_text(scene, scene.source) + scene.errors
+    assert scene.past(code=1) == ([proven], [proven + 1])
+    assert left_out in history_text(scene, scene.source, code=1) + scene.errors
     scene.undo(f"--to-rev={last - 1}", code=1)
     assert left_out in scene.errors
     scene.undo(f"--to-rev={proven}")
@@ -207,7 +207,7 @@ def test_an_unreadable_ancestor_is_a_gap(scene):
     newest = scene.archived(a="new")
     base = scene.timelines()[0].bases[0]
     (scene.folder / base.name_of(base.snapshot)).write_bytes(b"damaged")
-    revisions, gaps = scene.past()
+    revisions, gaps = scene.past(code=1)
     assert (revisions, min(gaps)) == ([newest], 2)
 
 

@@ -169,9 +169,9 @@ def test_keys_with_a_lease_then_or_now_are_skipped(scene):
     put_leased(b"attached", b"new")
     scene.put(gone=None, released="2", plain="2")
     before = scene.keys
-    assert f"lease     {scene.root.decode()}gone\n" in scene.text(then, "--dry-run")
-    leased = ["attached", "gone", "kept", "new", "released"]
-    assert scene.json(then, "--yes")["keys"] == {"changed": ["plain"], "leased": leased}
+    assert f"lease     {scene.root.decode()}gone\n" in scene.text(then, "--dry-run", code=1)
+    leased = ["attached", "gone", "new", "released"]
+    assert scene.json(then, "--yes", code=1)["keys"] == {"changed": ["plain"], "leased": leased}
     assert scene.keys == before | {"plain": "1"}
 
 
@@ -218,11 +218,11 @@ def test_keys_that_change_meanwhile_are_left_alone(scene, answer, moment):
     if moment == "dry run":
         earlier = scene.json(then, "--dry-run")
         change()
-        report = scene.repeat(earlier, "--yes")
+        report = scene.repeat(earlier, "--yes", code=1)
     else:
         answer(b"y\n", change if moment == "question" else lambda: None)
         scene.on_write = [lambda send: (change(), send())[1]] if moment == "transaction" else []
-        report = scene.json(then)
+        report = scene.json(then, code=1)
     assert (scene.keys, report["keys"]) == (expected, MODIFIED)
 
 
@@ -301,10 +301,10 @@ def test_an_interrupted_run_continues_with_its_command(scene, cause):
     scene.on_write = []
     scene.put(k00=None, k01="theirs", k07="theirs", k08="theirs", new="theirs")
     scene.put(k08=None)
-    assert scene.repeat(report)["keys"]["modified"] == ["k00", "k01", "k07", "k08"]
+    assert scene.repeat(report, code=1)["keys"]["modified"] == ["k00", "k01", "k07", "k08"]
     expected = TWELVE | dict.fromkeys(("k01", "k07", "new"), "theirs")
     assert scene.keys == {key: value for key, value in expected.items() if key not in ("k00", "k08")}
-    assert scene.repeat(report)["transactions"] == 0
+    assert scene.repeat(report, code=1)["transactions"] == 0
 
 
 def test_a_broken_watch_continues(scene, monkeypatch):

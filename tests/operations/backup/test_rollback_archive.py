@@ -63,20 +63,22 @@ def test_compacted_revisions_and_times_come_from_an_encrypted_archive(
     scene.text(first, source[0], "--yes", code=1)
     assert "--identity" in scene.errors
 
-    preview = scene.decode(scene.run(*scene.command(f"--to-time={between}", *source, "--dry-run", "-wjson")))
+    preview = scene.decode(
+        scene.run(*scene.command(f"--to-time={between}", *source, "--dry-run", "-wjson"), code=1)
+    )
     assert (preview["to_revision"], archive.UNCONFIRMED in preview["notes"]) == (second, False)
     assert f"--timeline={preview['timeline']}" in preview["command"]
     by_age = scene.decode(scene.run(*scene.command("--to-time=0s", *source, "--dry-run", "-wjson")))
     assert (by_age["to_revision"], "--to-time means 20" in scene.errors) == (scene.revision, True)
     scene.put(k0="theirs")
     scene.put(k0=None)
-    report = scene.repeat(preview, "--yes")
+    report = scene.repeat(preview, "--yes", code=1)
     assert (report["keys"]["leased"], report["keys"]["modified"]) == (["lock"], ["k0"])
     assert scene.keys == {key: value for key, value in before.items() if key not in ("lock", "k0")}
 
     scene.client.compact(scene.revision)
-    assert scene.repeat(preview, "--yes")["keys"] == report["keys"]
-    scene.text(first, *source, "--yes")
+    assert scene.repeat(preview, "--yes", code=1)["keys"] == report["keys"]
+    scene.text(first, *source, "--yes", code=1)
     assert scene.keys == {"a": "1", "\xff": "1"}
 
     for flags, code, text in (
@@ -102,7 +104,7 @@ def test_compacted_revisions_and_times_come_from_an_encrypted_archive(
     unconfirmed, timeline = (f"--from-backup={stale}", source[1]), f"--timeline={preview['timeline']}"
     scene.text(first, *unconfirmed, "--yes", code=1)
     assert (timeline in scene.errors, scene.keys) == (True, {})
-    assert "No key confirms" in scene.text(first, *unconfirmed, timeline, "--dry-run")
+    assert "No key confirms" in scene.text(first, *unconfirmed, timeline, "--dry-run", code=1)
     assert not list(tmp_path.glob("etcdpy-replay-*"))
 
 
@@ -194,10 +196,13 @@ def test_writes_during_the_replay_are_left_alone(start, candidate, tmp_path, mon
         return replayed(timeline, moment)
 
     monkeypatch.setattr(archive, "_replayed", write_and_replay)
-    scene.text(good, f"--from-backup={url}", "--yes")
-    assert ("are reverted too" in scene.errors) == is_compacted
+    scene.text(good, f"--from-backup={url}", "--yes", code=1)
+    if is_compacted:
+        assert (scene.keys["reverted"], "at which this command began" in scene.errors) == ("bad", True)
+        monkeypatch.setattr(archive, "_replayed", replayed)
+        scene.repeat({"command": scene.errors.splitlines()[-1]}, code=1)
     assert scene.keys == {
-        "early": "good" if is_compacted else "theirs",
+        "early": "theirs",
         "changed": "theirs",
         "created": "theirs",
         "reverted": "good",

@@ -15,5 +15,6 @@ that the target is compared with; keys modified after the baseline are skipped.
     foreign_keys    refuses a mistyped prefix, and the keys of Kubernetes
     writer          sends the transactions; `signals` defers signals meanwhile
     report          prints the preview and the result; `diff` shows values
+    revisions       spells and parses the revisions of a run, for its undo
     suggestions     builds the commands that the output suggests
 """

@@ -92,6 +92,11 @@ class History:
 
         return self.selection.read(read, PAGE_NAMES_MAX if keys_only else 0)
 
+    def pair(self, key: bytes, revision: int) -> KeyValue | None:
+        """Return any one key at a revision, or with 0, its current version."""
+        found = self.client.try_call(rpcs.RANGE, pb.RangeRequest(key=key, revision=revision)).kvs
+        return found[0] if found else None
+
     def count(self, revision: int) -> int:
         """Return the number of keys at a revision."""
         request = pb.RangeRequest(
@@ -119,6 +124,19 @@ class History:
     def _count(self, revision: int) -> pb.RangeResponse:
         request = pb.RangeRequest(key=self.selection.start, revision=revision, count_only=True)
         return self.client.try_call(rpcs.RANGE, request)
+
+
+class Cursor:
+    """Looks keys up in a sequence that is sorted by key, without storing it. The keys must ascend too."""
+
+    def __init__(self, pairs: Iterable[KeyValue]) -> None:
+        self._pairs = iter(pairs)
+        self._upcoming = next(self._pairs, None)
+
+    def find(self, key: bytes) -> KeyValue | None:
+        while self._upcoming is not None and self._upcoming.key < key:
+            self._upcoming = next(self._pairs, None)
+        return self._upcoming if self._upcoming is not None and self._upcoming.key == key else None
 
 
 def side_by_side(

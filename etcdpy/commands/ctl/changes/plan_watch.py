@@ -24,7 +24,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import Event
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Sequence
+    from collections.abc import Callable, Sequence
 
     from etcdpy.commands.ctl.changes.history import History
     from etcdpy.commands.ctl.changes.plan import Change, Plan
@@ -102,15 +102,17 @@ class PlanWatch:
     Leaving the block joins the thread, so the client and the plan can be closed afterwards.
 
     Attributes:
-        lock: must be held to use the plan, `attempts` or `revision`.
+        lock: must be held to use the plan or any other attribute.
         attempts: the unanswered transactions, which also receive each event.
         revision: all writes up to this revision are recorded.
+        written_revisions: the revisions of all recorded writes, by any client.
     """
 
     def __init__(self, history: History, plan: Plan, baseline: int) -> None:
         self.lock = threading.Condition()
         self.attempts: list[Attempt] = []
         self.revision = baseline
+        self.written_revisions: set[int] = set()
         self._history = history
         self._client = history.client
         self._plan = plan
@@ -120,8 +122,6 @@ class PlanWatch:
             key=selection.start, range_end=selection.end, start_revision=baseline + 1, fragment=fragment
         )
         self._watch = ResumingWatch(history.client, request, is_limited=False)
-        self._written_revisions: set[int] = set()
-        """The revisions with a deletion or a put without a lease, from the first attempt on."""
         self._progress_revision = 0
         self._last_event_at = 0.0
         self._error: EtcdError | sqlite3.Error | None = None
@@ -166,17 +166,6 @@ class PlanWatch:
                     self._watch.request_progress()
                 self.lock.wait_for(lambda: self.revision >= current, PROGRESS_INTERVAL_S)
 
-    def has_other_writes(self, own_revisions: Collection[int]) -> bool:
-        """Return whether other clients have written between the first and the last of these revisions.
-
-        The command that undoes this run reverts that whole range of revisions, so the user needs a warning.
-        """
-        first = min(own_revisions)
-        last = max(own_revisions)
-        return any(
-            first < revision < last and revision not in own_revisions for revision in self._written_revisions
-        )
-
     def check(self) -> None:
         """Raise the error that has ended the watch, if any."""
         if self._error is not None:
@@ -201,8 +190,7 @@ class PlanWatch:
             raise WatchEnded(response.cancel_reason or "the server has cancelled the watch")
         for event in response.events:
             is_restored = self._plan.record(event)
-            if (self.attempts or self._written_revisions) and not event.kv.lease:
-                self._written_revisions.add(event.kv.mod_revision)
+            self.written_revisions.add(event.kv.mod_revision)
             for attempt in self.attempts:
                 attempt.record(event, is_restored=is_restored)
         if response.events:

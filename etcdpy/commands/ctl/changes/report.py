@@ -10,15 +10,18 @@ from typing import TYPE_CHECKING, ClassVar, Final
 
 from etcdpy.commands.commandline.go_text import json_text
 from etcdpy.commands.ctl.changes.diff import diff_lines, json_diff_lines
+from etcdpy.commands.ctl.changes.foreign_keys import find_key_of_longer_word
 from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
-from etcdpy.commands.ctl.changes.suggestions import revert_command
+from etcdpy.commands.ctl.changes.revisions import revisions_text
+from etcdpy.commands.ctl.changes.suggestions import cluster_command
+from etcdpy.commands.ctl.flags import ANY_PREFIX
 from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.state.usage.labels import hex_label, key_label
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Mapping
+    from collections.abc import Collection, Iterable, Iterator, Mapping, Set
 
     from etcdpy.commands.commandline.errors import CommandError
     from etcdpy.commands.ctl.changes.history import History
@@ -92,23 +95,26 @@ class PlanReport(ABC):
         """Whether standard output is reserved for one JSON object."""
         return self.printer.format == "json"
 
-    def add_undo(self, first: int, last: int, *, is_mixed: bool) -> None:
-        """Record the revisions of this run. `is_mixed` says that other clients wrote between them."""
+    def add_undo(self, own: Set[int], watched: Set[int]) -> None:
+        """Record the revisions of this run. `watched` has those of all writes to the selected keys."""
         if not self.is_revertible:
             return
-        self.revert_command = revert_command(self.history, first, last)
-        if b"\0" in self.history.selection.key:
-            self.undo_notes.append(
-                "An argument cannot contain the byte 0, so the command has a shorter prefix. "
-                "Read its preview."
-            )
+        selection = self.history.selection
+        flags = [f"--revert={self.spell_revisions(own, watched)}"]
+        # The undo covers only this run's keys, so its prefix cannot be a slip.
+        if find_key_of_longer_word(selection.key.partition(b"\0")[0], self.plan.keys(KeyState.RESTORED)):
+            flags.append(f"--{ANY_PREFIX.name}")
+        self.revert_command = cluster_command(self.history.client.options, "rollback", selection, *flags)
         if self._done_earlier:
             keys = f"{count_text(self._done_earlier, 'key')} already {self.done.lower()}"
             self.undo_notes.append(f"Undoing covers only this run, and not the {keys} before it.")
-        if is_mixed:
-            self.undo_notes.append(
-                "Other clients wrote between the transactions. Undoing may revert their writes too."
-            )
+
+    def spell_revisions(self, own: Set[int], watched: Set[int]) -> str:
+        """Return the value of `--revert` that covers no write of another client."""
+        if b"\0" in self.history.selection.key:
+            # No argument can contain that byte, so the command has a shorter prefix, which was not watched.
+            watched = {*own, *(revision + 1 for revision in own)}
+        return revisions_text(own, watched)
 
     def warn(self, problem: Problem) -> None:
         sys.stderr.write(f"Warning: {problem.text}\n")

@@ -22,7 +22,7 @@ from etcdpy.commands.ctl.standard_input import read_line
 from etcdpy.state.usage.labels import key_label
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator, Sequence
+    from collections.abc import Callable, Iterator, Sequence, Set
 
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.ctl.changes.history import History
@@ -39,6 +39,11 @@ def open_writing_client(options: Options) -> CommandClient:
     """Return a client that can send any value that the server accepts. Raises CommandError."""
     client = open_quiet_client(options, authenticate=False)
     client.printer.require_format("simple", "json")
+    if "endpoints" in options.given and client.settings.endpoints != options.texts("endpoints"):
+        # etcdctl prefers the records, so a pasted command would change the cluster of the shell's variable.
+        client.close()
+        text = "--endpoints and --discovery-srv name different members; remove one, or its variable"
+        raise CommandError(text, EXIT_BAD_ARGUMENTS)
     if client.options.number("max-request-bytes") <= 0:
         client.close()
         settings = replace(client.settings, max_request_bytes=RESPONSE_BYTES_MAX)
@@ -158,12 +163,12 @@ def write_plan(writer: PlanWriter, watch: PlanWatch, report: PlanReport, transac
             failure = failure or report.find_conflict()
             if failure and undecided:
                 report.outcome = "unknown"
-                advice = _unknown_advice(report, undecided.first_key, watch.revision, revisions)
+                advice = _unknown_advice(report, undecided.first_key, watch, revisions)
                 cause = str(failure).replace(f". {report.incomplete}", "")  # it may be complete after all
                 failure = CommandError(f"{cause}\n{advice}", failure.code)
             elif revisions:
                 report.outcome = "changed"
-                report.add_undo(min(revisions), max(revisions), is_mixed=watch.has_other_writes(revisions))
+                report.add_undo(revisions, watch.written_revisions)
             try:
                 report.show_result("incomplete" if failure else "done", transactions, revisions)
             except CommandError as error:
@@ -173,17 +178,18 @@ def write_plan(writer: PlanWriter, watch: PlanWatch, report: PlanReport, transac
         raise failure
 
 
-def _unknown_advice(report: PlanReport, key: bytes, seen: int, revisions: Collection[int]) -> str:
+def _unknown_advice(report: PlanReport, key: bytes, watch: PlanWatch, revisions: Set[int]) -> str:
     unknown = "The outcome is unknown: the last transaction got no response, and may still commit."
     if not report.is_revertible:
         return f"{unknown} The next run shows what is there."
     selection = Selection(key, is_prefix=False)
     command = cluster_command(report.history.client.options, "history", selection, "--values")
-    span = f"{min(revisions)}-REVISION" if revisions else "REVISION"
-    otherwise = f", or with --revert={min(revisions)}-{max(revisions)} if there is none" if revisions else ""
+    own = report.spell_revisions(revisions, watch.written_revisions)
+    span = f"{own},REVISION" if own else "REVISION"
+    otherwise = f", or with --revert={own} if there is none" if own else ""
     return (
         f"{unknown} "
-        f"When all members respond again, look for its write after revision {seen}:\n  {command}\n"
+        f"When all members respond again, look for its write after revision {watch.revision}:\n  {command}\n"
         f"`rollback` undoes this run with --revert={span} of that write{otherwise}."
     )
 

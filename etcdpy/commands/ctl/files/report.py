@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import TYPE_CHECKING, ClassVar
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
 from etcdpy.commands.ctl.changes.report import SKIPS, PlanReport, count_text
-from etcdpy.commands.ctl.rollback.request import Target, continuing_command
 from etcdpy.state.usage.labels import key_label
 
 if TYPE_CHECKING:
@@ -19,11 +17,7 @@ if TYPE_CHECKING:
 
 
 class ApplyReport(PlanReport):
-    """Prints the output of one `apply`.
-
-    Attributes:
-        undo_command: the form of `revert_command` with `--to-rev`, which only the JSON has.
-    """
+    """Prints the output of one `apply`."""
 
     plan: FilePlan
     skips: ClassVar[Mapping[KeyState, tuple[str, str, str]]] = {
@@ -37,7 +31,6 @@ class ApplyReport(PlanReport):
 
     def __init__(self, history: History, plan: FilePlan, baseline: int) -> None:
         super().__init__(history, plan, baseline, "Run the command again to continue")
-        self.undo_command: str | None = None
 
     def find_conflict(self) -> CommandError | None:
         if modified := self.plan.count(KeyState.MODIFIED):
@@ -50,12 +43,6 @@ class ApplyReport(PlanReport):
         else:
             return None
         return CommandError(f"{cause}. {self.incomplete}; --check --diff shows what differs")
-
-    def add_undo(self, first: int, last: int, *, is_mixed: bool) -> None:
-        super().add_undo(first, last, is_mixed=is_mixed)
-        options = self.history.client.options
-        asking = replace(options, values={**options.values, "yes": False})
-        self.undo_command = continuing_command(asking, self.history.selection, Target(first - 1), last)
 
     def _list_writes(self, keys_max: int | None) -> None:
         # A truncated file is still valid YAML, so the deletions come first.
@@ -82,6 +69,5 @@ class ApplyReport(PlanReport):
             **counts,
             "equal": self.plan.equal,
             "skipped": self.plan.target.skipped_keys(),
-            "undo_command": self.undo_command,
             "notes": self.undo_notes,
         }

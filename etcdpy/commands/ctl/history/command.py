@@ -6,14 +6,12 @@ import sys
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING
 
-from etcdpy.client.errors import CompactedError, DeadlineExceeded, PermissionDenied
-from etcdpy.commands.ctl.changes.history import History, Selection
-from etcdpy.commands.ctl.changes.limits import may_be_restricted
+from etcdpy.client.errors import CompactedError
+from etcdpy.commands.ctl.changes.history import History
 from etcdpy.commands.ctl.changes.suggestions import archive_flags, revert_command
 from etcdpy.commands.ctl.client import command_errors, open_quiet_client
-from etcdpy.commands.ctl.help_texts import NAME
 from etcdpy.commands.ctl.history.cluster import ClusterChanges
-from etcdpy.commands.ctl.history.report import show_history
+from etcdpy.commands.ctl.history.report import check_complete, show_history
 from etcdpy.commands.ctl.kube.in_history import add_advice
 from etcdpy.commands.ctl.rollback.request import Target, check_selection, continuing_command
 
@@ -47,6 +45,7 @@ def history(arguments: Sequence[str], options: Options) -> None:
             _add_undo_commands(past, cluster, found, options)
             add_advice(past, found)
         show_history(client.printer, found, options, is_limited=is_limited)
+        check_complete(found)
 
 
 def _read_archive(past: History, cluster: ClusterChanges, options: Options, limit: int) -> Findings:
@@ -78,34 +77,10 @@ def _add_undo_commands(past: History, cluster: ClusterChanges, found: Findings, 
         return
     if author is not None and author.is_revocation:
         found.notes.append("`rollback` skips keys that had a lease.")
-    # A move writes its destination and deletes its source in one revision. A rollback of only the
-    # destination would remove the value's last copy.
-    if found.changes[0].is_put:
-        has_deleted = None if needs_archive else _has_deleted_other_keys(past, revision)
-        if has_deleted:
-            found.notes.append(
-                f"Warning: revision {revision} has also deleted keys that are not selected, and the rollback "
-                "below does not restore those. If it was a move, the rollback removes the last copy of the "
-                f"values; use `{NAME} mv SOURCE DESTINATION --revert={revision}` instead."
-            )
-        elif has_deleted is None:
-            found.notes.append(f"If `mv` wrote revision {revision}, a rollback does not restore its source.")
     target = Target(revision - 1, found.timeline if needs_archive else "")
     found.revert_command = revert_command(past, revision, revision, *archive_flags(options, target.timeline))
     if (unchanged_since := _find_baseline(past, cluster, found)) is not None:
         found.command = continuing_command(past.client.options, past.selection, target, unchanged_since)
-
-
-def _has_deleted_other_keys(past: History, revision: int) -> bool | None:
-    """Return whether a revision has left fewer keys outside the selection, or None if that is unknown."""
-    if may_be_restricted(past.client.settings):  # a refused read would set off an alert in an audit log
-        return None
-    everything = History(past.client, Selection(b"", is_prefix=True))
-    try:
-        before, after = (everything.count(at) - past.count(at) for at in (revision - 1, revision))
-    except (CompactedError, DeadlineExceeded, PermissionDenied):
-        return None
-    return after < before
 
 
 def _find_baseline(past: History, cluster: ClusterChanges, found: Findings) -> int | None:

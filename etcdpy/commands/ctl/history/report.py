@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.go_text import json_text
 from etcdpy.commands.ctl.changes.diff import diff_lines, json_diff_lines, text_lines
 from etcdpy.commands.ctl.kube.in_history import metadata_lines, read_metadata
@@ -32,6 +33,12 @@ def show_history(printer: Printer, found: Findings, options: Options, *, is_limi
         texts = (f"{line}\n" for line in lines)
     while text := "".join(islice(texts, _TEXTS_PER_WRITE)):
         write(text)
+
+
+def check_complete(found: Findings) -> None:
+    """Raise CommandError if the searched revisions have a gap. Call it after the output."""
+    if missing := [f"{gap.first} to {gap.last}" for gap in found.gaps if gap.is_missing]:
+        raise CommandError(f"the list is incomplete, because revisions {', '.join(missing)} are missing")
 
 
 def _lines(

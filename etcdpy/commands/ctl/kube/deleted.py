@@ -11,7 +11,7 @@ from etcdpy.commands.commandline.go_text import json_text
 from etcdpy.commands.commandline.table import columns_text
 from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.commands.ctl.client import command_errors, open_quiet_client
-from etcdpy.commands.ctl.history.report import UNKNOWN, format_time
+from etcdpy.commands.ctl.history.report import UNKNOWN, check_complete, format_time
 from etcdpy.commands.ctl.kube.deletions import Deletion, Group, group_deletions, is_routine
 from etcdpy.commands.ctl.kube.disks import warn_about_disks
 from etcdpy.commands.ctl.kube.live import Registry
@@ -94,6 +94,7 @@ def deleted(arguments: Sequence[str], options: Options) -> None:
         else:
             write(_table(rows, has_times=bool(found.timeline)) if rows else "No deletions were found.\n")
             write("".join(f"{line}\n" for line in _footer(registry, rows, found, is_limited=is_limited)))
+        check_complete(found)
 
 
 def _is_shown(group: Group, options: Options, since_ns: int) -> bool:

@@ -7,7 +7,6 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from etcdpy.client.errors import PermissionDenied
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.changes.plan import WriteKind
 from etcdpy.commands.ctl.changes.problems import Problem
 from etcdpy.commands.ctl.kube.controllers import HOW_TO_STOP, ControllerManager
@@ -54,13 +53,14 @@ class EndangeredObjects:
             "`etcdpyctl kube undelete`, which restores the state before a deletion began",
         )
 
-    def check_stopped(self) -> None:
-        """Raise CommandError if a controller manager is known to run. Raises EtcdError."""
+    def find_running_manager(self) -> Problem | None:
+        """Return the problem of a controller manager that is known to run. Raises EtcdError."""
         for layout in self._layouts:
             with suppress(PermissionDenied):
                 if ControllerManager(Registry(self._client, layout)).is_running():
-                    raise CommandError(
-                        "the controller manager is running, and its garbage collector would delete objects "
-                        f"between the transactions. {HOW_TO_STOP}\n"
-                        "Then use `etcdpyctl kube undelete`, or run this command again"
+                    return Problem(
+                        "kubernetes",
+                        "the controller manager is running, and can delete the restored objects again. "
+                        f"{HOW_TO_STOP}\nThen use `etcdpyctl kube undelete`, or run this command again",
                     )
+        return None

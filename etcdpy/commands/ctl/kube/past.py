@@ -126,10 +126,10 @@ class Past(ABC):
         new = self._registry.read(KUBE_SYSTEM)
         if old is not None and new is not None and old.is_same(new):
             return
-        if not (old and new and old.uid and new.uid):
-            self.notes.append("Warning: no uid of kube-system confirms that the snapshot is this cluster's.")
-            return
-        text = f"the snapshot is of another cluster: its kube-system has uid {old.uid}, not {new.uid}"
+        if old and new and old.uid and new.uid:
+            text = f"the snapshot is of another cluster: its kube-system has uid {old.uid}, not {new.uid}"
+        else:
+            text = "no uid of kube-system confirms that the snapshot is this cluster's"
         if not self._options.is_set("allow-other-cluster"):
             raise CommandError(f"{text}. --allow-other-cluster uses it anyway")
         self.notes.append(f"Warning: {text}. Encryption keys with equal names may differ.")

@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.ctl.changes.history import Selection
+from etcdpy.commands.ctl.changes.revisions import Span
 from etcdpy.commands.ctl.changes.suggestions import archive_flags, cluster_command
 from etcdpy.commands.ctl.kube.kinds import BUILT_IN, Kind, find_kinds
 from etcdpy.commands.ctl.kube.layout import DEFAULT_PREFIX, Layout, Place
-from etcdpy.commands.ctl.rollback.request import Span, archive_problems, check_problems
+from etcdpy.commands.ctl.rollback.request import archive_problems, check_problems
 from etcdpy.foundation.text_input import text_bytes
 
 if TYPE_CHECKING:

@@ -26,10 +26,10 @@ from etcdpy.proto.kv_pb2 import KeyValue
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
+    from etcdpy.commands.ctl.changes.revisions import Span
     from etcdpy.commands.ctl.history.changes import Findings
     from etcdpy.commands.ctl.kube.layout import Place
     from etcdpy.commands.ctl.kube.live import Registry
-    from etcdpy.commands.ctl.rollback.request import Span
 
 
 class SpanPast(Past):

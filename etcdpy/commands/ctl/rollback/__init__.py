@@ -7,6 +7,8 @@ the command first ran; keys modified after the baseline are skipped. The package
 
     command         runs the steps; read it first
     comparison      finds target and baseline, and fills the plan; `merge` decides for `--revert`
+    own_writes      separates several spans of `--revert` from the writes between them
+    moves           refuses to remove the only copy of a moved value
     request         validates the command line
     archive         reads the target from a backup; `evidence` checks that it belongs to this cluster
     report          the wording of the preview and the result

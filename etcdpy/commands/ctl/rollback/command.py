@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import sqlite3
 from contextlib import closing
+from itertools import chain
 from typing import TYPE_CHECKING
 
 from etcdpy.client.errors import EtcdError
 from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.ctl.changes.foreign_keys import check_prefix_end
 from etcdpy.commands.ctl.changes.history import History
-from etcdpy.commands.ctl.changes.plan import Plan
+from etcdpy.commands.ctl.changes.plan import KeyState, Plan, WriteKind
 from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
+from etcdpy.commands.ctl.changes.revisions import RunRevisions, parse_revert
 from etcdpy.commands.ctl.changes.steps import (
     UNCHANGED,
     ask,
@@ -19,13 +22,15 @@ from etcdpy.commands.ctl.changes.steps import (
     error_text,
     open_writing_client,
     preview,
+    refuse,
     write_plan,
 )
 from etcdpy.commands.ctl.changes.writer import PlanWriter
 from etcdpy.commands.ctl.kube.in_rollback import EndangeredObjects
 from etcdpy.commands.ctl.rollback.comparison import plan_revert, plan_rollback
+from etcdpy.commands.ctl.rollback.moves import check_moves
 from etcdpy.commands.ctl.rollback.report import RevertReport, RollbackReport
-from etcdpy.commands.ctl.rollback.request import Span, continuing_command, parse_selection, parse_span
+from etcdpy.commands.ctl.rollback.request import continuing_command, parse_selection
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -36,29 +41,33 @@ if TYPE_CHECKING:
 def rollback(arguments: Sequence[str], options: Options) -> None:
     """Restore the selected keys to their state at the target revision, or undo some revisions."""
     selection = parse_selection(arguments, options)
-    span = parse_span(options)
+    run = parse_revert(options)
     with closing(open_writing_client(options)) as client:
         history = History(client, selection)
         try:
             with closing(Plan(keeps_replaced_values=options.is_set("diff"))) as plan:
-                _run(history, plan, span, options)
+                _run(history, plan, run, options)
         except (EtcdError, sqlite3.Error) as error:
             raise CommandError(f"{error_text(error, RollbackReport.restart_advice)}. {UNCHANGED}") from error
 
 
-def _run(history: History, plan: Plan, span: Span | None, options: Options) -> None:
-    if span is None:
+def _run(history: History, plan: Plan, run: RunRevisions | None, options: Options) -> None:
+    if run is None:
         target, baseline, known = plan_rollback(history, plan, options)
         command = continuing_command(history.client.options, history.selection, target, baseline)
         report = RollbackReport(history, plan, target, baseline, command)
     else:
-        target, known = plan_revert(history, plan, span, options)
-        report = RevertReport(history, plan, target, span)
+        target, known = plan_revert(history, plan, run, options)
+        report = RevertReport(history, plan, target, run)
+    _check_losses(history, plan, options)
     with PlanWatch(history, plan, known) as watch:
         watch.catch_up()
-        limits, transactions = preview(history, watch, report, options)
         with watch.lock:
             endangered = EndangeredObjects(history.client, plan)
+        if running := endangered.find_running_manager():
+            with watch.lock:
+                refuse(report, [running])
+        limits, transactions = preview(history, watch, report, options)
         if problem := endangered.find_problem():
             report.warn(problem)
         if options.is_set("dry-run"):
@@ -68,7 +77,15 @@ def _run(history: History, plan: Plan, span: Span | None, options: Options) -> N
             if not options.is_set("yes"):
                 ask()
             with before_writing():
-                if transactions > 1:
-                    endangered.check_stopped()
                 report.say(f"If this is interrupted, continue with:\n  {report.command}\n")
         write_plan(PlanWriter(history.client, plan, watch, limits), watch, report, transactions)
+
+
+def _check_losses(history: History, plan: Plan, options: Options) -> None:
+    """Raise CommandError if the plan removes values that the user has probably not meant."""
+    if history.selection.is_prefix and plan.count(KeyState.PENDING, WriteKind.DELETE):
+        keys = (plan.keys(KeyState.PENDING, action) for action in (WriteKind.DELETE, WriteKind.CHANGE))
+        with before_writing():
+            check_prefix_end(history.selection.key, chain.from_iterable(keys), options)
+    if not options.is_set("discard-moved"):
+        check_moves(history, plan)

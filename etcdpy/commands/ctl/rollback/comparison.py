@@ -10,9 +10,10 @@ from etcdpy.client.errors import CompactedError
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.changes.history import net_events, side_by_side
-from etcdpy.commands.ctl.changes.steps import UNCHANGED
-from etcdpy.commands.ctl.rollback.merge import merge
-from etcdpy.commands.ctl.rollback.request import Target
+from etcdpy.commands.ctl.changes.steps import UNCHANGED, before_writing
+from etcdpy.commands.ctl.rollback.merge import content, merge
+from etcdpy.commands.ctl.rollback.own_writes import merge_own_writes
+from etcdpy.commands.ctl.rollback.request import Target, continuing_command
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -20,23 +21,39 @@ if TYPE_CHECKING:
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.ctl.changes.history import History
     from etcdpy.commands.ctl.changes.plan import Plan
+    from etcdpy.commands.ctl.changes.revisions import RunRevisions
     from etcdpy.commands.ctl.rollback.archive import ArchivedKeys
-    from etcdpy.commands.ctl.rollback.request import Span
     from etcdpy.proto.kv_pb2 import KeyValue
 
 
-def plan_revert(history: History, plan: Plan, span: Span, options: Options) -> tuple[Target, int]:
+def plan_revert(history: History, plan: Plan, run: RunRevisions, options: Options) -> tuple[Target, int]:
     """Plan `--revert`. Return the target, and the revision up to which the plan knows all writes."""
-    history.check_past("revert", span.last)
-    with _open_target(history, options, span.before) as (target, archived):
-        befores = history.pairs(span.before) if archived is None else archived.pairs()
-        afters = history.pairs(span.last)
-        if archived is not None and not history.has(span.last):
-            befores, afters = archived.advance(span.last)
+    history.check_past("revert", run.last)
+    if len(run.spans) > 1:
+        return Target(run.before), _plan_spans(history, plan, run)
+    with _open_target(history, options, run.before) as (target, archived):
+        befores = history.pairs(run.before) if archived is None else archived.pairs()
+        afters = history.pairs(run.last)
+        if archived is not None and not history.has(run.last):
+            befores, afters = archived.advance(run.last)
         current = history.header().revision
         with Progress("Comparing", in_bytes=False):
             merge(plan, befores, afters, history.pairs(current))
     return target, current
+
+
+def _plan_spans(history: History, plan: Plan, run: RunRevisions) -> int:
+    current = history.header().revision
+    try:
+        with before_writing(), Progress("Comparing", in_bytes=False):
+            merge_own_writes(history, plan, run, current)
+    except CompactedError:
+        raise CommandError(
+            f"revision {run.before}, which has the old values, has been compacted. If there is an archive, "
+            "pass --from-backup, and revert each span between the commas alone, the newest first. "
+            f"{UNCHANGED}"
+        ) from None
+    return current
 
 
 def plan_rollback(history: History, plan: Plan, options: Options) -> tuple[Target, int, int]:
@@ -60,7 +77,8 @@ def plan_rollback(history: History, plan: Plan, options: Options) -> tuple[Targe
 def _compare(plan: Plan, thens: Iterator[KeyValue], nows: Iterator[KeyValue]) -> None:
     with Progress("Comparing", in_bytes=False):
         for key, then, now in side_by_side(thens, nows):
-            plan.add(key, then, now)
+            if content(then) != content(now):
+                plan.add(key, then, now)
 
 
 def _record_compacted_writes(history: History, plan: Plan, archived: ArchivedKeys) -> int:
@@ -103,12 +121,12 @@ def _find_baseline(history: History, target: Target, began: int, options: Option
     """Return the revision after which written keys are left alone."""
     if "unchanged-since" not in options.given:
         baseline = max(began, target.revision)
-        # Only a warning, because an error would recur if each replay outlasts the retention.
         if "from-backup" in options.given and not history.has(baseline):
-            baseline = history.oldest_revision()
-            sys.stderr.write(
-                f"Warning: the cluster has compacted revision {began}, at which this command began. "
-                f"Writes up to revision {baseline} are reverted too.\n"
+            # The printed command reads that revision from the archive, however long its replay takes.
+            raise CommandError(
+                f"the cluster has compacted revision {baseline}, at which this command began. {UNCHANGED}. "
+                "To roll back and keep the writes since then:\n"
+                f"  {continuing_command(history.client.options, history.selection, target, baseline)}"
             )
         return baseline
     baseline = options.number("unchanged-since")

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from etcdpy.commands.ctl.changes.history import side_by_side
+from etcdpy.commands.ctl.changes.history import Cursor, side_by_side
 from etcdpy.commands.ctl.changes.plan import KeyState
 
 if TYPE_CHECKING:
@@ -23,21 +23,28 @@ def merge(
     plan: Plan, befores: Iterable[KeyValue], afters: Iterable[KeyValue], nows: Iterator[KeyValue]
 ) -> None:
     """Add the keys that the revisions have changed to the plan. Each state is sorted by key."""
-    upcoming = next(nows, None)
+    current = Cursor(nows)
     for key, before, after in side_by_side(befores, afters):
-        old = content(before)
-        new = content(after)
-        if old == new:
-            continue
-        while upcoming is not None and upcoming.key < key:
-            upcoming = next(nows, None)
-        now = upcoming if upcoming is not None and upcoming.key == key else None
-        # A key with a lease is never written. `add` reports it as leased if one of the two versions that it
-        # gets has a lease, so it must get `now` in that case, even if the key was modified.
-        if content(now) == new or (now is not None and now.lease):
-            plan.add(key, before, now)
-        else:
-            plan.add(key, before, after, KeyState.RESTORED if content(now) == old else KeyState.MODIFIED)
+        merge_key(plan, key, before, after, current.find(key))
+
+
+def merge_key(
+    plan: Plan, key: bytes, before: KeyValue | None, after: KeyValue | None, now: KeyValue | None
+) -> None:
+    """Add one key to the plan, if the revisions have changed it."""
+    old = content(before)
+    new = content(after)
+    if old == new:
+        return
+    # A key with a lease is never written. `add` reports it as leased if one of the two versions that it gets
+    # has a lease. So it must not get one that is back already, and must get a leased `now` in any other case.
+    if content(now) == old:
+        if not any(pair.lease for pair in (before, after) if pair is not None):
+            plan.add(key, before, after, KeyState.RESTORED)
+    elif content(now) == new or (now is not None and now.lease):
+        plan.add(key, before, now)
+    else:
+        plan.add(key, before, after, KeyState.MODIFIED)
 
 
 def content(pair: KeyValue | None) -> tuple[bytes, int] | None:

@@ -7,15 +7,17 @@ from typing import TYPE_CHECKING, ClassVar
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.changes.plan import KeyState
 from etcdpy.commands.ctl.changes.report import SKIPS, PlanReport, count_text
-from etcdpy.commands.ctl.changes.suggestions import revert_command
+from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.rollback.request import repeated_flags
+from etcdpy.state.usage.labels import key_label
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
     from etcdpy.commands.ctl.changes.history import History
     from etcdpy.commands.ctl.changes.plan import Plan
-    from etcdpy.commands.ctl.rollback.request import Span, Target
+    from etcdpy.commands.ctl.changes.revisions import RunRevisions
+    from etcdpy.commands.ctl.rollback.request import Target
 
 
 class RollbackReport(PlanReport):
@@ -37,7 +39,19 @@ class RollbackReport(PlanReport):
         self._hints = history.selection.prefix_hints(has_findings=not plan.is_empty())
 
     def find_conflict(self) -> CommandError | None:
-        return None
+        causes = []
+        if modified := self.plan.count(KeyState.MODIFIED):
+            causes.append(
+                f"{count_text(modified, 'key')} cannot be reverted, because of a conflict with a later "
+                f"change. `history KEY --diff` shows it, and `rollback KEY --to-rev={self.target.revision}` "
+                "overwrites it"
+            )
+        if leased := self.plan.count(KeyState.LEASED):
+            key = key_label(next(self.plan.keys(KeyState.LEASED)))
+            causes.append(
+                f"{count_text(leased, 'key')} cannot be reverted, because of a lease, such as {key}"
+            )
+        return CommandError("\n".join(causes)) if causes else None
 
     def _undo_lines(self) -> list[str]:
         # An unfinished rollback prints only the command that resumes it. The two are easy to confuse.
@@ -65,7 +79,7 @@ class RollbackReport(PlanReport):
 
 
 class RevertReport(RollbackReport):
-    """Prints the output of `--revert`, for which a modified key is a conflict."""
+    """Prints the output of `--revert`."""
 
     skips: ClassVar[Mapping[KeyState, tuple[str, str, str]]] = {
         **SKIPS,
@@ -73,27 +87,22 @@ class RevertReport(RollbackReport):
     }
     command_heading = "To make these changes"
 
-    def __init__(self, history: History, plan: Plan, target: Target, span: Span) -> None:
-        flags = repeated_flags(history.client.options, target)
-        super().__init__(
-            history, plan, target, span.last, revert_command(history, span.first, span.last, *flags)
-        )
-        self._span = span
+    def __init__(self, history: History, plan: Plan, target: Target, run: RunRevisions) -> None:
+        options = history.client.options
+        flags = (f"--revert={run.text}", *repeated_flags(options, target))
+        command = cluster_command(options, "rollback", history.selection, *flags)
+        super().__init__(history, plan, target, run.last, command)
+        self._run = run
         if plan.is_empty():
             self._hints.insert(0, f"The selected keys were the same before and after {self._revisions()}.")
-
-    def find_conflict(self) -> CommandError | None:
-        if not (conflicts := self.plan.count(KeyState.MODIFIED)):
-            return None
-        return CommandError(
-            f"{count_text(conflicts, 'key')} cannot be reverted, because of a conflict with a later change. "
-            f"`history KEY --diff` shows it, and `rollback KEY --to-rev={self._span.before}` overwrites it"
-        )
 
     def _title(self) -> str:
         return f"Reverting {self._revisions()}"
 
     def _revisions(self) -> str:
-        first = self._span.first
-        last = self._span.last
-        return f"revision {first}" if first == last else f"revisions {first} to {last}"
+        text = self._run.text
+        return (
+            f"revision {text}"
+            if text.isdigit()
+            else f"revisions {text.replace('-', ' to ').replace(',', ', ')}"
+        )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -29,33 +28,6 @@ class Target:
     revision: int
     timeline: str = ""
     notes: tuple[str, ...] = ()
-
-
-@dataclass(frozen=True, slots=True)
-class Span:
-    """The revisions that `--revert` undoes, both included."""
-
-    first: int
-    last: int
-
-    @property
-    def before(self) -> int:
-        """The revision with the old values. Revision 1 is the empty store, and 0 would mean the newest."""
-        return max(self.first - 1, 1)
-
-
-def parse_span(options: Options) -> Span | None:
-    """Return the revisions of `--revert`, if it is given. Raises CommandError."""
-    return parse_span_text(options.text("revert").strip()) if "revert" in options.given else None
-
-
-def parse_span_text(word: str) -> Span:
-    """Parse `17` or `17-20`. Raises CommandError."""
-    found = re.fullmatch(r"([0-9]{1,19})(?:-([0-9]{1,19}))?", word)
-    if found is None or not 1 <= int(found[1]) <= int(found[2] or found[1]):
-        text = "--revert must be a revision, such as 17, or the first and the last of several, such as 17-20"
-        raise CommandError(text, EXIT_BAD_ARGUMENTS)
-    return Span(int(found[1]), int(found[2] or found[1]))
 
 
 def parse_selection(arguments: Sequence[str], options: Options) -> Selection:
@@ -131,5 +103,8 @@ def continuing_command(options: Options, selection: Selection, target: Target, b
 
 def repeated_flags(options: Options, target: Target) -> list[str]:
     """Return the flags that a resuming command takes over."""
-    is_confirmed = options.values.get("yes")  # `history` has no such flag
-    return [*archive_flags(options, target.timeline), *(["--yes"] if is_confirmed else [])]
+    names = ("allow-any-prefix", "discard-moved", "skip-space-check", "yes")  # `history` has none of them
+    return [
+        *archive_flags(options, target.timeline),
+        *(f"--{name}" for name in names if options.values.get(name)),
+    ]

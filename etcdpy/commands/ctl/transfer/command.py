@@ -9,10 +9,12 @@ from typing import TYPE_CHECKING
 from etcdpy.client.errors import CompactedError, EtcdError, PermissionDenied
 from etcdpy.commands.commandline.errors import CommandError, check_argument_count
 from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.ctl.changes.foreign_keys import check_prefix_end
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.plan import KeyState
 from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
 from etcdpy.commands.ctl.changes.report import count_text
+from etcdpy.commands.ctl.changes.revisions import RunRevisions, parse_revert
 from etcdpy.commands.ctl.changes.steps import (
     UNCHANGED,
     ask,
@@ -29,7 +31,6 @@ from etcdpy.commands.ctl.rollback.request import check_problems
 from etcdpy.commands.ctl.transfer.comparison import plan_transfer, plan_undo, was_moved
 from etcdpy.commands.ctl.transfer.plan import Transfer, TransferPlan
 from etcdpy.commands.ctl.transfer.report import TransferReport, UndoReport
-from etcdpy.commands.ctl.transfer.revisions import RunRevisions
 from etcdpy.commands.ctl.transfer.writer import TransferWriter
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.state.usage.labels import key_label
@@ -67,13 +68,16 @@ def _parse(arguments: Sequence[str], options: Options, *, is_move: bool) -> Tran
             "only one of --overwrite, --skip-existing and --revert can be set",
         ),
         (
+            options.is_set("include-locks") and options.is_set("skip-leased"),
+            "--include-locks and --skip-leased cannot be set at the same time",
+        ),
+        (
             "unchanged-since" in options.given and (since < 1 or not options.is_set("overwrite")),
             "--unchanged-since needs --overwrite, and a revision of 1 or higher",
         ),
     )
     check_problems(problems)
-    reverted = RunRevisions(options.text("revert").strip()) if "revert" in options.given else None
-    return Transfer(source, destination, is_move, reverted, since)
+    return Transfer(source, destination, is_move, parse_revert(options), since)
 
 
 def _run(transfer: Transfer, options: Options) -> None:
@@ -149,21 +153,23 @@ def _check_missing_source(history: History, plan: TransferPlan, baseline: int) -
 
 
 def _check_plan(plan: TransferPlan, options: Options) -> None:
-    """Warn about probable slips. Raise CommandError for a lock or an unwanted overwrite."""
+    """Warn about probable slips. Raise CommandError for a lease, or a loss of other keys."""
     source, destination = plan.transfer.direction
-    if source.is_prefix:
+    if source.is_prefix and plan.transfer.is_move:
+        sources = (source.key + key.removeprefix(destination.key) for key in plan.keys(KeyState.PENDING))
+        check_prefix_end(source.key, sources, options)
+    elif source.is_prefix:
         warn_about_open_end(source.key)
     if source.key.endswith(b"/") != destination.key.endswith(b"/"):
         name = b"NAME" if source.is_prefix else b""
         result = f"{key_label(source.key + name)} becomes {key_label(destination.key + name)}"
         warn(f"only one of the two arguments ends with /, so {result}")
-    # The copy of a prefix is complete without its locks. A move would take the data from under their holders.
-    if (lock := next(plan.keys(KeyState.LOCK), None)) and (plan.transfer.is_move or not source.is_prefix):
+    if (lock := next(plan.keys(KeyState.LOCK), None)) and not options.is_set("skip-leased"):
         route = f"{key_label(source.key + lock.removeprefix(destination.key))} -> {key_label(lock)}"
         raise CommandError(
-            f"{route} involves the key of a lock or an election, which works only under its own name; "
-            "stop the clients that use it, and wait until they release it or its lease ends. "
-            "If it is no lock, pass --include-locks"
+            f"{route} involves a key with a lease, which may be a lock that works only under its own name. "
+            "Stop its clients, and wait until the lease ends. Or pass --skip-leased to leave all such keys "
+            "alone, or --include-locks to write them"
         )
     is_decided = options.is_set("skip-existing") or options.is_set("overwrite")
     if (existing := plan.count(KeyState.KEPT)) and not is_decided:
@@ -190,11 +196,11 @@ def _write(report: TransferReport, options: Options) -> None:
             with before_writing():
                 report.say(f"If this is interrupted, continue with:\n  {report.resume_command}\n")
         writer = TransferWriter(history.client, plan, watch, limits)
-        report.own_revisions = writer.revisions
         try:
             write_plan(writer, watch, report, transactions)
         except CommandError as error:
             if report.outcome != "unknown" or plan.transfer.reverted:
                 raise
             with watch.lock:
-                raise CommandError(f"{error}\n{report.unknown_advice()}", error.code) from error
+                advice = report.unknown_advice(writer.revisions, watch.written_revisions)
+                raise CommandError(f"{error}\n{advice}", error.code) from error

@@ -9,28 +9,22 @@ from itertools import groupby
 from operator import itemgetter
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.client import rpcs
 from etcdpy.client.errors import CompactedError, PermissionDenied
 from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.ctl.changes.foreign_keys import KubernetesKeys
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.plan import Change, KeyState, WriteKind
-from etcdpy.commands.ctl.kube.kinds import BUILT_IN
-from etcdpy.commands.ctl.kube.layout import DEFAULT_PREFIX, KUBE_SYSTEM, Layout
-from etcdpy.commands.ctl.kube.objects import recognize
 from etcdpy.commands.ctl.rollback.merge import content
-from etcdpy.commands.ctl.transfer.locks import is_lock
 from etcdpy.commands.ctl.transfer.plan import plan_write
 from etcdpy.commands.ctl.transfer.writer import has_lease_ended
-from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
-from etcdpy.state.usage.labels import key_label
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
 
+    from etcdpy.commands.ctl.changes.revisions import RunRevisions
     from etcdpy.commands.ctl.client import CommandClient
     from etcdpy.commands.ctl.transfer.plan import Transfer, TransferPlan
-    from etcdpy.commands.ctl.transfer.revisions import RunRevisions
 
 # Maximum number of destination keys, the newest first, that `was_moved` examines. Each costs up to two reads.
 EXAMINED_KEYS_MAX: Final = 100
@@ -39,7 +33,7 @@ EXAMINED_KEYS_MAX: Final = 100
 def plan_transfer(client: CommandClient, plan: TransferPlan, baseline: int) -> None:
     """Plan a write for each source key at the baseline. Raises CommandError or EtcdError."""
     transfer = plan.transfer
-    has_kubernetes = cache(partial(_has_kubernetes, client))
+    kubernetes = KubernetesKeys(client)
     spares_locks = not client.options.is_set("include-locks")
     states = [(transfer.source, baseline), (transfer.destination, baseline)]
     for name, (source, existing) in _by_name(client, states):
@@ -49,7 +43,7 @@ def plan_transfer(client: CommandClient, plan: TransferPlan, baseline: int) -> N
         key = transfer.destination.key + name
         for pair in (source, existing, KeyValue(key=key, value=source.value)):
             if pair is not None:
-                _check_not_kubernetes(pair, has_kubernetes)
+                kubernetes.refuse(pair)
         if content(existing) == content(source):
             state = KeyState.PENDING if transfer.is_move else KeyState.RESTORED
         elif existing is None:
@@ -57,7 +51,9 @@ def plan_transfer(client: CommandClient, plan: TransferPlan, baseline: int) -> N
         else:
             is_newer = 0 < transfer.unchanged_since < existing.mod_revision
             state = KeyState.PENDING if client.options.is_set("overwrite") and not is_newer else KeyState.KEPT
-        if state is KeyState.PENDING and spares_locks and (is_lock(source) or is_lock(existing)):
+        # etcd does not mark locks, so any key with a lease can be one. After its move, the next client gets
+        # the lock although the first still relies on it. A copy is never released.
+        if state is KeyState.PENDING and spares_locks and (source.lease or (existing and existing.lease)):
             state = KeyState.LOCK
         deletion = plan_write(source.key, None, source) if transfer.is_move else None
         plan.add_write(plan_write(key, source, existing), deletion, state, existing.lease if existing else 0)
@@ -65,13 +61,14 @@ def plan_transfer(client: CommandClient, plan: TransferPlan, baseline: int) -> N
 
 def was_moved(client: CommandClient, transfer: Transfer, baseline: int) -> bool:
     """Return whether one revision has written a destination key and deleted its source. Raises EtcdError."""
-    pairs = History(client, transfer.destination).pairs(baseline, keys_only=True)
+    history = History(client, transfer.destination)
+    pairs = history.pairs(baseline, keys_only=True)
     with suppress(CompactedError):
         for revision, key in heapq.nlargest(
             EXAMINED_KEYS_MAX, ((pair.mod_revision, pair.key) for pair in pairs)
         ):
             source = transfer.source.key + key.removeprefix(transfer.destination.key)
-            if _read_pair(client, source, revision - 1) and not _read_pair(client, source, revision):
+            if history.pair(source, revision - 1) and not history.pair(source, revision):
                 return True
     return False
 
@@ -79,16 +76,17 @@ def was_moved(client: CommandClient, transfer: Transfer, baseline: int) -> bool:
 def plan_undo(client: CommandClient, plan: TransferPlan, run: RunRevisions, baseline: int) -> None:
     """Plan the writes that undo a run. Keys that have changed again are conflicts. Raises EtcdError."""
     transfer = plan.transfer
+    history = History(client, transfer.destination)
     has_ended = cache(partial(has_lease_ended, client))
-    has_kubernetes = cache(partial(_has_kubernetes, client))
+    kubernetes = KubernetesKeys(client)
     states = [(transfer.source, run.before), (transfer.source, baseline)]
     states += [(transfer.destination, revision) for revision in (run.before, run.last, baseline)]
     for name, (source, source_now, replaced, latest, now) in _by_name(client, states):
-        written = latest if source is None else _skip_later_versions(client, latest, run)
+        written = latest if source is None else _skip_later_versions(history, latest, run)
         if written is None or written.mod_revision not in run:
             continue
         for pair in filter(None, (source, written)):
-            _check_not_kubernetes(pair, has_kubernetes)
+            kubernetes.refuse(pair)
         # Without the run, a replaced key would have expired with its lease.
         target = None if replaced is None or (replaced.lease and has_ended(replaced.lease)) else replaced
         restoration = plan_write(written.key, target, now)
@@ -120,15 +118,11 @@ def plan_undo(client: CommandClient, plan: TransferPlan, run: RunRevisions, base
         plan.add_write(plan_write(source.key, source, None), restoration, state)
 
 
-def _skip_later_versions(client: CommandClient, pair: KeyValue | None, run: RunRevisions) -> KeyValue | None:
+def _skip_later_versions(history: History, pair: KeyValue | None, run: RunRevisions) -> KeyValue | None:
     """Return the version of a key that precedes what other clients have put between a run's transactions."""
     while pair is not None and pair.mod_revision > run.before and pair.mod_revision not in run:
-        pair = _read_pair(client, pair.key, pair.mod_revision - 1)
+        pair = history.pair(pair.key, pair.mod_revision - 1)
     return pair
-
-
-def _read_pair(client: CommandClient, key: bytes, revision: int) -> KeyValue | None:
-    return next(History(client, Selection(key, is_prefix=False)).pairs(revision), None)
 
 
 def _undo_state(is_undone: bool, is_intact: bool) -> KeyState:
@@ -153,21 +147,3 @@ def _by_name(
     for name, group in groupby(rows, itemgetter(0)):
         pairs = {position: pair for _, position, pair in group}
         yield name, [pairs.get(position) for position in range(len(states))]
-
-
-def _check_not_kubernetes(pair: KeyValue, has_kubernetes: Callable[[], bool]) -> None:
-    """Raise CommandError for a key of Kubernetes. Other programs use the prefix /registry/ too."""
-    place = Layout().place(pair.key)
-    is_built_in = place is not None and place.resource in BUILT_IN
-    if is_built_in or recognize(pair) or (pair.key.startswith(DEFAULT_PREFIX) and has_kubernetes()):
-        raise CommandError(
-            f"{key_label(pair.key)} belongs to Kubernetes, whose objects are valid only under their own "
-            "keys; use kubectl"
-        )
-
-
-def _has_kubernetes(client: CommandClient) -> bool:
-    request = pb.RangeRequest(key=Layout().key(KUBE_SYSTEM), count_only=True)
-    with suppress(PermissionDenied):
-        return client.try_call(rpcs.RANGE, request).count > 0
-    return False

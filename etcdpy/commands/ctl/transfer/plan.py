@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from etcdpy.commands.ctl.changes.history import Selection
-    from etcdpy.commands.ctl.transfer.revisions import RunRevisions
+    from etcdpy.commands.ctl.changes.revisions import RunRevisions
     from etcdpy.proto.kv_pb2 import KeyValue
 
 # Maximum length of `missing_keys`. The error has a command for each.
@@ -67,7 +67,6 @@ class TransferPlan(Plan):
         sources_left: the number of keys that the source of a move has after the last transaction.
         changed_key: for an undo, the first key whose later write is a conflict.
         missing_keys: for an undo, the first keys of conflicts that existed before the run, but not now.
-        watched_revisions: the revisions of all recorded writes, by any client and to any watched key.
     """
 
     def __init__(self, transfer: Transfer) -> None:
@@ -79,7 +78,6 @@ class TransferPlan(Plan):
         self.sources_left = 0
         self.changed_key = b""
         self.missing_keys: list[bytes] = []
-        self.watched_revisions: set[int] = set()
 
     def add_write(
         self, write: Change, partner: Change | None, state: KeyState, replaced_lease: int = 0
@@ -132,7 +130,6 @@ class TransferPlan(Plan):
         query = """SELECT id, action, value, lease FROM changes JOIN old_values USING (id)
             JOIN leases USING (id) WHERE key = ? AND state NOT IN (?, ?, ?)"""
         pair = event.kv
-        self.watched_revisions.add(pair.mod_revision)
         final_states = (KeyState.RESTORED, KeyState.KEPT, KeyState.LOCK)
         row = self._database.execute(query, (pair.key, *map(int, final_states))).fetchone()
         if row is None:

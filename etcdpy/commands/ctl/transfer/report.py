@@ -3,33 +3,34 @@
 from __future__ import annotations
 
 from itertools import chain
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING, ClassVar, Final
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.changes.history import Selection
 from etcdpy.commands.ctl.changes.limits import find_oversized_change
 from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
 from etcdpy.commands.ctl.changes.report import SKIPS, PlanReport, count_text
+from etcdpy.commands.ctl.changes.revisions import revisions_text
 from etcdpy.commands.ctl.changes.steps import UNCHANGED, check_sizes, oversized_error
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.transfer.plan import MISSING_KEYS_MAX
-from etcdpy.commands.ctl.transfer.revisions import revisions_text
 from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.state.usage.labels import hex_label, key_label
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping
+    from collections.abc import Collection, Iterator, Mapping, Set
 
     from etcdpy.commands.ctl.changes.history import History
     from etcdpy.commands.ctl.changes.limits import Limits
     from etcdpy.commands.ctl.transfer.plan import TransferPlan
+
+_REPEATED_FLAGS: Final = ("include-locks", "skip-leased", "allow-any-prefix", "skip-space-check", "yes")
 
 
 class TransferReport(PlanReport):
     """Prints the output of one run.
 
     Attributes:
-        own_revisions: the revisions of the run's transactions.
         resume_command: continues a run with `--overwrite`; empty if the same command line is safe to repeat.
     """
 
@@ -39,7 +40,7 @@ class TransferReport(PlanReport):
         KeyState.LEASED: ("expired", "expired", "Skipped, because the lease has ended"),
         KeyState.MODIFIED: ("modified", "modified", "Skipped, because of another client's change"),
         KeyState.KEPT: ("existing", "exists", "Skipped, because the destination has another value or lease"),
-        KeyState.LOCK: ("locks", "lock", "Skipped without --include-locks, because it looks like a lock"),
+        KeyState.LOCK: ("locks", "lock", "Skipped, because of a lease and --skip-leased"),
     }
     done = "Copied"
     incomplete = "The copy is incomplete"
@@ -48,12 +49,11 @@ class TransferReport(PlanReport):
 
     def __init__(self, history: History, plan: TransferPlan, baseline: int) -> None:
         super().__init__(history, plan, baseline, "Run the command again to continue")
-        self.own_revisions: set[int] = set()
         self.resume_command = ""
         options = history.client.options
         if options.is_set("overwrite"):
             flag = f"--unchanged-since={plan.transfer.unchanged_since or baseline}"
-            repeated = [f"--{name}" for name in ("include-locks", "yes") if options.is_set(name)]
+            repeated = [f"--{name}" for name in _REPEATED_FLAGS if options.values.get(name)]
             self.resume_command = self._command("--overwrite", flag, *repeated)
             self.resume_advice = f"To continue, and keep newer writes:\n  {self.resume_command}"
             self.restart_advice = f"run the command again with {flag}"
@@ -66,7 +66,7 @@ class TransferReport(PlanReport):
         kept = self.plan.count(KeyState.KEPT)
         if modified:
             cause = f"another client has changed {count_text(modified, 'key')} meanwhile"
-        elif (added := self.plan.sources_left - kept) > 0:
+        elif (added := self.plan.sources_left - kept - self.plan.count(KeyState.LOCK)) > 0:
             cause = f"the source still has {count_text(added, 'key')}, because of another client's writes"
         elif kept and (since := self.plan.transfer.unchanged_since):
             key = next(self.plan.keys(KeyState.KEPT))
@@ -79,30 +79,29 @@ class TransferReport(PlanReport):
             return None
         return CommandError(f"{cause}. {self.incomplete}. {self.resume_advice}")
 
-    def add_undo(self, first: int, last: int, *, is_mixed: bool) -> None:
+    def add_undo(self, own: Set[int], watched: Set[int]) -> None:
         if self.plan.transfer.reverted:
             return
-        self.revert_command = self.undo_command()
+        self.revert_command = self.undo_command(own, watched)
         # They may come from an interrupted run.
         if earlier := self._done_earlier + (self.plan.bystanders if self.plan.transfer.is_move else 0):
             keys = count_text(earlier, "key")
             self.undo_notes.append(f"Undoing covers only this run, and not the {keys} that it found there.")
 
-    def undo_command(self) -> str:
-        """Return the command that undoes the transactions in `own_revisions`."""
+    def undo_command(self, own: Set[int], watched: Set[int]) -> str:
+        """Return the command that undoes the run's `own` revisions."""
         baseline = 0 if self.plan.transfer.is_move else self.baseline
-        revisions = revisions_text(self.own_revisions, self.plan.watched_revisions, baseline)
+        revisions = revisions_text(own, watched, baseline)
         return self._command(f"--revert={revisions}")
 
-    def unknown_advice(self) -> str:
+    def unknown_advice(self, own: Set[int], watched: Set[int]) -> str:
         """Return how to undo a run whose last transaction may still commit."""
         transfer = self.plan.transfer
-        # `history` suggests a rollback of what it shows, which is harmless only in a move's source.
         written = transfer.source if transfer.is_move else transfer.destination
         command = cluster_command(self.history.client.options, "history", written)
         advice = f"If it commits, this shows its revision for `{transfer.command} --revert`:\n  {command}"
-        if self.own_revisions:
-            advice += f"\nTo undo the transactions before it:\n  {self.undo_command()}"
+        if own:
+            advice += f"\nTo undo the transactions before it:\n  {self.undo_command(own, watched)}"
         return advice
 
     def check_sizes(self, limits: Limits) -> None:
@@ -147,7 +146,6 @@ class TransferReport(PlanReport):
             yield f"{verb} {route}: {amount}, {overwritten:,} to overwrite."
         if leased := sum(1 for _ in self.plan.leased_keys(KeyState.PENDING)):
             yield f"With a lease: {count_text(leased, 'key')}. A value keeps its lease, and expires with it."
-            yield "If such a key is a lock, stop its holder first, or another client can get the lock too."
 
     def _key_line(self, mark: str, key: bytes) -> str:
         transfer = self.plan.transfer

@@ -1,0 +1,85 @@
+"""The revisions that one run has written, as `--revert` spells them: `17`, `17-20` or `17-20,23`.
+
+A span can include writes to other keys, but ends before each write of another client to the watched keys.
+"""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_left
+from dataclasses import dataclass
+from itertools import groupby, pairwise
+from operator import attrgetter
+from typing import TYPE_CHECKING
+
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
+
+if TYPE_CHECKING:
+    from collections.abc import Set as AbstractSet
+
+    from etcdpy.commands.commandline.parser import Options
+
+
+@dataclass(frozen=True, slots=True)
+class Span:
+    """The revisions from `first` to `last`, both included."""
+
+    first: int
+    last: int
+
+    @property
+    def before(self) -> int:
+        """The revision with the old values. Revision 1 is the empty store, and 0 would mean the newest."""
+        return max(self.first - 1, 1)
+
+
+class RunRevisions:
+    """The parsed value of `--revert`. The constructor raises CommandError.
+
+    Attributes:
+        text: the value as it was given.
+        spans: in ascending order.
+        before: the revision before the first write.
+        last: the revision of the last write.
+    """
+
+    def __init__(self, text: str) -> None:
+        self.spans = [_parse_span(word) for word in text.split(",")]
+        if any(earlier.last >= later.first for earlier, later in pairwise(self.spans)):
+            raise CommandError("the revisions of --revert must be in ascending order", EXIT_BAD_ARGUMENTS)
+        self.text = text
+        self.before = self.spans[0].before
+        self.last = self.spans[-1].last
+
+    def __contains__(self, revision: int) -> bool:
+        position = bisect_left(self.spans, revision, key=attrgetter("last"))
+        return revision <= self.last and self.spans[position].first <= revision
+
+
+def parse_revert(options: Options) -> RunRevisions | None:
+    """Return the revisions of `--revert`, if it is given. Raises CommandError."""
+    return RunRevisions(options.text("revert").strip()) if "revert" in options.given else None
+
+
+def revisions_text(own: AbstractSet[int], watched: AbstractSet[int], baseline: int = 0) -> str:
+    """Spell a run's `own` revisions. `watched` has those of all reported writes to the watched keys.
+
+    The undo of `cp` recognizes a copy by the value that its source had before the first span. The source can
+    change between the `baseline` and the first write, so that span reaches back towards the baseline.
+    """
+    groups = [list(group) for is_own, group in groupby(sorted(watched), own.__contains__) if is_own]
+    if baseline and groups:
+        first = groups[0][0]
+        groups[0].insert(0, max([baseline, *(revision for revision in watched if revision < first)]) + 1)
+    # A watch that has failed may have missed other clients' writes, so no span leads to a later revision.
+    groups += [[revision] for revision in sorted(own - watched)]
+    return ",".join(f"{group[0]}-{group[-1]}" if group[0] < group[-1] else str(group[0]) for group in groups)
+
+
+def _parse_span(word: str) -> Span:
+    """Parse `17` or `17-20`. Raises CommandError."""
+    found = re.fullmatch(r"([0-9]{1,19})(?:-([0-9]{1,19}))?", word)
+    if found is None or not 1 <= int(found[1]) <= int(found[2] or found[1]):
+        text = "--revert must be a revision, such as 17, or the first and the last of several, such as 17-20"
+        raise CommandError(text, EXIT_BAD_ARGUMENTS)
+    return Span(int(found[1]), int(found[2] or found[1]))
