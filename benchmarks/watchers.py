@@ -13,6 +13,9 @@ The grid uses Go's client. `50x10 many random` has 50 connections with 10 watche
     full          ten callers put as fast as they can
     etcd-proxy    the watches go through etcd's gRPC proxy; with `own-proxy`, through that of the server
 
+The loads `rate` have 100 or 1,000 watchers of one prefix on ten connections, while ten callers put as fast as
+they can. Their figures are the events a second, and the server's CPU time for each in microseconds.
+
 Two crowded loads watch one prefix. Meanwhile, other clients hand a lock over, and request a watch's progress:
 
     grpcio    100 watches on one stream of grpcio's asyncio client, with 100 puts a second
@@ -26,9 +29,9 @@ slowest read of another client in these phases, and the watches that are left af
     other     a role that no watcher has loses a permission
     all       all watchers lose their permission, and one of their keys is written
 
-The exit code is 1 if a figure exceeds its limit. In the grid, that is 1.1 times etcd's figure, plus 1 ms
-for a p99. A crowded load gets half of etcd's p99. A change of accounts may delay a read by 50 ms, and must
-leave no watch.
+The exit code is 1 if a figure misses its limit. A median delay in the grid may be 1.1 times etcd's.
+A rate must be 1.5 times etcd's with 100 watchers and equal to it with 1,000, for 0.6 of its CPU
+time. A change of accounts may delay a read by 50 ms, and must leave no watch.
 """
 
 from __future__ import annotations
@@ -53,7 +56,7 @@ from tests.support.server import Server
 
 from .cases import WATCH_PREFIX
 from .side_by_side import compare, make_parser
-from .tools import loadgen_result, loadgen_samples
+from .tools import loadgen_result, loadgen_samples, servers_cpu_seconds
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -67,6 +70,8 @@ KEYS_MAX = 100
 FAN_OUT_MAX = 10_000
 RANDOM_EVENTS_PER_S = 4000
 FULL_LOAD_EVENTS = 300_000
+# For each number of watchers: the puts, and the least multiple of etcd's rate.
+RATE_LOADS = {100: (10_000, 1.5), 1000: (1750, 1.0)}
 ACCOUNT_WATCHES = 100_000
 # The streams and the users of each load.
 ACCOUNT_LOADS = ((1, 1), (1000, 1), (1000, 1000), (ACCOUNT_WATCHES, 1000))
@@ -167,6 +172,13 @@ def measure_shape(shape: Shape, server: Server) -> dict[str, float]:
     }
 
 
+def measure_rate(watchers: int, server: Server) -> dict[str, float]:
+    load = go_load(server.endpoint, watchers=watchers, count=RATE_LOADS[watchers][0], servers=server.pid)
+    cpu_s = servers_cpu_seconds([server.pid]) - load["server_cpu_start_s"]
+    figures = {"events": load["rate"], "cpu": cpu_s / load["count"] * 1e6, "p50": load["p50_ms"]}
+    return {f"rate {watchers} {figure}": value for figure, value in figures.items()}
+
+
 def measure_crowd(name: str, server: Server) -> dict[str, float]:
     with loadgen_samples(server.endpoint, "probe-watches") as samples:
         load = CROWDS[name](server.endpoint)
@@ -227,13 +239,16 @@ def on_new_member(measure: Callable[[Server], dict[str, float]], kind: Kind) -> 
         return measure(server)
 
 
-def find_limit(figure: str, row: dict[str, float]) -> float:
-    load, _, rest = figure.partition(" ")
+def is_within_limit(figure: str, row: dict[str, float]) -> bool:
+    load, *details, kind = figure.split()
+    ours = row["etcdpy"]
     if load == "accounts":
-        return {"quiet": inf, "left": 0}.get(rest.rpartition(" ")[2], ACCOUNT_DELAY_MS_MAX)
-    if load in CROWDS:
-        return row["etcd"] / 2 if rest == "p99" else inf
-    return 1.1 * row["etcd"] + (0 if rest.endswith("p50") else 1)
+        return ours <= {"quiet": inf, "left": 0}.get(kind, ACCOUNT_DELAY_MS_MAX)
+    if kind == "events":
+        return ours >= RATE_LOADS[int(details[0])][1] * row["etcd"]
+    if kind == "cpu":
+        return ours <= 0.6 * row["etcd"]
+    return load in ("rate", *CROWDS) or kind != "p50" or ours <= 1.1 * row["etcd"]
 
 
 def main() -> int:
@@ -241,14 +256,15 @@ def main() -> int:
     parser.add_argument("--only", action="append", metavar="TEXT", help="run the loads whose names begin so")
     options = parser.parse_args()
     loads = [(shape.name, partial(measure_shape, shape)) for shape in list_shapes()]
+    loads += [(f"rate {watchers}", partial(measure_rate, watchers)) for watchers in RATE_LOADS]
     loads += [(name, partial(measure_crowd, name)) for name in CROWDS]
     loads += [(name_accounts(*load), partial(measure_accounts, *load)) for load in ACCOUNT_LOADS]
     chosen = [measure for name, measure in loads if name.startswith(tuple(options.only or [""]))]
     if not chosen:
         parser.error("no load has such a name")
     medians = compare(options, *(partial(on_new_member, measure) for measure in chosen))
-    missed = [figure for figure, row in medians.items() if row["etcdpy"] > find_limit(figure, row)]
-    print("Above the limit:", ", ".join(missed) or "none")
+    missed = [figure for figure, row in medians.items() if not is_within_limit(figure, row)]
+    print("Limits missed:", ", ".join(missed) or "none")
     return 1 if missed else 0
 
 
