@@ -57,7 +57,7 @@ class BenchStore:
     def hold(self, revision: int, /) -> ReadHold:
         return ReadHold(set(), revision)
 
-    def events_between(self, start: int, end: int, /) -> Iterator[Event]:
+    def events_between(self, start: int, end: int, key: bytes, /) -> Iterator[Event]:
         return (self.history[revision - 2][1][0] for revision in range(start, end + 1))
 
 

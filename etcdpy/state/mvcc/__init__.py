@@ -23,6 +23,7 @@ Read `store` first.
     txn              puts and deletes
     index_borders    proving that a damaged row of INDEX hides no key from a lookup or a scan
     key_index        finding a key's record at a revision (INDEX, LINKS), and a lease's keys (ATTACHMENTS)
+    key_records      reading one key's records in revision order, for a watch
     range_reader     Range requests; `ranking` sorts and filters, and `range_cache` keeps responses
     key_counts       the number of keys in a range without reading them (COUNTS); `counted_spans` is its cache
     compaction       removing old records, and the holds that delay it

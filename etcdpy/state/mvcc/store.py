@@ -34,6 +34,7 @@ from etcdpy.state.mvcc.key_index import (
     is_true,
     live_entry_before,
 )
+from etcdpy.state.mvcc.key_records import key_records
 from etcdpy.state.mvcc.metrics import StoreMetrics
 from etcdpy.state.mvcc.range_cache import RangeCache
 from etcdpy.state.mvcc.range_count import PageCounts
@@ -300,14 +301,23 @@ class Store:
         """Return a hold that stops compactions from removing data needed at `revision` or later."""
         return self.compactor.hold(revision)
 
-    def events_between(self, start_revision: int, end_revision: int) -> Iterator[Event]:
-        """Yield the events of an inclusive revision range in order. Safe to interleave with writes."""
+    def events_between(
+        self, start_revision: int, end_revision: int, needed_key: bytes = b""
+    ) -> Iterator[Event]:
+        """Yield the events of an inclusive revision range in order. Safe to interleave with writes.
+
+        With a `needed_key`, the events of other keys may be left out, and are then not read.
+        """
         if start_revision > end_revision:
             return
         prefix = encode_main(start_revision)
         main = start_revision
         created_now = _CREATE_REVISION_TAG + encode_varint(start_revision)
-        for revision, kv in self._paged_records(prefix, encode_main(end_revision + 1)):
+        end = encode_main(end_revision + 1)
+        records = self._paged_records(prefix, end)
+        if needed_key and start_revision > self.compact_revision:  # a compaction drops the links up to it
+            records = key_records(self.backend, needed_key, prefix, end, self.compact_revision, records)
+        for revision, kv in records:
             if not revision.startswith(prefix):
                 prefix = revision[:8]
                 main = main_of(prefix)

@@ -56,8 +56,8 @@ class Lag:
         self.rows = 0
         events_between = store.events_between
 
-        def counted(start, end):
-            for event in events_between(start, end):
+        def counted(*arguments):
+            for event in events_between(*arguments):
                 self.rows += 1
                 yield event
 

@@ -96,12 +96,13 @@ class FakeStore:
         for main in [main for main in self.events_by_revision if main < self._oldest()]:
             del self.events_by_revision[main]
 
-    def events_between(self, start: int, end: int, /) -> Iterator[Event]:
+    def events_between(self, start: int, end: int, key: bytes = b"", /) -> Iterator[Event]:
         assert start >= self._oldest()
         self.scans += 1
         for revision in sorted(self.events_by_revision):
             if start <= revision <= end:
-                yield from (event for event in self.events_by_revision[revision] if self._read(event.kv))
+                events = (event for event in self.events_by_revision[revision] if key in (b"", event.key))
+                yield from (event for event in events if self._read(event.kv))
 
 
 @dataclass(eq=False)

@@ -15,7 +15,7 @@ import pytest
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import WatchResponse
 from etcdpy.state.mvcc import Event, EventType
-from etcdpy.state.mvcc.watch import Watcher, WatchHub
+from etcdpy.state.mvcc.watch import Watcher, WatchHub, catch_up
 from etcdpy.state.mvcc.watch import events as watch_events
 from etcdpy.state.mvcc.watch import outbox as watch_outbox
 from etcdpy.state.mvcc.watch.watcher import WatchConnection, WatcherState
@@ -61,6 +61,15 @@ def test_split_responses_against_the_model(seed: int, monkeypatch: pytest.Monkey
 @pytest.mark.parametrize("seed", range(sized(24, 600)))
 def test_backlogs_against_the_model(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watch_outbox, "BACKLOG_RESPONSES", 1)
+    play(seed)
+
+
+@pytest.mark.patches
+@pytest.mark.sized
+@pytest.mark.parametrize("seed", range(sized(12, 300)))
+def test_passes_for_single_keys_against_the_model(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(catch_up, "STEP_ROWS_MAX", 2)
+    monkeypatch.setattr(catch_up, "KEY_PASS_REVISIONS", 0)
     play(seed)
 
 

@@ -30,8 +30,8 @@ class State:
             self.put(key)
         events_between = self.store.events_between
 
-        def counted(start, end):
-            for event in events_between(start, end):
+        def counted(*arguments):
+            for event in events_between(*arguments):
                 self.rows += 1
                 yield event
 

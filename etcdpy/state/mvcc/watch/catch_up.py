@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.state.mvcc.watch.history import HistoryPass
 from etcdpy.state.mvcc.watch.turns import Turns
-from etcdpy.state.mvcc.watch.watcher import Cause, WatcherState
+from etcdpy.state.mvcc.watch.watcher import STEP_ROWS_MAX, Cause, WatcherState
 from etcdpy.storage.backend import READ_ERRORS
 
 if TYPE_CHECKING:
@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 
 # A pass over a large revision keeps all its events in memory, so only this many run at a time.
 LARGE_PASSES_MAX: Final = 4
+# A pass for a single key costs about as much as reading this many revisions.
+KEY_PASS_REVISIONS: Final = 64
 
 
 class CatchUp:
@@ -95,6 +97,7 @@ class CatchUp:
         for hold in self._watchers.holds:
             if not hold.is_broken:
                 oldest = min(oldest, hold.revision)
+        key = self._choose_key(first)
         try:
             history = HistoryPass(
                 self._source.store,
@@ -103,19 +106,34 @@ class CatchUp:
                 oldest,
                 self._source.rows_max,
                 self._source.explain,
+                key,
             )
         except READ_ERRORS as error:
             # Watchers at later revisions may not need the damaged record, so they get passes of their own.
             explained = self._source.explain(error)
-            for watcher in list(islice(self._readers_at(first), watchers_max)):
+            for watcher in list(islice(self._readers_at(first, key), watchers_max)):
                 self._end_unreadable(watcher, explained)
             return None
-        watchers = self._choose_readers(history, first, revisions, watchers_max)
+        watchers = self._choose_readers(history, first, [first] if key else revisions, key, watchers_max)
         history.start(watchers, self._deliver_history, self._end_unreadable)
         return history
 
+    def _choose_key(self, first: int) -> bytes:
+        """Return the only key that a pass from the revision `first` should read, or b"" for all keys.
+
+        A pass over all keys serves many watchers at once, but its cost follows the store's history. So far
+        behind, each watcher of a single key is served sooner by a pass of its own.
+        """
+        behind = self._source.revision - first
+        if behind < max(STEP_ROWS_MAX, KEY_PASS_REVISIONS * len(self._watchers.unsynced[first])):
+            return b""
+        if first <= self._source.store.compact_revision:
+            return b""  # the store would read all keys anyway
+        readers = islice(self._readers_at(first, b""), STEP_ROWS_MAX)
+        return next((watcher.key for watcher in readers if watcher.has_one_key), b"")
+
     def _choose_readers(
-        self, history: HistoryPass, first: int, revisions: list[int], watchers_max: int
+        self, history: HistoryPass, first: int, revisions: list[int], key: bytes, watchers_max: int
     ) -> list[Watcher]:
         """Return the watchers for a new pass, which starts at the revision `first`.
 
@@ -127,11 +145,11 @@ class CatchUp:
             for revision in sorted(
                 [revision for revision in revisions if first <= revision <= history.last + 1]
             ):
-                watchers += islice(self._readers_at(revision), watchers_max - len(watchers))
+                watchers += islice(self._readers_at(revision, key), watchers_max - len(watchers))
                 if len(watchers) == watchers_max:
                     break
         elif sum(other.is_large for other in self._passes) < LARGE_PASSES_MAX:
-            watchers += self._readers_at(first)
+            watchers += self._readers_at(first, key)
         return watchers
 
     def _cancel_compacted(self, revisions: list[int], watchers_max: int) -> list[int]:
@@ -151,8 +169,16 @@ class CatchUp:
                 watcher.sink.compacted(watcher, compact_revision)
         return [revision for revision in readable if revision in self._watchers.unsynced]
 
-    def _readers_at(self, revision: int) -> Iterable[Watcher]:
-        return filter(self._has_history, self._watchers.unsynced.get(revision, ()))
+    def _readers_at(self, revision: int, key: bytes) -> Iterable[Watcher]:
+        """Return the watchers that can read from `revision`. With a `key`, only some of those of that key."""
+        readers = filter(self._has_history, self._watchers.unsynced.get(revision, ()))
+        if not key:
+            return readers
+        return [
+            watcher
+            for watcher in islice(readers, STEP_ROWS_MAX)
+            if watcher.key == key and watcher.has_one_key
+        ]
 
     def _has_history(self, watcher: Watcher) -> bool:
         """Whether the store still has all revisions that the watcher needs."""

@@ -68,6 +68,7 @@ class HistoryPass:
         end: the newest revision that may be read.
         oldest: the oldest revision that no compaction has touched.
         explain: see `WatchHub.explain`.
+        key: unless empty, the pass reads only this key, and so can serve only its watchers.
 
     Attributes:
         last: the last revision of the pass.
@@ -83,6 +84,7 @@ class HistoryPass:
         oldest: int,
         rows_max: int,
         explain: Callable[[Exception], Exception],
+        key: bytes,
     ) -> None:
         self._explain = explain
         # Identifies this pass in its responses. Sinks keep it, so using the pass itself would keep all its
@@ -92,7 +94,7 @@ class HistoryPass:
         self._first = first
         self._oldest = oldest
         self._rows_max = rows_max
-        self._events = store.events_between(first, end)
+        self._events = store.events_between(first, end, key)
         self._rows: list[Event] = []
         self._has_more = self._read_rows()
         self._hold: ReadHold = store.hold(max(first - 1, oldest))

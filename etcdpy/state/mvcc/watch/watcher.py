@@ -115,8 +115,8 @@ class WatchableStore(Protocol):
     def previous(self, event: Event, /) -> bytes | None:
         """Return the key-value that the event replaced, or None if there was none or it is compacted."""
 
-    def events_between(self, start_revision: int, end_revision: int, /) -> Iterator[Event]:
-        """Yield the events of an inclusive revision range in order. Safe to interleave with writes."""
+    def events_between(self, start_revision: int, end_revision: int, needed_key: bytes, /) -> Iterator[Event]:
+        """Yield the events of an inclusive revision range in order, or only those of `needed_key`."""
 
 
 class WatchSource:
@@ -244,6 +244,11 @@ class Watcher:
         self.is_quiet = True
         self.served_turn = 0
         self.hold: ReadHold | None = None
+
+    @property
+    def has_one_key(self) -> bool:
+        """Whether the watch can match only `key`."""
+        return not self.range_end or self.range_end == self.key + b"\0"
 
     def __repr__(self) -> str:
         return f"Watcher(id={self.watch_id}, [{self.key!r}, {self.range_end!r}), {self.state.name})"

@@ -1,0 +1,99 @@
+"""A watch of one key from an old revision reads that key's records, not the store's history."""
+
+import random
+
+import pytest
+
+from etcdpy.state.mvcc import Store, WatchHub
+from etcdpy.state.mvcc.records import encode_revision
+from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
+from tests.state.mvcc_watch.conftest import finish
+
+KEYS = [b"a", b"ab", b"c" * 600]
+
+
+@pytest.fixture
+def store(tmp_path):
+    backend = Backend.open(tmp_path / "db")
+    yield Store(backend)
+    backend.close()
+
+
+def write(store, *keys, delete=b""):
+    txn = store.begin()
+    for key in keys:
+        txn.put(key, b"%d" % store.revision)
+    if delete:
+        txn.delete_range(delete, b"")
+    txn.end()
+
+
+def read(store, start, end, key=b""):
+    return [
+        (event.key, event.mod_revision, event.type, event.kv, event.create)
+        for event in store.events_between(start, end, key)
+    ]
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_the_events_of_a_key_equal_those_in_the_whole_history(store, seed):
+    rng = random.Random(seed)
+    for _ in range(6):
+        for _ in range(60):
+            write(store, *rng.sample(KEYS, rng.randrange(3)), delete=rng.choice([b""] * 9 + KEYS))
+        if rng.random() < 0.5:
+            store.compact(rng.randint(max(store.compact_revision, 1) + 1, store.revision))
+            while store.compactor.step(10) and rng.random() < 0.9:
+                pass
+        for key in [*KEYS, b"absent"] * 10:
+            start = rng.randint(max(store.compact_revision + 1, 1), store.revision + 1)
+            end = rng.randint(start - 1, store.revision)
+            assert read(store, start, end, key) == [row for row in read(store, start, end) if row[0] == key]
+
+
+@pytest.mark.parametrize("compacts", [False, True])
+def test_the_steps_follow_the_versions_of_the_key(store, sink, compacts):
+    for number in range(6000):
+        write(store, b"other" if number % 600 else b"a")
+    if compacts:
+        store.compact(2)
+    hub = WatchHub(store)
+    hub.watch(b"a", start_revision=2, watch_id=1, sink=sink)
+    hub.watch(b"absent", b"absent\0", 2, watch_id=2, sink=sink)
+    for _ in range(2 + compacts):
+        hub.catch_up()
+    assert hub.synced_watchers == 2
+    revisions = [event.kv.mod_revision for _, response in sink.responses[1] for event in response.events]
+    assert revisions == list(range(2, 6002, 600))
+
+
+def test_a_key_with_many_versions_is_read_in_steps(store, sink):
+    for _ in range(3000):
+        write(store, b"a")
+    hub = WatchHub(store)
+    hub.watch(b"a", start_revision=2, watch_id=1, sink=sink)
+    hub.watch(b"a", b"b", 2, watch_id=2, sink=sink)
+    finish(hub)
+    for responses in (sink.responses[1], sink.responses[2]):
+        assert len(responses) >= 3
+        assert [event.kv.version for _, one in responses for event in one.events] == list(range(1, 3001))
+
+
+@pytest.mark.parametrize("revision", range(4, 20, 2))
+@pytest.mark.parametrize("damage", ["missing", "leads to another key"])
+def test_a_damaged_link_hides_no_event(store, revision, damage):
+    for _ in range(9):
+        write(store, b"a")
+        write(store, b"b")
+    expected = [row for row in read(store, 2, store.revision) if row[0] == b"a"]
+    link = encode_revision(revision)
+    row = store.backend.get(Bucket.LINKS, link)
+    if damage == "missing":
+        store.backend.delete(Bucket.LINKS, link)
+    else:
+        store.backend.put(Bucket.LINKS, link, encode_revision(3) + row[len(link) :])
+    try:
+        found = read(store, 2, store.revision, b"a")
+    except BackendCorrupt:
+        return
+    assert [row for row in found if row[0] == b"a"] == expected
