@@ -50,6 +50,7 @@ from etcdpy.operations import root_user
 from etcdpy.operations.console.console import Console, routes_when_off
 from etcdpy.operations.fencing.first_start import check_set_aside
 from etcdpy.operations.fencing.guard import Guard
+from etcdpy.operations.join.login_check import CHECK_INTERVAL_S, LoginCheck
 from etcdpy.raft.errors import MalformedMessage
 from etcdpy.server.background.corruption_check import DataInconsistent
 from etcdpy.server.background.tasks import TaskHooks
@@ -202,6 +203,7 @@ class Server:
         self._certificates = _member_certificates(config)
         self.lock = -1
         self.root_password = ""
+        self._login_check: LoginCheck | None = None
         self._listeners: Listeners | None = None
         self._tracing: Tracing | None = None
 
@@ -291,6 +293,10 @@ class Server:
             await self._unless_failed(root_user.enable_authentication(self.member, self.root_password))
         if self.failed.done():
             return
+        if self.config.join:
+            self._login_check = LoginCheck(self.member, self.root_password)
+            self._login_check.check()
+            self._listeners.every(CHECK_INTERVAL_S, self._login_check.check)
         await self._listeners.start()
         if self._console is not None:
             self._console.start(self._listeners)
@@ -332,6 +338,8 @@ class Server:
         )
         yield from self.peers.transport.metrics.families()
         yield from self._guard.families()
+        if self._login_check is not None:
+            yield single("etcdpy_join_login_refused", int(self._login_check.is_refused))
         yield single("etcdpy_peer_url_ignored", int(self._startup.url_check.is_flag_ignored))
         lost = set(self._lost_protections)
         if self.backup is not None:

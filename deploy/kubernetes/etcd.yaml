@@ -132,6 +132,9 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
+        # Lets errors and doctor print the commands for this StatefulSet.
+        - name: ETCDPY_STATEFUL_SET
+          value: etcd/etcd
         - name: ETCD_DATA_DIR
           value: /var/lib/etcd/data
         - name: ETCD_INITIAL_CLUSTER

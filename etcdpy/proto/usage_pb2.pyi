@@ -43,7 +43,7 @@ class UsageReport(_message.Message):
     def __init__(self, database: _Optional[_Union[DatabaseUsage, _Mapping]] = ..., prefixes: _Optional[_Iterable[_Union[PrefixUsage, _Mapping]]] = ..., largest_keys: _Optional[_Iterable[_Union[KeyUsage, _Mapping]]] = ..., rewritten_keys: _Optional[_Iterable[_Union[KeyUsage, _Mapping]]] = ..., has_history: _Optional[bool] = ...) -> None: ...
 
 class DatabaseUsage(_message.Message):
-    __slots__ = ("member_id", "members", "revision", "compact_revision", "is_compacting", "size_bytes", "in_use_bytes", "quota_bytes", "file_bytes", "volume_free_bytes", "alarms", "is_volume_full")
+    __slots__ = ("member_id", "members", "revision", "compact_revision", "is_compacting", "size_bytes", "in_use_bytes", "quota_bytes", "file_bytes", "volume_free_bytes", "alarms", "is_volume_full", "has_auto_maintenance", "deployment")
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
@@ -56,6 +56,8 @@ class DatabaseUsage(_message.Message):
     VOLUME_FREE_BYTES_FIELD_NUMBER: _ClassVar[int]
     ALARMS_FIELD_NUMBER: _ClassVar[int]
     IS_VOLUME_FULL_FIELD_NUMBER: _ClassVar[int]
+    HAS_AUTO_MAINTENANCE_FIELD_NUMBER: _ClassVar[int]
+    DEPLOYMENT_FIELD_NUMBER: _ClassVar[int]
     member_id: int
     members: int
     revision: int
@@ -68,7 +70,9 @@ class DatabaseUsage(_message.Message):
     volume_free_bytes: int
     alarms: _containers.RepeatedCompositeFieldContainer[UsageAlarm]
     is_volume_full: bool
-    def __init__(self, member_id: _Optional[int] = ..., members: _Optional[int] = ..., revision: _Optional[int] = ..., compact_revision: _Optional[int] = ..., is_compacting: _Optional[bool] = ..., size_bytes: _Optional[int] = ..., in_use_bytes: _Optional[int] = ..., quota_bytes: _Optional[int] = ..., file_bytes: _Optional[int] = ..., volume_free_bytes: _Optional[int] = ..., alarms: _Optional[_Iterable[_Union[UsageAlarm, _Mapping]]] = ..., is_volume_full: _Optional[bool] = ...) -> None: ...
+    has_auto_maintenance: bool
+    deployment: str
+    def __init__(self, member_id: _Optional[int] = ..., members: _Optional[int] = ..., revision: _Optional[int] = ..., compact_revision: _Optional[int] = ..., is_compacting: _Optional[bool] = ..., size_bytes: _Optional[int] = ..., in_use_bytes: _Optional[int] = ..., quota_bytes: _Optional[int] = ..., file_bytes: _Optional[int] = ..., volume_free_bytes: _Optional[int] = ..., alarms: _Optional[_Iterable[_Union[UsageAlarm, _Mapping]]] = ..., is_volume_full: _Optional[bool] = ..., has_auto_maintenance: _Optional[bool] = ..., deployment: _Optional[str] = ...) -> None: ...
 
 class UsageAlarm(_message.Message):
     __slots__ = ("member_id", "name")

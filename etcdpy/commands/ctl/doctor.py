@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-import os
 from contextlib import closing
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.commands.ctl.client import open_quiet_client
 from etcdpy.commands.ctl.doctor_text import report_text
 from etcdpy.commands.ctl.ineffective import warn_of_unused_proxy
+from etcdpy.commands.ctl.printed_commands import ctl_command
 from etcdpy.commands.ctl.printer import Output, write
-from etcdpy.commands.ctl.usage import connection_flags
 from etcdpy.operations.doctor.gathering import gather
-from etcdpy.operations.doctor.report import Program, Severity, report_json
+from etcdpy.operations.doctor.report import Severity, report_json
 from etcdpy.operations.doctor.rules import judge
 from etcdpy.operations.doctor.sources import Access
 
@@ -40,8 +40,7 @@ def doctor(arguments: Sequence[str], options: Options) -> None:
         access = Access(settings, hash_timeout_s=max(client.command_timeout, HASH_TIMEOUT_S_MIN))
     report = judge(gather(access))
     # Suggested commands set their own `--endpoints`, to exclude stopped members and other clusters.
-    flags = [flag for flag in connection_flags(options) if not flag.startswith("--endpoints=")]
-    program = Program(flags, "ETCDCTL_ENDPOINTS" in os.environ)
+    program = partial(ctl_command, client.options)
     if printer.format == "json":
         printer.show(Output(json=lambda: report_json(report, program)))
     else:

@@ -9,18 +9,18 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.commands.commandline.table import columns_text, table_text
 from etcdpy.commands.ctl.usage_text import LINE_LETTERS
 from etcdpy.operations.doctor.pages import MANUAL, page_of
-from etcdpy.operations.doctor.report import Program, safe_text
+from etcdpy.operations.doctor.report import plain_command, safe_text
 from etcdpy.proto.sizes import human_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from etcdpy.operations.doctor.report import Finding, MemberRow, Report
+    from etcdpy.operations.doctor.report import Finding, MemberRow, Program, Report
 
 HEADINGS: Final = ("member", "id", "role", "url", "server", "size", "quota")
 
 
-def report_text(report: Report, *, has_borders: bool, program: Program | None = None) -> str:
+def report_text(report: Report, *, has_borders: bool, program: Program = plain_command) -> str:
     verdict = f"{report.level.name}: {report.title}."
     if report.unchecked and not report.findings:
         verdict = f"{report.level.name}: Nothing was found, but some checks were not possible."
@@ -29,7 +29,7 @@ def report_text(report: Report, *, has_borders: bool, program: Program | None = 
         rows = [[safe_text(cell) or "-" for cell in _cells(member)] for member in report.members]
         parts.append((table_text if has_borders else columns_text)(HEADINGS, rows))
     notes = (_paragraph(note, "    ") for note in report.notes)
-    parts += ["".join(_findings(report, program or Program())), "".join(notes), "".join(_unchecked(report))]
+    parts += ["".join(_findings(report, program)), "".join(notes), "".join(_unchecked(report))]
     return "\n".join(filter(None, parts))
 
 
@@ -42,7 +42,7 @@ def _findings(report: Report, program: Program) -> Iterator[str]:
     groups: defaultdict[tuple[str, str, str], list[Finding]] = defaultdict(list)
     for finding in report.findings:
         groups[
-            f"{finding.level.name} {finding.code}", finding.advice, program.command(finding, report)
+            f"{finding.level.name} {finding.code}", finding.advice, report.command(finding, program)
         ].append(finding)
     for (heading, advice, command), findings in groups.items():
         yield _paragraph(f"{heading}: {' '.join(finding.text for finding in findings)}", "    ")

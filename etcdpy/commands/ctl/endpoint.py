@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
-from etcdpy.client.errors import TEXT_PERMISSION_DENIED, EtcdError
+from etcdpy.client.errors import TEXT_PERMISSION_DENIED, DeadlineExceeded, EtcdError, Unavailable
 from etcdpy.commands.commandline.errors import EXIT_ERROR, CommandError
 from etcdpy.commands.ctl import responses
 from etcdpy.commands.ctl.alarm import GET_ALARMS
@@ -27,6 +27,8 @@ if TYPE_CHECKING:
     from etcdpy.commands.ctl.client import CommandClient
 
 PROBE_KEY: Final = b"health"
+# How long a member may take to respond at all. A longer --dial-timeout extends it.
+REACH_TIMEOUT_S_MIN: Final = 5.0
 
 
 def _select_endpoints(client: CommandClient) -> tuple[str, ...]:
@@ -37,6 +39,16 @@ def _select_endpoints(client: CommandClient) -> tuple[str, ...]:
         response = client.try_call(rpcs.MEMBER_LIST, pb.MemberListRequest(linearizable=True))
     # Escape control characters, because error messages print the URL. Such a URL is unreachable anyway.
     return tuple(printable(url) for member in response.members for url in member.clientURLs)
+
+
+def find_silence(client: CommandClient, endpoint: str) -> str:
+    """Return why nothing responds at an endpoint, or an empty text. A refusal is a response."""
+    timeout = max(client.settings.dial_timeout, REACH_TIMEOUT_S_MIN)
+    try:
+        client.try_call(rpcs.STATUS, pb.StatusRequest(), timeout=timeout, endpoint=endpoint)
+    except EtcdError as error:
+        return go_error_text(error) if isinstance(error, DeadlineExceeded | Unavailable) else ""
+    return ""
 
 
 def health(arguments: Sequence[str], options: Options) -> None:
@@ -130,9 +142,13 @@ def defrag(arguments: Sequence[str], options: Options) -> None:
     has_failed = False
     for endpoint in _select_endpoints(client):
         started = time.monotonic()
-        failure = ""
+        # A defragmentation needs a long timeout, all of which would be spent on an unreachable URL.
+        failure = find_silence(client, endpoint) if client.command_timeout > REACH_TIMEOUT_S_MIN else ""
         try:
-            client.try_call(rpcs.DEFRAGMENT, pb.DefragmentRequest(), endpoint=endpoint)
+            if not failure:
+                client.try_call(rpcs.DEFRAGMENT, pb.DefragmentRequest(), endpoint=endpoint)
+            elif client.options.is_set("cluster"):
+                failure += ". If it has another address from here, pass --endpoints instead of --cluster"
         except EtcdError as error:
             failure = go_error_text(error)
         took = duration_text(time.monotonic() - started)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.client.etcdctl_settings import variable_name
 from etcdpy.commands.commandline.parser import value_text
 from etcdpy.commands.ctl.help_texts import NAME
+from etcdpy.foundation.deployment import own_deployment
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.foundation.systems.shells import SHELL
 
@@ -43,7 +44,13 @@ def ctl_command(options: Options, *words: str, endpoints: Sequence[str] = ()) ->
             variables[variable_name(name)] = text
         else:
             flags.append(f"--{name}={text}")
-    return SHELL.with_variables(variables, SHELL.command([NAME, *flags, *words]))
+    line = SHELL.with_variables(variables, SHELL.command([NAME, *flags, *words]))
+    # Only a program that `docker compose exec` or `kubectl exec` has started has no parent in its container.
+    # Its user has a shell outside, where the container's names and files do not exist.
+    if (deployment := own_deployment()) is not None and os.getppid() == 0:
+        run_in = deployment.named(deployment.run_in, os.environ.get("ETCD_NAME", ""))
+        return f"{run_in} env {line}" if variables else f"{run_in} {line}"
+    return line
 
 
 def _settings(options: Options, endpoints: Sequence[str]) -> dict[str, str]:

@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
-import os
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import Unimplemented
-from etcdpy.client.etcdctl_settings import variable_name
 from etcdpy.client.sync_async import iterate_sync
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, value_errors
-from etcdpy.commands.commandline.parser import value_text
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.client import command_errors, open_quiet_client
-from etcdpy.commands.ctl.help_texts import NAME
+from etcdpy.commands.ctl.endpoint import find_silence
+from etcdpy.commands.ctl.printed_commands import ctl_command
 from etcdpy.commands.ctl.printer import Output, write
 from etcdpy.commands.ctl.usage_ranges import report_from_ranges
 from etcdpy.commands.ctl.usage_text import report_text
-from etcdpy.foundation.redaction import hide_in_setting
+from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.usage_pb2 import UsageReport, UsageRequest, UsageResponse
@@ -25,7 +24,7 @@ from etcdpy.state.usage.json_report import report_json
 from etcdpy.state.usage.sums import check_request
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Sequence
 
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.ctl.client import CommandClient
@@ -33,13 +32,6 @@ if TYPE_CHECKING:
 # Defined here because the gRPC proxy forwards every RPC in `rpcs`. A forwarded scan would reveal keys outside
 # the proxy's namespace.
 SCAN: Final = rpcs.ServerStreamRpc("/etcdpy.Usage/Scan", UsageRequest, UsageResponse)
-CLUSTER_FLAGS: Final = ("endpoints", "discovery-srv", "discovery-srv-name")
-# Flags that are copied into suggested commands. Passwords and tokens are excluded.
-CONNECTION_FLAGS: Final = (
-    *CLUSTER_FLAGS,
-    *("cacert", "cert", "key", "user", "dial-timeout"),
-    *("insecure-transport", "insecure-discovery", "insecure-skip-tls-verify", "proxy-from-env"),
-)
 
 
 class ScanProgress(Progress):
@@ -59,14 +51,26 @@ def usage(arguments: Sequence[str], options: Options) -> None:
     endpoint = client.caller.current_endpoint.text
     with command_errors():
         report = _scan(client, endpoint, request)
-    program = [NAME, *connection_flags(options)]
+    program = partial(_advised_command, client, report.database.member_id)
     if client.printer.format == "json":
         client.printer.show(Output(json=lambda: {"endpoint": endpoint, **report_json(report, program)}))
     else:
         is_table = client.printer.format == "table"
-        if variables := cluster_variables(client.options):
-            program = ["env", *(f"{name}={text}" for name, text in variables.items()), *program]
         write(report_text(report, endpoint, program, has_borders=is_table, is_hex=client.printer.hex))
+
+
+def _advised_command(client: CommandClient, member_id: int, *words: str) -> str:
+    """Return a command line. It keeps to the given endpoints if the advertised URLs do not work from here."""
+    if "--cluster" in words and not _is_at_advertised_url(client, member_id):
+        words = tuple(word for word in words if word != "--cluster")
+    return ctl_command(client.options, *words)
+
+
+def _is_at_advertised_url(client: CommandClient, member_id: int) -> bool:
+    """Behind Docker's published ports or a port forwarding, a member advertises an internal name."""
+    members = client.call(rpcs.MEMBER_LIST, pb.MemberListRequest()).members
+    urls = [url for member in members if member_id == member.ID for url in member.clientURLs]
+    return not any(find_silence(client, printable(url)) for url in urls)
 
 
 def _parse_request(arguments: Sequence[str], options: Options) -> UsageRequest:
@@ -106,26 +110,3 @@ def _receive_report(
     if report is None:
         raise CommandError("the scan ended without a report")
     return report
-
-
-def connection_flags(options: Options) -> Iterator[str]:
-    """Yield the connection flags of this command line, for use in a suggested command."""
-    for name in CONNECTION_FLAGS:
-        if name in options.given:
-            text = flag_text(options, name)
-            yield f"--{name}={text.partition(':')[0] if name == 'user' else text}"
-
-
-def cluster_variables(options: Options) -> dict[str, str]:
-    """Return the environment variables that have chosen the cluster. `options` must be those of a client.
-
-    A suggested command repeats them as variables, because a flag conflicts with its variable.
-    """
-    names = (name for name in CLUSTER_FLAGS if variable_name(name) in os.environ)
-    return {variable_name(name): flag_text(options, name) for name in names}
-
-
-def flag_text(options: Options, name: str) -> str:
-    """Return the value of a flag as it is typed, without the passwords in a list of URLs."""
-    value = options.values[name]
-    return value_text(tuple(map(hide_in_setting, value)) if isinstance(value, tuple) else value)

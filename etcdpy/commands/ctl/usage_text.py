@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.table import columns_text, table_text
 from etcdpy.foundation.escaping import printable
-from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.proto.usage_pb2 import PrefixUsage
 from etcdpy.state.usage.advice import advise, limitations
@@ -27,9 +26,9 @@ SUMS: Final = ("keys", "live_bytes", "history_bytes", "versions")
 
 
 def report_text(
-    report: UsageReport, endpoint: str, program: Sequence[str], *, has_borders: bool, is_hex: bool
+    report: UsageReport, endpoint: str, program: Callable[..., str], *, has_borders: bool, is_hex: bool
 ) -> str:
-    """Format a usage report. `program` is the program name and connection flags for suggested commands."""
+    """Format a usage report. `program` turns the words of a suggested command into a shell line."""
     label = hex_label if is_hex else key_label
     table = table_text if has_borders else partial(columns_text, is_numeric=True)
     sizes = ["live", "history", "versions"] if report.has_history else ["live"]
@@ -114,14 +113,14 @@ def _key_text(key: KeyUsage, label: Label) -> str:
     return text if key.live_bytes else f"{text} (deleted)"
 
 
-def _advice_lines(report: UsageReport, program: Sequence[str]) -> Iterator[str]:
+def _advice_lines(report: UsageReport, program: Callable[..., str]) -> Iterator[str]:
     steps = advise(report)
     yield "What helps:" if steps else "Nothing needs to be done."
     for number, step in enumerate(steps, 1):
         frees = f" This frees about {human_bytes(step.frees_bytes)}." if step.frees_bytes else ""
         yield _wrap(f"{number}. ", step.text + frees)
         if step.arguments:
-            yield f"     {printable(SHELL.command([*program, *step.arguments]))}"
+            yield f"     {printable(program(*step.arguments))}"
 
 
 def _wrap(start: str, text: str) -> str:

@@ -9,6 +9,7 @@ from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.http.gateway import HALF_CLOSED_SECONDS
 from etcdpy.api.rpc.http.gateway_json import MalformedJson, decode
 from etcdpy.api.rpc.services.usage import Usage
+from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.proto.usage_pb2 import UsageRequest, UsageResponse
 from etcdpy.state.usage.json_report import report_json
 
@@ -43,4 +44,6 @@ async def scan_usage(
     report = UsageResponse.FromString(call.take_messages()[-1]).report
     endpoint = f"{'https' if request.is_secure else 'http'}://{request.host}"
     user = ["--user=root"] if member.state.auth.is_enabled else []
-    return report_json(report, ["etcdpyctl", f"--endpoints={endpoint}", *user])
+    return report_json(
+        report, lambda *words: SHELL.command(["etcdpyctl", f"--endpoints={endpoint}", *user, *words])
+    )

@@ -28,6 +28,7 @@ from etcdpy.client.settings import BadEndpoint
 from etcdpy.client.sync_async import run_sync
 from etcdpy.client.transport.caller import Caller
 from etcdpy.client.transport.sync_transport import SyncTransport
+from etcdpy.foundation.deployment import own_deployment_label
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.operations.doctor import threads
 from etcdpy.operations.doctor.accounts import read_accounts
@@ -146,6 +147,7 @@ class _Examination:
             login_failure=login_failure,
             client_certificates=certificates_in(tls.cert, tls.ca) if tls and not local else (),
             has_container_network=has_container_network(),
+            deployment=own_deployment_label(),
         )
 
     def _examine(self, listed: Sequence[pb.Member]) -> int:

@@ -44,10 +44,7 @@ _ESCAPE: Final = re.compile(r"\\(.)")
 
 def parse_metrics(text: str) -> Metrics:
     """Parse Prometheus' text format. Raises ValueError if the metrics do not come from a member."""
-    series: defaultdict[str, Series] = defaultdict(list)
-    for name, label_text, number in _SERIES.findall(text):
-        if math.isfinite(float(number)):
-            series[name].append((_parse_labels(label_text), float(number)))
+    series = _parse_series(text)
 
     def value(name: str) -> float:
         return series[name][0][1] if series[name] else 0.0
@@ -101,6 +98,8 @@ def parse_metrics(text: str) -> Metrics:
         flags={name.replace("_", "-"): text for name, text in labels_of("etcdpy_flags_info").items()},
         is_peer_url_ignored=value("etcdpy_peer_url_ignored") > 0,
         has_container_network=value("etcdpy_container_network") > 0,
+        deployment=labels_of("etcdpy_deployment_info").get("deployment", ""),
+        is_join_login_refused=value("etcdpy_join_login_refused") > 0,
         certificates=tuple(
             (labels.get("flag", ""), Certificate(labels.get("subject", ""), time))
             for labels, time in series["etcdpy_certificate_expiry_timestamp_seconds"]
@@ -113,6 +112,14 @@ def parse_metrics(text: str) -> Metrics:
         backup=_backup(value) if series[_UNARCHIVED_AGE] else None,
         integrity=_integrity(value, series),
     )
+
+
+def _parse_series(text: str) -> defaultdict[str, Series]:
+    series: defaultdict[str, Series] = defaultdict(list)
+    for name, label_text, number in _SERIES.findall(text):
+        if math.isfinite(float(number)):
+            series[name].append((_parse_labels(label_text), float(number)))
+    return series
 
 
 def _clusters_in(series: Series) -> tuple[tuple[str, str], ...]:

@@ -131,6 +131,8 @@ class Metrics:
             line is known.
         certificates: the member's certificates and their issuers, each with the name of its flag.
         has_container_network: the member runs in a container that does not use the host's network.
+        deployment: the label for `find_deployment`; empty on a host.
+        is_join_login_refused: the member could not join again with the password that it has.
         dropped_audit_lines: None if the member has no audit log.
     """
 
@@ -160,6 +162,8 @@ class Metrics:
     certificates: tuple[tuple[str, Certificate], ...] = ()
     is_peer_url_ignored: bool = False
     has_container_network: bool = False
+    deployment: str = ""
+    is_join_login_refused: bool = False
     backup: Backup | None = None
     lost_backup_flags: tuple[str, ...] = ()
     slowed_clients: int = 0
@@ -398,6 +402,7 @@ class Observations:
         is_auth_enabled: None if no member revealed it.
         client_certificates: the certificates that doctor itself connected with.
         has_container_network: doctor itself runs in a container that does not use the host's network.
+        deployment: the label of the place where doctor itself runs.
     """
 
     now: float
@@ -411,3 +416,4 @@ class Observations:
     login_failure: Failure | None = None
     client_certificates: tuple[Certificate, ...] = ()
     has_container_network: bool = False
+    deployment: str = ""

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import shlex
 from dataclasses import asdict, dataclass
 from enum import IntEnum
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_message
@@ -31,7 +32,7 @@ class Finding:
 
     Attributes:
         code: the identifier for programs and the manual.
-        remedy: may end with `: etcdpyctl ARGUMENTS`, which is then shown as a complete command.
+        remedy: may end with `: etcdpyctl ARGUMENTS`, quoted by `shlex`. That is shown as a complete command.
         member_ids: the affected members; empty if the problem concerns the cluster or the client.
         cause: for a member that does not respond, the code of the connection failure.
         endpoints: the endpoints for the command, if they differ from the report's.
@@ -52,28 +53,15 @@ class Finding:
         return advice + colon[:1]
 
 
-@dataclass(frozen=True, slots=True)
-class Program:
-    """The connection settings to include in the commands that remedies suggest.
+class Program(Protocol):
+    """Returns the shell line that runs `etcdpyctl` with the connection settings of an examination."""
 
-    Attributes:
-        flags: the connection flags, without the endpoints.
-        has_endpoints_variable: whether ETCDCTL_ENDPOINTS is set, which makes `--endpoints` an error.
-    """
+    def __call__(self, *words: str, endpoints: Sequence[str]) -> str: ...
 
-    flags: Sequence[str] = ()
-    has_endpoints_variable: bool = False
 
-    def command(self, finding: Finding, report: Report) -> str:
-        """Return the shell command of a finding's remedy, or "" if it has none."""
-        arguments = finding.remedy.partition(_BEFORE_COMMAND)[2]
-        if not arguments:
-            return ""
-        urls = ",".join(finding.endpoints or report.endpoints)
-        rest = " ".join([*map(SHELL.quote, self.flags), arguments])
-        if self.has_endpoints_variable:
-            return safe_text(SHELL.with_variables({"ETCDCTL_ENDPOINTS": urls}, f"etcdpyctl {rest}"))
-        return safe_text(f"etcdpyctl --endpoints={SHELL.quote(urls)} {rest}")
+def plain_command(*words: str, endpoints: Sequence[str]) -> str:
+    """The `Program` of an examination that has no other connection settings than its endpoints."""
+    return SHELL.command(["etcdpyctl", f"--endpoints={','.join(endpoints)}", *words])
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,10 +110,14 @@ class Report:
     findings: tuple[Finding, ...]
     unchecked: tuple[Unchecked, ...]
 
+    def command(self, finding: Finding, program: Program) -> str:
+        """Return the shell command of a finding's remedy, or "" if it has none."""
+        words = shlex.split(finding.remedy.partition(_BEFORE_COMMAND)[2])
+        return safe_text(program(*words, endpoints=finding.endpoints or self.endpoints)) if words else ""
 
-def report_json(report: Report, program: Program | None = None) -> dict[str, object]:
+
+def report_json(report: Report, program: Program = plain_command) -> dict[str, object]:
     """Return a report as JSON. Ids are hexadecimal, the form that commands accept."""
-    program = program or Program()
     return {
         "status": report.level.name.lower(),
         "title": report.title,
@@ -134,7 +126,7 @@ def report_json(report: Report, program: Program | None = None) -> dict[str, obj
         "notes": [safe_text(note) for note in report.notes],
         "unarchived_age_seconds": report.unarchived_age_s,
         "members": [_safe_fields(asdict(row)) for row in report.members],
-        "findings": [_finding_json(finding, program.command(finding, report)) for finding in report.findings],
+        "findings": [_finding_json(finding, report.command(finding, program)) for finding in report.findings],
         "unchecked": [_safe_fields(asdict(unchecked)) for unchecked in report.unchecked],
         "manual": MANUAL,
     }

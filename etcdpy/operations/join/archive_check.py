@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from etcdpy.api.peer.initial_cluster import has_started
 from etcdpy.api.peer.port import peer_client
 from etcdpy.foundation.advice import SEE_RECOVERY
+from etcdpy.foundation.deployment import own_deployment
 from etcdpy.operations.join.decision import Refuse, Wait
 from etcdpy.server.startup.advice import archive_source, in_place_flags
 from etcdpy.state.cluster.bootstrap import BootstrapError
@@ -73,12 +74,20 @@ async def find_obstacle(config: Config, log: Logger, find_data: FindData) -> Ref
         return Wait(f"the backup cannot be read: {found}. {UNREAD}")
     if not found:
         return None
+    problem = (
+        f"refusing to bootstrap an empty cluster: this member has no data, but timeline {found} of its "
+        "backup has"
+    )
+    if deployment := own_deployment():
+        return Refuse(
+            f"{problem}. If the volumes are lost, restore it: `{deployment.recover}`. To start empty on "
+            "purpose, choose another ETCD_BACKUP_URL"
+        )
     source = archive_source(config.backup_url)
     command = f"etcdpyutl recover {source} {in_place_flags(config.data_dir, config.wal_dir)}"
     peer_urls = ",".join(config.initial_advertise_peer_urls)
     return Refuse(
-        f"refusing to bootstrap an empty cluster: this member has no data, but timeline {found} of its "
-        "backup has. If the cluster still runs, start this member with --join and the client URLs of the "
+        f"{problem}. If the cluster still runs, start this member with --join and the client URLs of the "
         "other members. If no cluster runs, check that the volumes are mounted. If they are lost, stop all "
         f"members, and recover only one: `{command} --name={quote(config.name)} "
         f"--initial-advertise-peer-urls={quote(peer_urls)}`. To start empty on purpose, choose another "

@@ -11,14 +11,15 @@ from etcdpy.client.errors import AuthFailed, DeadlineExceeded, EtcdError, Permis
 from etcdpy.client.transport.retry import is_token_refused
 from etcdpy.client.transport.routes import TunneledTls
 from etcdpy.config.value_types import ConfigError
+from etcdpy.foundation.deployment import own_deployment
 from etcdpy.foundation.systems.sockets import check_unix_sockets, connect_timeout
-from etcdpy.foundation.text_input import read_password_file
 from etcdpy.net.dialing import dial
 from etcdpy.net.http1.listening import is_wildcard
 from etcdpy.net.tls.files import read_authorities, read_key_pair
 from etcdpy.net.tls.setups import LoggingObserver
 from etcdpy.operations.join.addresses import find_flaw
 from etcdpy.operations.join.decision import DiskUse, MemberList
+from etcdpy.operations.join.login_check import read_join_password
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.cluster import MemberRecord
 from etcdpy.state.cluster.urls import Url, valid_urls
@@ -69,7 +70,7 @@ class ClusterApi:
         for url in self.join_urls:
             if flaw := find_flaw(url):
                 raise ConfigError(f"--join cannot use {url}: {flaw}")
-        password = _read_password(config) or (root_password if config.join_user in ("", ROOT) else "")
+        password = read_join_password(config, root_password)
         if config.join_user and not password:
             raise ConfigError("--join-user needs --join-password-file or ETCD_JOIN_PASSWORD")
         self._user = config.join_user or ROOT
@@ -203,6 +204,9 @@ def is_denial(error: Exception | None) -> bool:
 
 
 def describe_denial(error: Exception) -> str:
+    if deployment := own_deployment():
+        how = deployment.how_to_set_password.removesuffix(".")
+        return f"the cluster refuses the credentials of this member ({error}). {how}"
     return (
         f"the cluster refuses the credentials of --join ({error}): it needs a user with the role root, from "
         "--join-user with --join-password-file or ETCD_JOIN_PASSWORD, or from --join-cert"
@@ -228,15 +232,6 @@ async def _connect(url: Url) -> None:
     except TimeoutError:
         raise TimeoutError(f"no connection within {timeout_s:g} s") from None
     writer.close()
-
-
-def _read_password(config: Config) -> str:
-    if not config.join_password_file:
-        return config.join_password
-    try:
-        return read_password_file(config.join_password_file)
-    except ValueError as error:
-        raise ConfigError(f"--join-password-file: {error}") from error
 
 
 def _tls(config: Config, log: Logger | None) -> Tls:

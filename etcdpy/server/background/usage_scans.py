@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Final, Protocol
 
+from etcdpy.foundation.deployment import own_deployment_label
 from etcdpy.proto.usage_pb2 import UsageAlarm
 from etcdpy.server.apply.alarms import name_of
 from etcdpy.server.base.errors import ServerError, TooManyRequests
@@ -138,6 +139,8 @@ class UsageScans:
         if data is not None:
             database.volume_free_bytes = data.available_bytes
         database.is_volume_full = _is_full(data) or _is_full(log)
+        database.has_auto_maintenance = self._member.config.auto_maintenance
+        database.deployment = own_deployment_label()
         database.quota_bytes = state.quota.limit_bytes
         database.alarms.extend(
             UsageAlarm(member_id=alarm.memberID, name=name_of(alarm.alarm)) for alarm in state.alarms.list()

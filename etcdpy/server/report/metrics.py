@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from etcdpy.config.feature_gates import GATES, STAGES, enabled_stages
 from etcdpy.config.logs.line_queue import dropped_lines
 from etcdpy.config.shared_flags import reported_values
+from etcdpy.foundation.deployment import own_deployment_label
 from etcdpy.foundation.metrics import Histogram, doubling, labels
 from etcdpy.proto.version import ETCD_VERSION, __version__
 from etcdpy.server.apply.alarms import name_of
@@ -82,6 +83,8 @@ def _identity(member: Member, force_flag: ForceFlag) -> Iterator[Family]:
     yield _labelled("etcd_server_id", server_id=f"{member.member_id:x}")
     yield _flags(member.config, force_flag)
     yield single("etcdpy_container_network", int(has_container_network()))
+    if label := own_deployment_label():
+        yield _labelled("etcdpy_deployment_info", deployment=label)
     yield _known_peers(member)
     yield from _history_id(member)
     features = family("etcd_server_feature_enabled")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.foundation.deployment import find_deployment
 from etcdpy.state.usage.labels import key_label
 
 if TYPE_CHECKING:
@@ -69,11 +70,17 @@ def advise(report: UsageReport) -> list[Step]:
     if database.is_volume_full or (needs_defragmentation and not _has_room_for_copy(database, needed_bytes)):
         text = "Free space on the member's volume, or enlarge it. Writes and defragmentation both need it."
         steps.append(Step("enlarge-volume", text))
-    if needs_defragmentation:
+    # If the members do not follow a compaction by themselves, the next scan advises the manual steps.
+    is_automatic = database.has_auto_maintenance and [step.action for step in steps] == ["compact"]
+    if needs_defragmentation and not is_automatic:
         steps.append(_defragmentation(report, needed_bytes))
     if is_short and needed_bytes >= FULL_SHARE * quota:
         steps.append(_more_space(report, quota))
-    if alarms:
+    if is_automatic:
+        work = "defragment, and clear the alarm," if alarms else "defragment"
+        text = f"The members then {work} by themselves. After a minute, scan again to see what is left to do."
+        steps.append(Step("scan-again", text, ("usage",)))
+    elif alarms:
         steps += _disarming(database, alarms)
     return steps
 
@@ -143,7 +150,8 @@ def _has_room_for_copy(database: DatabaseUsage, needed_bytes: int) -> bool:
 
 def _defragmentation(report: UsageReport, needed_bytes: int) -> Step:
     database = report.database
-    text = "Defragment, because free pages count towards the quota."
+    subject = " each member" if database.members > 1 else ""
+    text = f"Defragment{subject}, because free pages count towards the quota."
     if not report.has_history or database.members > 1:
         text += " A member that runs etcd serves no requests meanwhile."
     arguments = (LONG_TIMEOUT, "defrag", *(("--cluster",) if database.members > 1 else ()))
@@ -163,8 +171,11 @@ def _more_space(report: UsageReport, quota: int) -> Step:
     reason = (
         "Because current values nearly fill the quota" if report.has_history else "If the database stays full"
     )
+    change = f"restart each member with --quota-backend-bytes={larger}."
+    if deployment := find_deployment(report.database.deployment):
+        change = f"set ETCD_QUOTA_BACKEND_BYTES={larger}. {deployment.how_to_set}"
     text = (
-        f"{reason}, restart each member with --quota-backend-bytes={larger}. "
+        f"{reason}, {change} "
         "Or delete keys that are not needed (del --prefix PREFIX), then compact and defragment."
     )
     largest = _largest_prefix(report)

@@ -8,18 +8,17 @@ from __future__ import annotations
 from base64 import b64encode
 from typing import TYPE_CHECKING
 
-from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.state.usage.advice import advise, limitations
 from etcdpy.state.usage.labels import key_label
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable
 
     from etcdpy.proto.usage_pb2 import DatabaseUsage, KeyUsage, PrefixUsage, UsageReport
 
 
-def report_json(report: UsageReport, program: Sequence[str]) -> dict[str, object]:
-    """Convert a report to JSON. Recommended commands start with `program` (its name and connection flags)."""
+def report_json(report: UsageReport, program: Callable[..., str]) -> dict[str, object]:
+    """Convert a report to JSON. `program` turns the words of a recommended command into a shell line."""
     total, *prefixes = [_prefix_json(row, report.has_history) for row in report.prefixes]
     return {
         "database": _database_json(report.database),
@@ -31,7 +30,7 @@ def report_json(report: UsageReport, program: Sequence[str]) -> dict[str, object
             {
                 "action": step.action,
                 "text": step.text,
-                "command": SHELL.command([*program, *step.arguments]) if step.arguments else None,
+                "command": program(*step.arguments) if step.arguments else None,
                 "frees_bytes": step.frees_bytes or None,
             }
             for step in advise(report)

@@ -8,9 +8,9 @@ import pytest
 
 from etcdpy.client import Client
 from etcdpy.client.errors import NoSpace
-from etcdpy.commands.commandline.parser import parse
 from etcdpy.commands.ctl.main import ROOT, main
-from etcdpy.commands.ctl.usage import connection_flags
+from etcdpy.state.usage.advice import Step
+from etcdpy.testing.ports import free_ports, keep_reserved
 from tests.support.console import PASSWORD, enable_auth
 from tests.support.server import Server
 from tests.support.waiting import eventually
@@ -46,14 +46,15 @@ def fill(client):
     client.delete("/registry/pods/0")
 
 
-def end_outage(ctl, server, client):
+def end_outage(ctl, server, client, actions):
     """Take the advised steps on a full database, and return the reports before and after them."""
     command = (f"--endpoints={server.endpoint}", "usage", "-w", "json")
     eventually(lambda: "NOSPACE" in ctl(command[0], "alarm", "list"))
     before = json.loads(ctl(*command))
-    assert [step["action"] for step in before["advice"]] == ["compact", "defragment", "disarm"]
+    assert [step["action"] for step in before["advice"]] == actions
     for step in before["advice"]:
         ctl(*shlex.split(step["command"])[1:])
+    eventually(lambda: "NOSPACE" not in ctl(command[0], "alarm", "list"))
     client.put("works", "again")
     after = json.loads(ctl(*command))
     assert after["advice"] == []
@@ -73,7 +74,7 @@ def test_a_full_database_of_etcdpy(ctl, candidate, tmp_path):
         command = (f"--endpoints={server.endpoint}", "usage")
         # The file grows only with a flush.
         eventually(lambda: json.loads(ctl(*command, "-w", "json"))["database"]["file_bytes"] > 1_500_000)
-        before, after = end_outage(ctl, server, client)
+        before, after = end_outage(ctl, server, client, ["compact", "scan-again"])
         assert before["total"]["history_bytes"] > 1_500_000 > 100 > after["total"]["history_bytes"]
         assert before["notes"] == []
         assert min(before["database"]["file_bytes"], before["database"]["volume_free_bytes"]) > 1_500_000
@@ -88,7 +89,7 @@ def test_a_full_database_of_etcdpy(ctl, candidate, tmp_path):
 def test_a_full_database_of_etcd(ctl, reference, tmp_path):
     with Server(reference, tmp_path, FLAGS) as server, Client(server.endpoint) as client:
         fill(client)
-        before, _ = end_outage(ctl, server, client)
+        before, _ = end_outage(ctl, server, client, ["compact", "defragment", "disarm"])
         assert before["total"]["history_bytes"] is None
         assert "only current values" in before["notes"][0]
         assert "HISTORY" not in ctl(f"--endpoints={server.endpoint}", "usage")
@@ -99,10 +100,19 @@ def test_invalid_arguments_are_reported_without_a_connection(ctl):
     assert "depth must be from 0 to 64" in ctl("usage", "--depth=-1", code=128)
 
 
-def test_advised_commands_have_no_password():
-    words = ["usage", "--user=root:secret", "--password=secret", "--cacert=ca.crt", "--dial-timeout=9s"]
-    flags = connection_flags(parse(ROOT, words).options)
-    assert list(flags) == ["--cacert=ca.crt", "--user=root", "--dial-timeout=9s"]
+def test_advice_works_from_outside_the_members_network(ctl, candidate, tmp_path, monkeypatch):
+    # The advertised port is reserved, and nothing listens there.
+    (port,) = free_ports(1)
+    flags = [f"--advertise-client-urls=http://127.0.0.1:{port}"]
+    with keep_reserved([port]), Server(candidate, tmp_path, flags) as server:
+        monkeypatch.setattr("etcdpy.commands.ctl.endpoint.REACH_TIMEOUT_S_MIN", 0.5)
+        endpoint = f"--endpoints={server.endpoint}"
+        errors = ctl(endpoint, "--command-timeout=1h", "defrag", "--cluster", code=1)
+        assert "pass --endpoints instead of --cluster" in errors
+        steps = [Step("defragment", "", ("defrag", "--cluster"))]
+        monkeypatch.setattr("etcdpy.state.usage.json_report.advise", lambda _: steps)
+        (step,) = json.loads(ctl(endpoint, "usage", "-w", "json"))["advice"]
+        assert shlex.split(step["command"]) == ["etcdpyctl", endpoint, "defrag"]
 
 
 def test_abbreviations_of_user_keep_their_meaning():

@@ -23,7 +23,7 @@ from etcdpy.operations.doctor.observations import (
     Volume,
 )
 from etcdpy.operations.doctor.pages import PAGES, page_of
-from etcdpy.operations.doctor.report import Program, Severity, report_json
+from etcdpy.operations.doctor.report import Severity, report_json
 from etcdpy.operations.doctor.rules import judge
 from etcdpy.server.repair.obstacles import SOURCES_DIFFER
 from tests.operations.doctor.reports import (
@@ -171,6 +171,7 @@ THIRD_MEMBER = [
     ("never-compacted", {"status": revision(20_000)}),
     ("never-compacted", {"status": {"dbSize": 80 * MB, "dbSizeInUse": 70 * MB}}),
     ("", {"status": revision(20_000), "metrics": {"flags": {"auto-compaction-retention": "1h"}}}),
+    ("", {"status": revision(20_000), "metrics": {"flags": {"compact-on-quota": "true"}}}),
     ("", {"status": revision(20_000), "metrics": {"keys": 15_000}}),
     ("", {"status": revision(2_000_000), "metrics": {"compact_revision": 9, "compacted_at": NOW - 300}}),
     (
@@ -445,10 +446,8 @@ def test_the_remedy_for_an_unstarted_learner_has_a_command_that_can_be_copied(mo
     found = report(member(1), replace(member(3, is_learner=True), contact=None))
     command = "etcdpyctl --endpoints=https://10.0.0.1:2379 member remove 3"
     assert f"      {command}" in report_text(found, has_borders=False).splitlines()
-    (shown,) = report_json(found, Program(["--cacert=my ca"], has_endpoints_variable=True))["findings"]
-    assert shown["command"] == (
-        "ETCDCTL_ENDPOINTS=https://10.0.0.1:2379 etcdpyctl '--cacert=my ca' member remove 3"
-    )
+    (shown,) = report_json(found, lambda *words, endpoints: f"{words} at {endpoints}")["findings"]
+    assert shown["command"] == "('member', 'remove', '3') at ('https://10.0.0.1:2379',)"
 
 
 def test_the_best_informed_member_tells_the_age_of_the_backup():

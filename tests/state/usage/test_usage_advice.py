@@ -34,6 +34,11 @@ STATES = {
     "without a quota": (report(900, quota_bytes=-1), ""),
     "nearly full": (report(85), "raise-quota"),
     "full of history": (report(10, 90, alarms=[OWN]), "compact defragment disarm"),
+    "automatic": (report(10, 90, alarms=[OWN], has_auto_maintenance=True), "compact scan-again"),
+    "not automatic after all": (
+        report(10, 0, 90, alarms=[OWN], has_auto_maintenance=True),
+        "defragment disarm",
+    ),
     "compacted": (report(10, 0, 90, alarms=[OWN]), "defragment disarm"),
     "defragmented": (report(10, alarms=[OWN]), "disarm"),
     "full of keys": (report(99, 1, alarms=[OWN]), "raise-quota disarm"),

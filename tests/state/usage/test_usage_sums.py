@@ -84,7 +84,7 @@ def test_text_shows_the_rest_of_each_prefix():
     sums = UsageSums(request(prefixes_max=2))
     for key, size in ((b"/a/b/1", 50), (b"/a/c/1", 5), (b"/a/d", 15), (b"plain", 30)):
         sums.add(key, size, 0, 1, 1)
-    text = report_text(sums.finish(), "", [], has_borders=False, is_hex=False)
+    text = report_text(sums.finish(), "", lambda *words: "", has_borders=False, is_hex=False)
     assert text.split("\n\n")[1].splitlines()[1:] == [
         "         4      100 B       100%  (all keys)",
         "         3       70 B        70%    /a/",

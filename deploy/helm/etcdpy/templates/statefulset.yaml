@@ -136,6 +136,9 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
+        # Lets errors and doctor print the commands for this StatefulSet.
+        - name: ETCDPY_STATEFUL_SET
+          value: {{ .Release.Namespace }}/{{ $name }}
         - name: ETCD_DATA_DIR
           value: /var/lib/etcd/data
         - name: ETCD_INITIAL_CLUSTER

@@ -17,6 +17,7 @@ from etcdpy.operations.doctor.rules import (
     backup,
     damage,
     data,
+    deployments,
     disagreement,
     identity,
     members,
@@ -54,6 +55,7 @@ RULES: Final = (
     network.check_ignored_peer_urls,
     volumes.check_volumes,
     members.check_learners,
+    members.check_join_logins,
     identity.check_force_flag,
     recovery.check_other_clusters,
     recovery.check_left_out_writes,
@@ -120,7 +122,7 @@ def judge(seen: Observations) -> Report:
         ),
         unarchived_age_s=backup.unarchived_age_s(seen),
         members=tuple(_row(member, quorum) for member in seen.members),
-        findings=tuple(findings),
+        findings=tuple(deployments.adapt(finding, seen) for finding in findings),
         unchecked=tuple(result for result in results if isinstance(result, Unchecked)),
     )
 

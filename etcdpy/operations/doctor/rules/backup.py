@@ -28,6 +28,10 @@ PRUNING_FAILURES_MAX: Final = 2
 # The threshold of the EtcdBackupFails alert. Members check the archive hourly.
 UNCHECKED_S_MAX: Final = 3 * 3600
 _UP_TO_DATE: Final = (MemberState.WORKS, MemberState.UNREACHABLE)
+_CHECK_THE_STORE: Final = (
+    "Check the store of --backup-url: its network, its free space and the credentials. The log line "
+    "`backup failed` has the error. The members then upload what is missing."
+)
 # For each backup flag that has gone missing: the consequence, and how to confirm that this is intended.
 LOST_FLAGS: Final = {
     "backup-url": ("it makes no backup", "--backup-url=none"),
@@ -66,10 +70,13 @@ def check_backup(seen: Observations) -> Iterator[Finding]:
             Severity.WARNING,
             "backup-lags",
             f"The changes of the last {duration_text(age_s)} are not in the backup.",
-            "Check the store of --backup-url: its network, its free space and the credentials. The log line "
-            "`backup failed` has the error. The members then upload what is missing.",
+            _CHECK_THE_STORE,
             tuple(member.id for member, _ in current),
         )
+    elif failing := _failing_uploaders(current):
+        text = f"Uploads fail on {_labels(failing)}, and no other member makes them."
+        ids = tuple(member.id for member in failing)
+        yield Finding(Severity.WARNING, "backup-failing", text, _CHECK_THE_STORE, ids)
     archivers = [member for member in seen.members if member.backup or is_backup_learner(member, seen)]
     if archivers and not any(state_of(member, seen) in _UP_TO_DATE for member in archivers):
         yield Finding(
@@ -213,6 +220,13 @@ def _describe_uploads(age_s: int, current: list[tuple[SeenMember, Backup]]) -> I
         yield f"Uploads come from {_labels(working)}."
     if failing := [member for member, backup in current if backup.is_upload_failing]:
         yield f"Uploads fail on {_labels(failing)}; the log line `backup failed` has the error."
+
+
+def _failing_uploaders(current: list[tuple[SeenMember, Backup]]) -> list[SeenMember]:
+    """Return the members whose uploads fail, unless another member has taken over."""
+    if any(backup.is_uploader and not backup.is_upload_failing for _, backup in current):
+        return []
+    return [member for member, backup in current if backup.is_upload_failing]
 
 
 def _is_lagging(age_s: int, current: list[tuple[SeenMember, Backup]]) -> bool:

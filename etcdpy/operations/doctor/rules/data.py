@@ -205,6 +205,8 @@ def check_history(seen: Observations) -> Iterator[Finding]:
     ]
     if any(re.search("[1-9]", retention) for retention in retentions):
         return
+    if any(member.is_set("compact-on-quota") for member in seen.members):
+        return  # the history is meant to be kept for as long as it fits
     for member in seen.members:
         status = member.status
         metrics = member.metrics

@@ -8,6 +8,7 @@ from etcdpy.operations.doctor.causes import Cause
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.backup import is_backup_learner
 from etcdpy.operations.doctor.rules.damage import is_halted
+from etcdpy.operations.doctor.rules.deployments import deployment_of
 from etcdpy.operations.doctor.rules.disagreement import is_leader_disputed
 from etcdpy.operations.doctor.rules.identity import refused_members
 from etcdpy.operations.doctor.rules.links import PEER_NETWORK, is_isolated
@@ -65,6 +66,17 @@ def check_members(seen: Observations) -> Iterator[Finding | Unchecked]:
             yield _warning(member, "not-examined", f"was not examined: {contact.refusal}.", remedy)
         if contact is not None and contact.failure is None and contact.status is None:
             yield Unchecked("alarms, size, history and version", contact.refusal, member.label)
+
+
+def check_join_logins(seen: Observations) -> Iterator[Finding]:
+    """Report the members that could not replace themselves after the loss of their data."""
+    deployment = deployment_of(seen)
+    remedy = "Give it the current password, in ETCD_ROOT_PASSWORD or for --join, and restart it."
+    for member in seen.members:
+        if member.metrics is not None and member.metrics.is_join_login_refused:
+            text = "lacks the current password, so it could not join again after losing its data."
+            steps = remedy if deployment is None else deployment.how_to_set_password
+            yield _warning(member, "join-login-refused", text, steps)
 
 
 def _may_need_snapshot(member: SeenMember, state: MemberState, seen: Observations) -> bool:

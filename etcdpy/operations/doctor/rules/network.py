@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import shlex
 from itertools import combinations
 from typing import TYPE_CHECKING
 
-from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.identity import refused_members
 from etcdpy.operations.doctor.rules.links import PEER_NETWORK, dials, is_isolated
@@ -75,7 +75,7 @@ def _wrong_peer_url(member: SeenMember) -> Finding:
     remedy = f"If that URL is right, check {PEER_NETWORK}. "
     if advertised := _other_advertised_urls(member):
         remedy += "If its --initial-advertise-peer-urls is right (it applies only at the first start)"
-        remedy += f": etcdpyctl member update {member.id:x} --peer-urls={SHELL.quote(advertised)}"
+        remedy += f": etcdpyctl member update {member.id:x} --peer-urls={shlex.quote(advertised)}"
     else:
         remedy += f"Otherwise set the right one with `member update {member.id:x} --peer-urls=URL`."
     return Finding(Severity.WARNING, "wrong-peer-url", text, remedy, (member.id,))
@@ -90,7 +90,7 @@ def _ignored_flags(seen: Observations) -> Iterator[tuple[SeenMember, str, str]]:
             text = f"{member.label} has the peer URL {_urls(member)}, and ignores its "
             text += f"--initial-advertise-peer-urls={advertised}."
             remedy = "If that peer URL is right, correct the flag. If the flag is right"
-            remedy += f": etcdpyctl member update {member.id:x} --peer-urls={SHELL.quote(advertised)}"
+            remedy += f": etcdpyctl member update {member.id:x} --peer-urls={shlex.quote(advertised)}"
             yield member, text, remedy
 
 
