@@ -196,8 +196,9 @@ spec:
           value: /etc/etcd/tls.crt
         - name: ETCDCTL_KEY
           value: /etc/etcd/tls.key
-        # Without compaction, the history fills the quota in the end (docs/operate/full-disk.md). This line keeps one hour:
-        # - {name: ETCD_AUTO_COMPACTION_RETENTION, value: 1h}
+        # Without compaction, the history would fill the quota in the end. This keeps it for as long as it fits.
+        - name: ETCD_COMPACT_ON_QUOTA
+          value: "true"
         ports:
         - name: client
           containerPort: 2379

@@ -27,12 +27,14 @@ def test_stateful_set_has_valid_variables() -> None:
     (container,) = stateful_set()["template"]["spec"]["containers"]
     config = valid_config([], environment(container, "etcd-1"))
     assert config.name == "etcd-1"
+    assert config.compact_on_quota
     assert config.initial_advertise_peer_urls == ("https://etcd-1.etcd.etcd.svc:2380",)
 
 
 def test_systemd_unit_has_valid_variables() -> None:
     variables = dict(re.findall(r"(?m)^Environment=(\w+)=(.+)$", UNIT.read_text()))
     assert str(valid_config([], variables).data_dir) == "%S/etcdpy"
+    assert valid_config([], variables).compact_on_quota
 
 
 def test_systemd_unit_needs_its_settings() -> None:

@@ -217,8 +217,9 @@ spec:
           value: {{ concat (include "etcdpy.origins" . | fromJsonArray) $ownOrigins | join "," | quote }}
         {{- end }}
         {{- if not $isRelease }}
-        # Without compaction, the history fills the quota in the end (docs/operate/full-disk.md). This line keeps one hour:
-        # - {name: ETCD_AUTO_COMPACTION_RETENTION, value: 1h}
+        # Without compaction, the history would fill the quota in the end. This keeps it for as long as it fits.
+        - name: ETCD_COMPACT_ON_QUOTA
+          value: "true"
         {{- end }}
         ports:
         - name: client
