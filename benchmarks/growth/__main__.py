@@ -20,7 +20,7 @@ from fnmatch import fnmatchcase
 from math import ceil
 from typing import TYPE_CHECKING
 
-from benchmarks.tools import cpu_seconds, machine, memory_bytes, save
+from benchmarks.tools import machine, memory_bytes, save
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.programs import candidate_kind, reference_kind
 
@@ -54,12 +54,7 @@ def measure_sizes(kind: Kind, quantity: Quantity, size: int) -> Figures:
     figures: Figures = {"cpu_ms": [], "mib": []}
     for current in (size, FACTOR * size):
         with new_scene(kind) as scene:
-            work = quantity.prepare(scene, current)
-            scene.wait_until_idle()
-            before = cpu_seconds(scene.server.pid)
-            work()
-            scene.wait_until_idle()
-            figures["cpu_ms"].append(round(1000 * (cpu_seconds(scene.server.pid) - before), 1))
+            figures["cpu_ms"].append(scene.cpu_ms(quantity.prepare(scene, current)))
             figures["mib"].append(own_mib(scene))
     return figures
 

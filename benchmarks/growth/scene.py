@@ -16,7 +16,7 @@ from tests.support.pki import Authority
 from tests.support.server import Server
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
 
     from google.protobuf.message import Message
 
@@ -79,6 +79,14 @@ class Scene:
             stream.create(key=PREFIX, range_end=PREFIX_END, **fields)
         wait_for_responses(stream, watchers)
         return stream
+
+    def cpu_ms(self, work: Callable[[], object]) -> float:
+        """Return the server's CPU time for some requests, and for the background work that follows them."""
+        self.wait_until_idle()
+        before = cpu_seconds(self.server.pid)
+        work()
+        self.wait_until_idle()
+        return round(1000 * (cpu_seconds(self.server.pid) - before), 1)
 
     def wait_until_idle(self) -> None:
         """Wait for background work, such as a flush, so that it counts for the requests that caused it."""
