@@ -6,6 +6,7 @@ commands.
 
 from __future__ import annotations
 
+import gc
 import os
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
@@ -33,9 +34,18 @@ def _import_on_run(module: str, function: str) -> Callable[[Sequence[str], Optio
     def run(arguments: Sequence[str], options: Options) -> None:
         if not options.is_set("debug"):
             os.environ.setdefault(*flags.LIBRARY_LOG)
-        getattr(import_module(f"etcdpy.commands.ctl.{module}"), function)(arguments, options)
+        command = getattr(import_module(f"etcdpy.commands.ctl.{module}"), function)
+        resume_collector()
+        command(arguments, options)
 
     return run
+
+
+def resume_collector() -> None:
+    """Enable the garbage collector if it was off for the imports. It then skips what those have created."""
+    if not gc.isenabled():
+        gc.freeze()
+        gc.enable()
 
 
 def _command(usage: str, short: str, target: str, flags: tuple[Flag, ...] = (), **attributes: Any) -> Command:

@@ -5,6 +5,7 @@ Also contains the commands that need no cluster: `version`, `completion` and `op
 
 from __future__ import annotations
 
+import gc
 import io
 import os
 import signal
@@ -81,6 +82,7 @@ def run() -> None:
     if isinstance(sys.stderr, io.TextIOWrapper) and hasattr(signal, "SIGPIPE"):
         messages = io.BufferedWriter(_MessageFile(sys.stderr.fileno(), "w", closefd=False))
         sys.stderr = io.TextIOWrapper(messages, "utf-8", "backslashreplace", "\n", line_buffering=True)
+    gc.disable()  # it slows imports by 10 % and frees nothing; each command calls `resume_collector`
     code = main()
     try:
         sys.stdout.flush()

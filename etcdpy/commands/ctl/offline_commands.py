@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.parser import Command, Flag, Options, define_command
-from etcdpy.commands.ctl.commands import ROOT, SNAPSHOT
+from etcdpy.commands.ctl.commands import ROOT, SNAPSHOT, resume_collector
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -64,6 +64,7 @@ def _defrag() -> Command:
 def _run_etcdpyutl(path: str, flags: Sequence[Flag], arguments: Sequence[str], options: Options) -> None:
     from etcdpy.commands.utl.main import main
 
+    resume_collector()
     sys.stderr.write(f"{_warning(path)}\n\n")
     names = options.given & {"write-out", *(flag.name for flag in flags)}
     code = main([*path.split(), *(f"--{name}={options.values[name]}" for name in names), "--", *arguments])

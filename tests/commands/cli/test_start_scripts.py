@@ -34,6 +34,22 @@ def test_etcdpyutl_collects_garbage_but_skips_its_modules():
     subprocess.run([sys.executable, "-c", code, "link"], check=True)
 
 
+def test_etcdpyctl_collects_garbage_only_after_its_imports():
+    code = """
+import gc, os
+from etcdpy.commands.ctl import commands, main
+
+def import_module(_name):
+    assert not gc.isenabled()
+    return main
+
+commands.import_module = import_module
+main.watch = lambda *_: os._exit(7 if gc.isenabled() and gc.get_freeze_count() else 1)
+main.run()
+"""
+    assert subprocess.run([sys.executable, "-c", code, "watch", "a"], check=False).returncode == 7
+
+
 def test_no_file_becomes_a_standard_stream():
     code = "import etcdpy.commands, os; assert all(map(os.get_inheritable, (0, 1, 2)))"
     subprocess.run([*WITHOUT_STREAMS, "-c", code], check=True)
