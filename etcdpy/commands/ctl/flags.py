@@ -271,12 +271,17 @@ KUBE_UNDELETE: Final = (
     KUBE_PREFIX,
     *CONFIRMATION,
 )
-DUMP: Final = (Flag("rev", 0, "Revision to read (default: current revision)"),)
+_READ_REVISION: Final = Flag("rev", 0, "Revision to read (default: current revision)")
+DUMP: Final = (
+    Flag("output", "", "File to write, with mode 0600; the suffix .json chooses JSON", short="o"),
+    _READ_REVISION,
+)
 APPLY: Final = (
     Flag("diff", False, "Show how the values differ"),
     Flag("prune", False, "Delete the keys under the prefix that the file lacks"),
     Flag("create-only", False, "Create missing keys, and keep the values of the others"),
-    Flag("format", "dump", "Format of the file (dump, tree, traefik, env, dir, etcdctl, consul)"),
+    Flag("format", "", "Format of the file (dump, tree, traefik, env, dir, etcdctl, consul)"),
+    Flag("syntax", "", "Syntax of a dump or tree (yaml, json, toml; default: the file's suffix)"),
     Flag("document", 0, "Document to read if a tree has several; the first with content is 1"),
     Flag("dest-prefix", "", "Write under this prefix instead of the file's"),
     ANY_PREFIX,
@@ -290,7 +295,7 @@ FIND: Final = (
     Flag("values", False, "Search the values instead of the keys"),
     Flag("ignore-case", False, "Ignore the difference between upper and lower case", short="i"),
     Flag("fixed-strings", False, "Search for the pattern as plain text", short="F"),
-    *DUMP,
+    _READ_REVISION,
 )
 TRANSFER: Final = (
     Flag("prefix", False, "Treat the source and the destination as prefixes"),

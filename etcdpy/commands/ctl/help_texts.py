@@ -168,33 +168,43 @@ LS_EXAMPLES: Final = f"""  # List the keys and folders in /app/
 DUMP: Final = """Prints the keys with a prefix as YAML, or as JSON with -w json, for the command apply.
 
 All keys are read at one revision. Keys with leases are left out. The output contains the values, including
-any secrets. It is not a backup, because it has no users, leases or revisions."""
+any secrets. It is not a backup, because it has no users, leases or revisions.
+
+Prefer --output to a redirection. It replaces the file only when the dump is complete, keeps it private, and
+avoids PowerShell before 7.4, which garbles characters outside ASCII."""
 
 DUMP_EXAMPLES: Final = f"""  # Save the keys under /app/
-  {NAME} dump /app/ > app.yaml"""
+  {NAME} dump /app/ -o app.yaml"""
 
 APPLY: Final = """Writes the keys of a file that differ from the cluster's. The file - is standard input.
 
 The file has the YAML or JSON format of the command dump, and at most 256 MiB. The command lists the changes
 and asks for confirmation. It ends with the command that undoes them.
 
+The suffix says whether a file is YAML, JSON or TOML; a tree without one needs --syntax. The suffix .env
+implies --format=env, and .toml implies --format=tree.
+
 --format reads other files, and puts their names after --dest-prefix:
   tree     nested YAML, JSON or TOML, whose names are joined with /; list items are named 0, 1 and so on
   traefik  Traefik's dynamic configuration, as a tree; an empty map such as "tls: {}" becomes true, and
            the items after 9 are named 910, 911 and so on, because Traefik sorts them as text
-  env      a .env file; variables are not expanded
+  env      a .env file; a $ that other programs would expand needs single quotes
   dir      a folder with one key for each file; hidden names are skipped
   etcdctl  the output of "etcdctl get -w json"; the prefix is optional
   consul   the output of "consul kv export"; the prefix is optional
 
-Keys with leases are skipped. A key that another client changes meanwhile is skipped too, and the exit code is
-then 1. A large change needs several transactions; if it is interrupted, run the command again."""
+Nothing is written if the file names a key that has a lease, if a permission or space is missing, or if a
+removed list item or a key that is null would stay without --prune. --prune keeps keys with leases, and
+refuses Kubernetes' keys and a prefix that looks mistyped.
+
+A key that another client changes meanwhile is skipped, and the exit code is then 1. A large change needs
+several transactions; if it is interrupted, run the command again."""
 
 APPLY_EXAMPLES: Final = f"""  # Make the file's prefix match the file
   {NAME} apply app.yaml --prune --diff
 
   # Import a .env file
-  {NAME} apply .env --format=env --dest-prefix=/app/
+  {NAME} apply .env --dest-prefix=/app/
 
   # Copy a prefix
   {NAME} dump /staging/ | {NAME} apply - --dest-prefix=/production/ --yes"""

@@ -24,12 +24,15 @@ MEMORY_BYTES_MAX: Final = 16 << 20
 _WRITE_BYTES: Final = 1 << 20
 
 
-def print_scan(history: History, action: str, store: Store) -> tuple[int, int]:
+def print_scan(
+    history: History, action: str, store: Store, deliver: Callable[[IO[bytes]], None] | None = None
+) -> tuple[int, int]:
     """Print the output for `--rev`, or for the newest revision. Raises CommandError.
 
     Args:
         action: what errors call the work, as a noun and as a verb.
         store: writes the output for a revision to a file, and returns a count.
+        deliver: receives the complete output instead of standard output.
 
     Returns:
         That count, and the size of the output in bytes.
@@ -39,8 +42,7 @@ def print_scan(history: History, action: str, store: Store) -> tuple[int, int]:
             count = _read(history, action, store, text)
             size = text.tell()
             text.seek(0)
-            while part := text.read(_WRITE_BYTES):
-                write(part)
+            (deliver or _print)(text)
     except OSError as error:
         problem = f"cannot keep the {action} in a temporary file: {error.strerror}"
         raise CommandError(f"{problem}; set TMPDIR to a directory with space") from error
@@ -50,6 +52,11 @@ def print_scan(history: History, action: str, store: Store) -> tuple[int, int]:
 def temporary_file() -> IO[bytes]:
     """Return a private file that stays in memory while it is small."""
     return SpooledTemporaryFile(MEMORY_BYTES_MAX)
+
+
+def _print(text: IO[bytes]) -> None:
+    while part := text.read(_WRITE_BYTES):
+        write(part)
 
 
 def _read(history: History, action: str, store: Store, text: IO[bytes]) -> int:

@@ -86,3 +86,60 @@ def test_a_huge_value_is_refused_without_copies_of_it(scene, monkeypatch):
     scene.apply("--dry-run", code=1)
     assert "a is too large for a request" in scene.errors
     assert peaks[0] < 1.5 * size
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("a: [x, y]", "a: [x]"),
+        ("a: [{b: 1, c: 2}]", "a: [{b: 1}]"),
+        ("a: [x]", "a: []\nnew: 1"),
+        ("a: [x]", "a:\n# - x"),
+        ("a: [x, y]", "a: x"),
+        ("a: x\nb: 1", "a: [x]\nb: 1"),
+        ("[x, y]", "[x]"),
+        ("a: x", "a: null\nnew: 1"),
+        ("a: {b: x}\nc: 1", "a: ~\nc: 1"),
+        ("a: {b: x}\nc: 1", "a: {}\nc: 1"),
+    ],
+)
+def test_what_a_tree_has_removed_is_a_difference(scene, before, after):
+    flags = "--format=tree", "--syntax=yaml", f"--dest-prefix={scene.prefix}"
+    scene.file.write_text(before)
+    scene.apply(*flags, "--yes")
+    scene.file.write_text(after)
+    assert scene.report(*flags, "--check", code=6)["keys"]["delete"]
+    assert_refused(scene, *flags, error="would stay")
+    scene.apply(*flags, "--create-only", "--dry-run")
+    scene.apply(*flags, "--prune", "--yes")
+    scene.apply(*flags, "--check")
+
+
+def test_other_keys_beside_a_tree_are_no_difference(scene):
+    scene.put({"hosts/note": "", "others/0": "", "ports/443": "", "proxy2": ""})
+    scene.put_leased("hosts/7")
+    scene.file.write_text("hosts: [a]\nports: {80: a}\nproxy: null")
+    scene.apply("--format=tree", "--syntax=yaml", f"--dest-prefix={scene.prefix}", "--yes")
+    assert len(scene.keys) == 7
+
+
+def test_a_switch_that_traefik_no_longer_has_is_a_difference(scene):
+    flags = "--format=traefik", "--syntax=yaml", f"--dest-prefix={scene.prefix}"
+    scene.put({"http/middlewares/theirs/compress": "true"})
+    scene.file.write_text("http: {middlewares: {}, routers: {a: {rule: b, tls: {}}}}")
+    scene.apply(*flags, "--yes")
+    scene.apply(*flags, "--check")
+    scene.file.write_text("http: {routers: {a: {rule: b, tls: null}}}")
+    assert_refused(scene, *flags, error="http/routers/a/tls would stay")
+
+
+@pytest.mark.parametrize("value", ["other", "leased", "null"])
+def test_a_leased_key_that_the_file_names_is_a_conflict(scene, value):
+    scene.put_leased("mode")
+    scene.put(port="1")
+    scene.file.write_text(f"mode: {value}\nport: 1")
+    flags = "--format=tree", "--syntax=yaml", f"--dest-prefix={scene.prefix}"
+    for more in ((), ("--prune",)):
+        assert_refused(scene, *flags, *more, error="a lease holds")
+        assert scene.report(*flags, *more, "--check", code=6)["keys"] == {"leased": ["mode"]}
+    scene.apply(*flags, "--create-only", "--yes")

@@ -85,7 +85,8 @@ def test_dump_at_a_revision_without_leased_keys(scene):
     scene.put(b="2")
     scene.put_leased("lock")
     entries = '  "": self\n  a: |\n    x\n    y\n  b: "1"\n'
-    text = f"prefix: {scene.prefix}\nkeys:\n{entries}base64_keys:\n  /w==: v\n"
+    mark = "# etcdpyctl dump; keep the last line, which shows that the file is complete"
+    text = f"{mark}\nprefix: {scene.prefix}\nkeys:\n{entries}base64_keys:\n  /w==: v\n# end of dump\n"
     assert (scene.ctl("dump", scene.prefix, f"--rev={then}"), scene.errors) == (text, "")
     assert scene.ctl("dump", scene.prefix, "-wyaml") == text.replace('"1"', '"2"')
     assert scene.errors == "Left out, because of a lease: 1 key.\n"
@@ -94,6 +95,24 @@ def test_dump_at_a_revision_without_leased_keys(scene):
     assert "does not end with /" in scene.errors
     assert scene.ctl("dump", scene.prefix, f"--rev={then + 99}", code=1) == ""
     assert "future revision" in scene.errors
+
+
+def test_dump_writes_a_private_file(scene, tmp_path):
+    scene.put(city="Z\xfcrich")
+    (tmp_path / "a.yaml").write_text("old")
+    for name, form in (("a.yaml", "yaml"), ("a.json", "json")):
+        path = tmp_path / name
+        assert scene.ctl("dump", scene.prefix, "-o", str(path)) == ""
+        assert path.read_bytes() == scene.ctl("dump", scene.prefix, "-w", form).encode()
+        assert path.stat().st_mode & 0o777 == 0o600
+        scene.ctl("apply", str(path), "--check", "--prune")
+    saved = path.read_bytes()
+    scene.ctl("dump", scene.prefix, f"--output={path}", f"--rev={scene.revision + 9}", code=1)
+    for flags in ((f"--output={path}", "-wyaml"), (f"--output={tmp_path}",), ("--output=",)):
+        scene.ctl("dump", scene.prefix, *flags, code=128)
+    scene.ctl("dump", scene.prefix, f"--output={tmp_path}/missing/a.yaml", code=1)
+    assert "cannot write" in scene.errors
+    assert (path.read_bytes(), sorted(os.listdir(tmp_path))) == (saved, ["a.json", "a.yaml"])
 
 
 def test_a_compaction_during_a_dump(scene, monkeypatch):
@@ -215,7 +234,7 @@ def test_a_seed_that_another_client_overtakes_is_in_force(scene):
 
 def test_keys_with_leases_are_counted_and_left_alone(scene):
     scene.put_leased("listed", "unlisted")
-    scene.save(listed="new", plain="new")
+    scene.save(plain="new")
     scene.before_write(lambda: scene.put_leased("late"))
     assert scene.report("--prune", "-y")["keys"] == {"created": ["plain"], "leased": ["listed", "unlisted"]}
     assert "because of a lease: 3 keys" in scene.apply("--prune", "--check")
@@ -445,26 +464,3 @@ def test_the_command_and_then_the_leader_are_killed(request, kind, tmp_path, cap
             scene.before_write(lambda: cluster.kill(leader))
             scene.apply("-y", "--command-timeout=5s")
             assert [pair.version for pair in client.get(prefix(scene.root))] == [1] * len(pairs)
-
-
-@pytest.mark.parametrize(("items", "count"), [("[{a: 1, b: 2}]", 1), ("[{a: 1}]", 2), ("[]", 3)])
-def test_a_shorter_list_gets_a_warning(scene, items, count):
-    flags = "--format=tree", f"--dest-prefix={scene.prefix}", "--yes"
-    scene.put({"hosts/note": "", "others/0": ""})
-    scene.file.write_text("hosts: [{a: 1, b: 2}, 3]")
-    scene.apply(*flags)
-    assert "shorter" not in scene.errors
-    scene.file.write_text(f"hosts: {items}")
-    scene.apply(*flags)
-    assert f"shorter, and {count} old key" in scene.errors
-    scene.file.write_text(f"port: 1\nhosts: {items}")
-    scene.apply(*flags, "--prune", "--allow-any-prefix")
-    assert "shorter" not in scene.errors
-    assert "hosts/1" not in scene.keys
-
-
-def test_a_block_list_without_its_last_item_gets_a_warning(scene):
-    scene.put({"hosts/0": "db1"})
-    scene.file.write_text("port: 1\nhosts:\n# - db1\n")
-    scene.apply("--format=tree", f"--dest-prefix={scene.prefix}", "--yes")
-    assert "shorter, and 1 old key" in scene.errors

@@ -18,25 +18,30 @@ from etcdpy.commands.ctl.files.request import read_target
 from etcdpy.commands.ctl.files.tokens import LEVELS_MAX, FileError
 from tests.deploy.manifests import DEPLOY
 
-VALUES = {b"db/port": b"010", b"motd": "gr\u00fc\u00df\n$USER".encode(), b"none": b""}
+VALUES = {b"db/port": b"010", b"motd": "gr\u00fc\u00df\n%USER".encode(), b"none": b""}
 # The fields are those of etcdctl 3.7, and of `Entry` in Consul's command/kv/impexp.
 ETCDCTL = (
     '{"header":{"cluster_id":14841639068965178418,"member_id":1,"revision":5,"raft_term":2},"kvs":['
     '{"key":"ZGIvcG9ydA==","create_revision":2,"mod_revision":2,"version":1,"value":"MDEw"},'
     '{"key":"bG9jaw==","create_revision":3,"mod_revision":3,"version":1,"value":"dg==","lease":7587},'
-    '{"key":"bW90ZA==","create_revision":4,"mod_revision":4,"version":1,"value":"Z3LDvMOfCiRVU0VS"},'
+    '{"key":"bW90ZA==","create_revision":4,"mod_revision":4,"version":1,"value":"Z3LDvMOfCiVVU0VS"},'
     '{"key":"bm9uZQ==","create_revision":5,"mod_revision":5,"version":1}],"count":4}\n'
 )
-ENTRIES = (("db/port", "MDEw"), ("motd", "Z3LDvMOfCiRVU0VS"), ("none", ""))
+ENTRIES = (("db/port", "MDEw"), ("motd", "Z3LDvMOfCiVVU0VS"), ("none", ""))
 CONSUL = json.dumps([{"key": key, "flags": 0, "value": value} for key, value in ENTRIES], indent="\t")
 SAMPLES = (
-    ("tree", "# note\n---\ndb:\n  port: 010 # note\nmotd: |-\n  gr\u00fc\u00df\n  $USER\nnone:\n"),
-    ("tree", '{\n"db": {"port": "010"},\n"motd": "gr\u00fc\u00df\\n$USER", "none": "", "no keys": {}}'),
-    ("env", '# note\n\nexport db/port = 010 # note\nmotd="gr\u00fc\u00df\n$USER"\nnone= # note\n'),
+    ("yaml", "# note\n---\ndb:\n  port: 010 # note\nmotd: |-\n  gr\u00fc\u00df\n  %USER\nnone:\n"),
+    ("json", '{\n"db": {"port": "010"},\n"motd": "gr\u00fc\u00df\\n%USER", "none": "", "no keys": {}}'),
+    ("env", '# note\n\nexport db/port = 010 # note\nmotd="gr\u00fc\u00df\n%USER"\nnone= # note\n'),
     ("etcdctl", ETCDCTL),
     ("consul", CONSUL),
 )
 each_sample = pytest.mark.parametrize(("form", "text"), SAMPLES, ids=[form for form, _ in SAMPLES])
+
+
+def read(data, form):
+    """Parse a format, or a tree if `form` is a syntax."""
+    return parse_key_file(data, "tree", form) if form in ("yaml", "json") else parse_key_file(data, form)
 
 
 @each_sample
@@ -44,13 +49,13 @@ def test_files_as_people_save_them(form, text):
     for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"):
         for newline in ("\n", "\r\n", "\r"):
             for saved in (text.rstrip(), f"\n{text}\n\n"):
-                assert parse_key_file(saved.replace("\n", newline).encode(encoding), form).values == VALUES
+                assert read(saved.replace("\n", newline).encode(encoding), form).values == VALUES
 
 
 @each_sample
 def test_the_error_for_another_format_names_the_flag(form, text):
-    for other in {"dump", "tree", "env", "etcdctl", "consul"} - {form}:
-        with pytest.raises(FileError, match=f"pass --format={form}"):
+    for other in {"dump", "env", "etcdctl", "consul"} - {form}:
+        with pytest.raises(FileError, match=f"was read with --format={other}"):
             parse_key_file(text.encode(), other)
 
 
@@ -72,21 +77,21 @@ def test_lines_that_only_resemble_mistakes():
     assert list(parse_key_file(text, "env").values.values()) == values
 
 
-@pytest.mark.parametrize("write", [json.dumps, yaml.safe_dump])
-def test_the_items_of_a_list_are_numbered(write):
+@pytest.mark.parametrize(("syntax", "write"), [("json", json.dumps), ("yaml", yaml.safe_dump)])
+def test_the_items_of_a_list_are_numbered(syntax, write):
     items = ["x", {"url": "\U0001f600", "none": []}, [], [1, ""]]
     expected = {b"0": b"x", b"1/url": "\U0001f600".encode(), b"3/0": b"1", b"3/1": b""}
-    assert parse_key_file(write(items).encode(), "tree").values == expected
-    nested = parse_key_file(write({"a": items}).encode(), "tree").values
+    assert parse_key_file(write(items).encode(), "tree", syntax).values == expected
+    nested = parse_key_file(write({"a": items}).encode(), "tree", syntax).values
     assert nested == {b"a/" + name: value for name, value in expected.items()}
 
 
-@pytest.mark.parametrize("item", [b"x", b'"x"'], ids=["yaml", "json"])
-def test_lists_count_as_levels(item):
-    deepest = b"[" * LEVELS_MAX + item + b"]" * LEVELS_MAX
-    assert parse_key_file(deepest, "tree").values == {b"/".join([b"0"] * LEVELS_MAX): b"x"}
+@pytest.mark.parametrize("syntax", ["yaml", "json"])
+def test_lists_count_as_levels(syntax):
+    deepest = b"[" * LEVELS_MAX + b'"x"' + b"]" * LEVELS_MAX
+    assert parse_key_file(deepest, "tree", syntax).values == {b"/".join([b"0"] * LEVELS_MAX): b"x"}
     with pytest.raises(FileError, match="nested too deeply"):
-        parse_key_file(b"[" + deepest + b"]", "tree")
+        parse_key_file(b"[" + deepest + b"]", "tree", syntax)
 
 
 @pytest.mark.parametrize("name", ["helm/etcdpy/values.yaml", "prometheus/alerts.yml"])
@@ -99,12 +104,14 @@ def test_our_own_configuration_is_a_tree(name):
                 yield from leaves(child, *path, str(part))
 
     data = (DEPLOY / name).read_bytes()
-    assert parse_key_file(data, "tree").values == dict(leaves(yaml.load(data, yaml.BaseLoader)))
+    assert read(data, "yaml").values == dict(leaves(yaml.load(data, yaml.BaseLoader)))
 
 
 def test_a_flag_chooses_a_document(tmp_path):
     def values(number):
-        return target_of(tmp_path / "file", f"--format=tree --dest-prefix=/app/ --document={number}").values
+        return target_of(
+            tmp_path / "file", f"--format=tree --syntax=yaml --dest-prefix=/app/ --document={number}"
+        ).file.values
 
     (tmp_path / "file").write_text('{"a": 1}\n---\n# empty\n---\nb: [2]\n---\nc: &anchor 3\n---\n')
     assert (values(1), values(2)) == ({b"a": b"1"}, {b"b/0": b"2"})
@@ -115,23 +122,17 @@ def test_a_flag_chooses_a_document(tmp_path):
         values(1)
 
 
-def test_a_dollar_that_compose_replaces_gets_a_warning():
-    replaced = ["$secret", '"${secret}"', "secret$$", r'"secret\$"']
-    literal = ["'$secret'", " '${secret}'", "5$", "$5", "1 # $secret"]
-    text = "\n".join(f"A{number}={value}" for number, value in enumerate(replaced + literal))
-    file = parse_key_file(text.encode(), "env")
-    assert [warning.partition(":")[0] for warning in file.warnings] == [
-        "line 1",
-        "line 2",
-        "line 3",
-        "line 4",
-    ]
-    assert "secret" not in str(file.warnings)
-    assert file.values[b"A2"] == b"secret$$"
+def test_a_dollar_that_other_programs_replace_needs_single_quotes():
+    for value in ("$secret", "a${secret}", '"${secret}"', "secret$$", r'"secret\$"'):
+        with pytest.raises(FileError, match=r"^line 2: .*single quotes") as raised:
+            read(f"A=1\nB={value}".encode(), "env")
+        assert "secret" not in str(raised.value)
+    file = read(b"A='$a'\nB= '${b}'\nC=5$\nD=$5\nE=1 # $e", "env")
+    assert list(file.values.values()) == [b"$a", b"${b}", b"5$", b"$5", b"1"]
 
 
 def test_values_of_an_env_file():
-    text = b'A=${HOME}\nB=\'C:\\new\'\nC=#fff\nD=a=b\nE="a\\tb # c"\nF="C:\\\\new"\n'
+    text = b"A='${HOME}'\nB='C:\\new'\nC=#fff\nD=a=b\nE=\"a\\tb # c\"\nF=\"C:\\\\new\"\n"
     values = [b"${HOME}", rb"C:\new", b"#fff", b"a=b", b"a\tb # c", rb"C:\new"]
     assert list(parse_key_file(text, "env").values.values()) == values
 
@@ -139,27 +140,27 @@ def test_values_of_an_env_file():
 @pytest.mark.parametrize(
     ("form", "text", "error"),
     [
-        ("tree", "# note\n", "line 1: the file is empty"),
-        ("tree", "a:\n- #secret\n", "line 2: the value is read as a comment"),
-        ("tree", "a:\n- b:\u00a0secret\n", "line 2: .*invisible"),
-        ("tree", "a/0: secret\na: [secret]\n", 'line 2: duplicate key "a/0"'),
-        ("tree", "[secret]: 1\n", "line 1: a name must be text"),
-        ("tree", "a: " + "[" * 100_000, "line 1: .*nested too deeply"),
-        ("tree", '{"a": ' + "[ " * 100_000, "line 1: .*nested too deeply"),
-        ("tree", "a/b: secret\na:\n  b: secret\n", 'line 3: duplicate key "a/b"'),
-        ("tree", "a: {b: 1}\na: {c: 2}\n", 'line 2: duplicate key "a"'),
-        ("tree", "a: 1\n---\nb: 2\n", "line 3: a second document .*--document=N"),
-        ("tree", "a: 1\n// old: secret\n", "line 2: a comment must"),
-        ("tree", "{a: 1, /* note */ b: 1}", "line 1: a comment must"),
-        ("tree", "a:\n\u00a0\u00a0b: 1\n", "line 2: .*invisible"),
-        ("tree", "{\u201ca\u201d: 1}", "line 1: .*curved quotes"),
-        ("tree", "a:\n  b:\u00a0secret\n  c: 1\n", "line 2: .*invisible"),
-        ("tree", "a:\n  b:secret\n", "line 2: .*a space after the colon"),
-        ("tree", "a: 1\nb: {secret}\n", "line 2: a name in braces has no value"),
-        ("tree", "a: {b:secret, c:1}\n", "line 1: a name in braces has no value"),
-        ("tree", "a: {b: one,secret}\n", "line 1: a name in braces has no value"),
-        ("tree", "{a: " * 100_000, "line 1: .*nested too deeply"),
-        ("tree", '{"a": ' * 100_000, "line 1: .*nested too deeply"),
+        ("yaml", "# note\n", "line 1: the file is empty"),
+        ("yaml", "a:\n- #secret\n", "line 2: the value is read as a comment"),
+        ("yaml", "a:\n- b:\u00a0secret\n", "line 2: .*invisible"),
+        ("yaml", "a/0: secret\na: [secret]\n", 'line 2: duplicate key "a/0"'),
+        ("yaml", "[secret]: 1\n", "line 1: a name must be text"),
+        ("yaml", "a: " + "[" * 100_000, "line 1: .*nested too deeply"),
+        ("json", '{"a": ' + "[ " * 100_000, "line 1: .*nested too deeply"),
+        ("yaml", "a/b: secret\na:\n  b: secret\n", 'line 3: duplicate key "a/b"'),
+        ("yaml", "a: {b: 1}\na: {c: 2}\n", 'line 2: duplicate key "a"'),
+        ("yaml", "a: 1\n---\nb: 2\n", "line 3: a second document .*--document=N"),
+        ("yaml", "a: 1\n// old: secret\n", "line 2: a comment must"),
+        ("yaml", "{a: 1, /* note */ b: 1}", "line 1: a comment must"),
+        ("yaml", "a:\n\u00a0\u00a0b: 1\n", "line 2: .*invisible"),
+        ("yaml", "{\u201ca\u201d: 1}", "line 1: .*curved quotes"),
+        ("yaml", "a:\n  b:\u00a0secret\n  c: 1\n", "line 2: .*invisible"),
+        ("yaml", "a:\n  b:secret\n", "line 2: .*a space after the colon"),
+        ("yaml", "a: 1\nb: {secret}\n", "line 2: a name in braces has no value"),
+        ("yaml", "a: {b:secret, c:1}\n", "line 1: a name in braces has no value"),
+        ("yaml", "a: {b: one,secret}\n", "line 1: a name in braces has no value"),
+        ("yaml", "{a: " * 100_000, "line 1: .*nested too deeply"),
+        ("json", '{"a": ' * 100_000, "line 1: .*nested too deeply"),
         ("env", "# note\n", "line 1: the file is empty"),
         ("env", "A=1\n\n\nsecret\n", "line 4: expected NAME=value"),
         ("env", "A=1\nB: secret\n", "line 2: expected NAME=value"),
@@ -201,7 +202,7 @@ def test_values_of_an_env_file():
 )
 def test_errors_name_the_cause_and_no_value(form, text, error):
     with pytest.raises(FileError, match=f"^{error}") as raised:
-        parse_key_file(text.encode(), form)
+        read(text.encode(), form)
     assert "secret" not in str(raised.value)
 
 
@@ -217,10 +218,10 @@ def test_the_size_limit_counts_repeated_names_and_linked_files(tmp_path, monkeyp
     for module in (tree, folder):
         monkeypatch.setattr(module, "FILE_BYTES_MAX", 1000)
     with pytest.raises(FileError, match="too large"):
-        parse_key_file(b"x" * 400 + b": {a: 1, b: 2, c: 3}", "tree")
+        parse_key_file(b"x" * 400 + b": {a: 1, b: 2, c: 3}", "tree", "yaml")
     for items in (b"[1, 2, 3]", b"[[], [], []]"):
         with pytest.raises(FileError, match="too large"):
-            parse_key_file(b"x" * 400 + b": " + items, "tree")
+            parse_key_file(b"x" * 400 + b": " + items, "tree", "yaml")
     (tmp_path / "a").write_bytes(bytes(600))
     (tmp_path / "b").symlink_to("a")
     with pytest.raises(CommandError, match="too large"):
@@ -264,16 +265,28 @@ def test_an_empty_folder_gets_a_warning(tmp_path):
     assert read_key_file(str(tmp_path), "dir").warnings == ['empty folders give no key: "b/c/"']
 
 
-def test_toml_that_is_read_as_a_list_gets_a_warning(tmp_path, capsys):
-    (tmp_path / "app.toml").write_text("[server]\n")
-    assert target_of(tmp_path / "app.toml", "--format=tree --dest-prefix=/app/").values == {b"0": b"server"}
-    assert "read as a YAML list" in capsys.readouterr().err
+@pytest.mark.parametrize(
+    ("name", "flags", "text", "values"),
+    [
+        ("a.toml", "", "[server]\n", {}),
+        ("a.YML", "--format=tree", "[server]\n", {b"0": b"server"}),
+        ("a.toml", "--syntax=yaml", "[server]\n", {b"0": b"server"}),
+        ("a.jsonc", "--format=tree", "[1 /* a */]", {b"0": b"1"}),
+        ("a.conf", "--format=tree --syntax=toml", 'a = "b: c"', {b"a": b"b: c"}),
+        (".env", "", "a=b: c", {b"a": b"b: c"}),
+        ("a.env", "", "a=b: c", {b"a": b"b: c"}),
+        ("a.yaml", "", '{"keys": {a: b}}', {b"a": b"b"}),
+    ],
+)
+def test_the_suffix_or_a_flag_chooses_the_parser(name, flags, text, values, tmp_path):
+    (tmp_path / name).write_text(text)
+    assert target_of(tmp_path / name, f"{flags} --dest-prefix=/app/").file.values == values
 
 
 def test_an_empty_key_in_toml_is_refused(tmp_path):
     (tmp_path / "file").write_text('"" = 1')
     with pytest.raises(CommandError, match="file: the name and the prefix are both empty"):
-        target_of(tmp_path / "file", "--format=tree --dest-prefix=")
+        target_of(tmp_path / "file", "--format=tree --syntax=toml --dest-prefix=")
 
 
 def test_two_versions_of_a_config_map_are_not_mixed(tmp_path, monkeypatch):
@@ -329,6 +342,9 @@ def target_of(path, flags):
         ("", "pass --format=dir"),
         ("--document=1", "needs --format=tree"),
         ("--format=tree --document=0", "counts from 1"),
+        ("--format=tree --dest-prefix=/app/", "has no suffix .*--syntax=yaml"),
+        ("--syntax=toml", "takes --syntax=yaml or --syntax=json$"),
+        ("--format=consul --syntax=json", "takes no --syntax"),
         ("--format=yaml", "must be one of"),
         *((f"--format={form}", "needs a prefix") for form in ("tree", "env", "dir")),
         *((f"--format={form} --prune", "needs --dest-prefix") for form in ("etcdctl", "consul")),
@@ -361,7 +377,6 @@ def test_a_key_that_the_export_has_is_not_pruned(tmp_path):
         ("prefix: app/\nkeys: {a: b, app/c: d}", "--dest-prefix=new/", "app/c becomes new/app/c"),
         ("db/: {a: b}", "--format=tree --dest-prefix=/app/", '"db//a"'),
         ("app: {a: b}", "--format=tree --dest-prefix=/app/", "app/a becomes /app/app/a"),
-        ("prefix: /app/\nkeys: {a: b}", "--format=tree --dest-prefix=/app/", "looks like a dump"),
         (CONSUL.replace('"flags": 0', '"namespace": "a"', 1), "--format=consul", 'lose theirs: "db/port"'),
         (CONSUL.replace('"flags": 0', '"partition": "default"'), "--format=consul", ""),
         (CONSUL.replace(": 0", ": 42", 1), "--format=consul", "those of 1 key are not stored"),
@@ -369,7 +384,7 @@ def test_a_key_that_the_export_has_is_not_pruned(tmp_path):
     ids=lambda text: ascii(text[-24:]),
 )
 def test_warnings(text, flags, warning, tmp_path, capsys):
-    (tmp_path / "file").write_text(text)
-    target_of(tmp_path / "file", flags)
+    (tmp_path / "file.yaml").write_text(text)
+    target_of(tmp_path / "file.yaml", flags)
     errors = capsys.readouterr().err
     assert warning in errors if warning else not errors

@@ -2,6 +2,7 @@
 
 import base64
 import json
+from pathlib import Path
 
 import pytest
 import yaml
@@ -17,7 +18,8 @@ from etcdpy.commands.ctl.files.tokens import FileError
 from etcdpy.commands.ctl.files.yaml_output import yaml_parts
 from tests.commands.ctl.odd_keys import ODD_TEXTS
 
-YAML = """prefix: /app/
+YAML = """# etcdpyctl dump; keep the last line, which shows that the file is complete
+prefix: /app/
 keys:
   color: blue
   db/port: "5432"
@@ -25,12 +27,19 @@ keys:
   motd: |
     gr\u00fc\u00df
     dich
+# end of dump
 """
 VALUES = {
     b"color": b"blue",
     b"db/port": b"5432",
     b"logo": b"\x89PNG\r\n",
     b"motd": "gr\u00fc\u00df\ndich\n".encode(),
+}
+RELEASED_VALUES = VALUES | {
+    b"null": b"null",
+    b"~": b"~",
+    b"odd\x7f": "&a\u2028${b}".encode(),
+    b"\xff": b"end\n\n",
 }
 HEAD = "prefix: /app/\nkeys:\n  a: b\n"
 JSON_HEAD = '{\n"prefix": "/app/",\n"keys": {\n'
@@ -53,7 +62,7 @@ def parser(request, monkeypatch):
 
 def test_the_yaml_form():
     assert text_of(yaml_parts, VALUES) == YAML
-    assert text_of(yaml_parts, {}, b"") == 'prefix: ""\nkeys: {}\n'
+    assert text_of(yaml_parts, {}, b"").splitlines()[1:-1] == ['prefix: ""', "keys: {}"]
 
 
 @pytest.mark.parametrize(
@@ -66,7 +75,7 @@ def test_the_yaml_form():
     ],
 )
 def test_quotes_and_backslashes_are_not_escaped_without_need(value, shown):
-    assert text_of(yaml_parts, {b"k": value.encode()}).endswith(f"  k: {shown}\n")
+    assert f"  k: {shown}\n" in text_of(yaml_parts, {b"k": value.encode()})
 
 
 def test_the_json_form():
@@ -96,6 +105,28 @@ def test_each_odd_text_survives_as_prefix_name_and_last_value(form):
         for saved in (text, text.rstrip("\n"), text + "\n\n", text.replace("\n", "\r\n")):
             file = parse_key_file(saved.encode())
             assert (file.prefix, file.values) == (odd, {odd: odd}), saved
+
+
+@each_form
+def test_a_truncated_dump_is_refused(form):
+    text = text_of(form, VALUES | {b"a": b"x\n# end of dump\n", b"z": b"last"})
+    for end in range(len(text.rstrip())):
+        with pytest.raises(FileError, match=r"truncated|empty|invalid JSON|expected"):
+            values_of(text[:end])
+
+
+def test_an_edited_dump_keeps_or_drops_its_marks():
+    assert values_of(f"# ours\n{YAML}  new: v\n") == VALUES | {b"new": b"v"}
+    assert values_of(yaml.safe_dump(yaml.safe_load(YAML))) == VALUES
+    with pytest.raises(FileError, match="truncated"):
+        values_of(f"# ours\n{YAML[:-20]}")
+
+
+@pytest.mark.parametrize("syntax", ["yaml", "json"])
+def test_a_dump_of_0_9_0(syntax):
+    path = Path(__file__).with_name("dumps_0_9_0") / f"keys.{syntax}"
+    for chosen in (syntax, ""):
+        assert read_key_file(str(path), "dump", chosen).values == RELEASED_VALUES
 
 
 def test_other_programs_read_the_same_strings():
@@ -137,7 +168,7 @@ def test_files_as_people_save_them(form, encoding, newline, start):
 
 @pytest.mark.usefixtures("parser")
 def test_a_value_is_the_text_that_was_typed():
-    typed = ("no", "010", "1.10", "2026-12-24", "~", "null", "1_000", "0x1F", "<<", "=", "12:30")
+    typed = ("no", "010", "1.10", "2026-12-24", "1_000", "0x1F", "<<", "=", "12:30")
     text = "keys:\n" + "".join(f"  {one}: {one} # note\n" for one in typed) + "  empty: # note\n---\n"
     assert values_of(text) == {one.encode(): one.encode() for one in typed} | {b"empty": b""}
     assert values_of('{"keys": {"a": 1.10, "b": true, "c": "\\ud83d\\ude00"}}') == {
@@ -166,6 +197,7 @@ def test_a_value_is_the_text_that_was_typed():
         (HEAD + "base64_keys:\n  YQ==: secret\n", '5: duplicate key "a"'),
         (HEAD + '  "\\e": 1\n  "\\e": 2\n', r'5: duplicate key "\\x1b"'),
         (HEAD + "  c: {d: secret}\n", "4: nested maps"),
+        *((HEAD + f"  c: {null}\n", "4: null is not a value") for null in ("~", "null", "NULL")),
         (HEAD + "  c: {}\n", "4: nested maps"),
         (HEAD + "  c: {base64: YQ==, d: e}\n", "4: nested maps"),
         (HEAD + "  c: " + "{base64: " * 100_000, "4: nested maps"),
@@ -196,7 +228,7 @@ def test_a_value_is_the_text_that_was_typed():
         (JSON_HEAD + '"a" "secret"}}', "4: invalid JSON: expected a colon"),
         (JSON_HEAD + '"a": secret}}', "4: invalid JSON: expected a value"),
         (JSON_HEAD + '"a": "secret"}\n\n', "4: .*the file ends"),
-        (JSON_HEAD + '"a": "secret', "4: invalid JSON: unterminated string$"),
+        (JSON_HEAD + '"a": "secret', "4: invalid JSON: unterminated string\n"),
         (JSON_HEAD + "// note\n}}", "4: .*no comments"),
         (JSON_HEAD + "}}\n{}", "5: text follows"),
         (JSON_HEAD + '"a": 1,\n"a": 2}}', "5: duplicate key"),

@@ -45,7 +45,7 @@ JSON_ROUTES = """{"http": {
 
 
 def read(text):
-    return parse_key_file(text.encode(), "traefik")
+    return parse_key_file(text.encode(), "traefik", "yaml")
 
 
 def test_an_empty_map_is_a_switch_and_null_is_not():

@@ -15,12 +15,12 @@ from etcdpy.commands.ctl.files.tokens import LEVELS_MAX, FileError
 from tests.support.alias_bombs import BOMBS
 
 
-def read(text):
-    return parse_key_file(text.encode(), "tree")
+def read(text, syntax="yaml"):
+    return parse_key_file(text.encode(), "tree", syntax)
 
 
-def values_of(text):
-    return {name.decode(): value.decode() for name, value in read(text).values.items()}
+def values_of(text, syntax="yaml"):
+    return {name.decode(): value.decode() for name, value in read(text, syntax).values.items()}
 
 
 def leaves(node, *path):
@@ -32,17 +32,17 @@ def leaves(node, *path):
 
 
 @pytest.mark.parametrize(
-    "text",
+    ("syntax", "text"),
     [
-        "a: {b: {}, c: [], d: {}, e: [x, {}], f: 1}",
-        '{"a": {"b": {}, "c": [], "d": null, "e": ["x", null], "f": 1}}',
-        '[a]\nc = []\nd = {}\ne = ["x", {}]\nf = 1\n[a.b]',
+        ("yaml", "a: {b: {}, c: [], d: ~, e: [x, null], f: 1}"),
+        ("json", '{"a": {"b": {}, "c": [], "d": null, "e": ["x", null], "f": 1}}'),
+        ("toml", '[a]\nc = []\nd = {}\ne = ["x", {}]\nf = 1\n[a.b]'),
     ],
     ids=["yaml", "json", "toml"],
 )
-def test_a_warning_names_what_gives_no_key(text):
-    assert values_of(text) == {"a/e/0": "x", "a/f": "1"}
-    (warning,) = read(text).warnings
+def test_a_warning_names_what_gives_no_key(syntax, text):
+    assert values_of(text, syntax) == {"a/e/0": "x", "a/f": "1"}
+    (warning,) = read(text, syntax).warnings
     assert sorted(warning.partition("no key: ")[2].split(", ")) == ['"a/b"', '"a/c"', '"a/d"', '"a/e/1"']
 
 
@@ -50,15 +50,7 @@ def test_a_warning_names_what_gives_no_key(text):
     ("text", "warning"),
     [
         ("{}", "the file gives no keys"),
-        ("a: ~\nb: 'null'\nc: null", 'if that is intended: "a", "c"'),
-        (f"a: {list(range(11))}\nb: {list(range(10))}\nc: {{10: d}}", 'in the order 0, 1, 10, 2: "a"'),
-        ("http: {routers: {a: {rule: b, tls: {}}}}", "pass --format=traefik, or routes can lose TLS"),
         (json.dumps({f"a{n}": None for n in range(WARNED_NAMES_MAX + 2)} | {"b": 1}), '"a49" and 2 more'),
-        ("a: 1\npassword: &secret\n", "put text that begins with & in quotes"),
-        ("[http, // secret\n 8443]", 'or quote the value: "1"'),
-        ('# c\n{"a":1 // secret\n}', 'or quote the value: "a"'),
-        ("a: [1// secret\n, /*b*/2, //host/share, http://c, d/*, '1 // e']", 'the value: "a/0", "a/1"'),
-        ('a = "secret: b', "(line 1: invalid TOML: unterminated string)"),
     ],
     ids=lambda text: text[-20:],
 )
@@ -117,7 +109,7 @@ def test_levels_count_after_aliases_are_expanded():
     ],
 )
 def test_json_with_comments(text):
-    assert values_of(text) == {"a": "//b", "c/0": "/* d */"}
+    assert values_of(text, "json") == {"a": "//b", "c/0": "/* d */"}
 
 
 @pytest.mark.parametrize(
@@ -131,8 +123,8 @@ def test_json_with_comments(text):
         ("[8080, // http\n 8443, /* unset */ null] // end", {"0": "8080", "1": "8443"}),
     ],
 )
-def test_json_that_begins_like_yaml(text, values):
-    assert values_of(text) == values
+def test_a_json_list(text, values):
+    assert values_of(text, "json") == values
 
 
 JSON_VALUES = st.recursive(
@@ -146,7 +138,8 @@ JSON_VALUES = st.recursive(
 @given(st.lists(JSON_VALUES, max_size=3), st.sampled_from([None, 2, "\t"]), st.booleans())
 def test_a_json_list_gives_the_same_values_as_in_an_object(items, indent, ensure_ascii):
     text = json.dumps(items, indent=indent, ensure_ascii=ensure_ascii)
-    assert {f"a/{name}": value for name, value in values_of(text).items()} == values_of(f'{{"a": {text}}}')
+    nested = {f"a/{name}": value for name, value in values_of(text, "json").items()}
+    assert nested == values_of(f'{{"a": {text}}}', "json")
 
 
 def test_toml():
@@ -161,7 +154,7 @@ it's 07:32:00'''
         [[servers]]
         on = { tls = true }
     """
-    assert values_of(text) == {
+    assert values_of(text, "toml") == {
         "title": "a: b",
         "a.b/c": "C:\\new",
         "1979-05-27": "it's 07:32:00",
@@ -169,7 +162,7 @@ it's 07:32:00'''
         "servers/0/ports/1": "1000",
         "servers/1/on/tls": "true",
     }
-    assert values_of('title = "a: b"') == {"title": "a: b"}
+    assert values_of('title = "a: b"', "toml") == {"title": "a: b"}
 
 
 @pytest.mark.parametrize(
@@ -181,8 +174,7 @@ it's 07:32:00'''
     ],
 )
 def test_toml_1_1(text, values):
-    assert values_of(text) == values
-    assert not read(text).warnings
+    assert values_of(text, "toml") == values
 
 
 @pytest.mark.parametrize(
@@ -194,7 +186,7 @@ def test_toml_1_1(text, values):
     ],
 )
 def test_toml_keeps_floats_and_dates_as_typed(typed):
-    assert values_of(f"a = {typed} # note\nb = [{typed},{typed}]") == dict.fromkeys(
+    assert values_of(f"a = {typed} # note\nb = [{typed},{typed}]", "toml") == dict.fromkeys(
         ("a", "b/0", "b/1"), typed
     )
 
@@ -208,7 +200,7 @@ def test_quotes_in_toml_hide_no_date_and_change_no_string(content):
             expected = tomli.loads(text)["a"]
         except tomli.TOMLDecodeError:
             continue
-        assert values_of(text) == {"a": expected, "b": "07:32:00"}
+        assert values_of(text, "toml") == {"a": expected, "b": "07:32:00"}
 
 
 @pytest.mark.parametrize(
@@ -221,10 +213,10 @@ def test_quotes_in_toml_hide_no_date_and_change_no_string(content):
         ("[//host/share,\n b]", {"0": "//host/share", "1": "b"}),
         ("[1, //host/share\n]", {"0": "1", "1": "//host/share"}),
         ("[1, /*/a, /b/*/]", {"0": "1", "1": "/*/a", "2": "/b/*/"}),
-        ("[1, null, a]", {"0": "1", "1": "null", "2": "a"}),
+        ("[1, null, a]", {"0": "1", "2": "a"}),
         ('{"a": "/*"}\n--- # */', {"a": "/*"}),
         ("[/*, b]", {"0": "/*", "1": "b"}),
-        ('# note\n{"a": null}', {"a": "null"}),
+        ("a: Null\nb: 'null'\nnull: &unused 1", {"b": "null", "null": "1"}),
     ],
 )
 def test_yaml_that_resembles_toml_or_json_keeps_its_keys(text, values):
@@ -243,10 +235,46 @@ def test_yaml_that_resembles_toml_or_json_keeps_its_keys(text, values):
         ("<<: {a: 1}\n<<: {b: secret}", "line 2: duplicate key <<"),
         ("a: 1\n<<: {a: 2, a: secret}", 'line 2: duplicate key "a"'),
         ("a: &a {b: secret}\nc: {<<: *a, d: 1, d: 2}", 'line 2: duplicate key "c/d"'),
+        ("a: 1\npassword: &secret\n", "line 2: .*put text that begins with & in quotes"),
+        ("http: {routers: {a: {rule: secret, tls: {}}}}", "line 1: .*pass --format=traefik"),
+        (f"http: {{routers: {{a: {{middlewares: {list(range(11))}}}}}}}", "line 1: .*pass --format=traefik"),
+        ("prefix: /app/\nkeys: {a: secret}", "line 1: .*pass --format=dump"),
+        ("[" * 100_000, ".*nested too deeply"),
+    ],
+    ids=lambda text: ascii(text[-24:]),
+)
+def test_errors_in_yaml(text, error):
+    assert_refused(text, "yaml", error)
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
         ('{"a": null,\n"a": "secret"}', 'line 2: duplicate key "a"'),
         ('{"a": 1 /* secret', "line 1: invalid JSON: .*write a comment as"),
         ('/* a\nb */\n{"a": [1,,]}', "line 3: invalid JSON"),
         ('{"a": NaN}', "line 1: invalid JSON: it has no NaN"),
+        ("[NaN, null]", "line 1: invalid JSON: it has no NaN"),
+        ("[80 443]", "line 1: invalid JSON: expected a comma"),
+        ("a: secret", "line 1: invalid JSON"),
+        ("```json\n{}\n```", "line 1: .*Markdown fence"),
+        ("{\u201ca\u201d: 1}", "line 1: .*straight double quotes"),
+        ('{"a":\xa01}', "line 1: .*invisible character"),
+        ("// note\n", "line 1: the file is empty"),
+        ("[" * 100_000, ".*nested too deeply"),
+    ],
+    ids=lambda text: ascii(text[-24:]),
+)
+def test_errors_in_json(text, error):
+    assert_refused(text, "json", error)
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        ("# note\n", "line 1: the file is empty"),
+        ("```toml\na = 1\n```", "line 1: .*Markdown fence"),
+        ("title = Note: secret", "line 1: invalid TOML: .*quotes"),
         ("a = 1\nb =\u00a0'secret'", "line 2: invalid TOML: .*invisible"),
         ("[a]\nb = secret", "line 2: invalid TOML: .*quotes"),
         ("a = 1\na = 'secret'\n", "line 2: invalid TOML: .*duplicate"),
@@ -255,20 +283,17 @@ def test_yaml_that_resembles_toml_or_json_keeps_its_keys(text, values):
         ("'a/b' = 1\na.b = 'secret'", 'duplicate key "a/b"'),
         ("a = " + "9" * 5000, "invalid TOML: .*too many digits"),
         ("a = 0x" + "f" * 5000, "invalid TOML: .*too many digits"),
-        ("[" * 100_000, ".*nested too deeply"),
         ("a = " + "[" * 100_000, ".*nested too deeply"),
         ("a = " + "[" * LEVELS_MAX + "]" * LEVELS_MAX, ".*nested too deeply"),
         ("a" + '."b"' * 2000 + " = secret", ".*nested too deeply"),
     ],
     ids=lambda text: ascii(text[-24:]),
 )
-def test_errors_name_the_cause_and_no_value(text, error):
+def test_errors_in_toml(text, error):
+    assert_refused(text, "toml", error)
+
+
+def assert_refused(text, syntax, error):
     with pytest.raises(FileError, match=f"^{error}") as raised:
-        read(text)
+        read(text, syntax)
     assert "secret" not in str(raised.value)
-
-
-@pytest.mark.parametrize("form", ["dump", "env"])
-def test_the_error_for_toml_names_the_flag(form):
-    with pytest.raises(FileError, match="is TOML, pass --format=tree"):
-        parse_key_file(b"a = 1\n[b]\nc = 2\n", form)

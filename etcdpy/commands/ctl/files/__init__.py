@@ -2,15 +2,15 @@
 
 `apply` is `rollback` with a file as its target. The package `changes` makes the writes of both.
 
-    dump            reads a prefix at one revision, and prints it
+    dump            reads a prefix at one revision, and prints or saves it
     yaml_output     the YAML form of a dump; `json_output` has the JSON form, and `output` what they share
     apply           compares, and runs the steps; read it first
     request         validates the command line of `apply`
-    key_file        reads and decodes the input of `apply`
+    key_file        reads the input of `apply`, and chooses its parser
     formats/        validates each `--format`, mostly from `tokens`
     yaml_input      produces tokens, as do `json_input` and `toml_input`; `yaml_aliases` expands them
     file_plan       the differences between file and cluster, and the writes that contradict the file
-    guards          `--max-deletes` and `--unchanged-since`
+    guards          refuses a plan that leaves differences, or breaks `--max-deletes` or `--unchanged-since`
     report          the wording of the preview and the result
-    prefixes        warns about prefixes and names that are probably mistakes
+    prefixes        checks prefixes and names that are probably mistakes
 """

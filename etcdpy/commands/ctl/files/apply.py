@@ -28,7 +28,7 @@ from etcdpy.commands.ctl.changes.steps import (
 from etcdpy.commands.ctl.changes.writer import PlanWriter
 from etcdpy.commands.ctl.files.file_plan import FilePlan
 from etcdpy.commands.ctl.files.guards import check_guard_flags, find_objections, record_later_writes
-from etcdpy.commands.ctl.files.prefixes import check_prune, warn_about_old_items
+from etcdpy.commands.ctl.files.prefixes import check_prune
 from etcdpy.commands.ctl.files.report import ApplyReport
 from etcdpy.commands.ctl.files.request import read_target
 from etcdpy.commands.ctl.range_pages import shared_length
@@ -65,14 +65,13 @@ def apply(arguments: Sequence[str], options: Options) -> None:
 
 def _select(target: FileTarget) -> Selection:
     """Return the keys to read and watch. Without `--prune`, the folder with the file's keys suffices."""
-    # An empty value may never have been a list, so it must not require the permission to read more keys.
-    lists = [name for name in target.lists if name[:-1] not in target.values]
-    names = [*target.values, *lists]
+    file = target.file
+    names = [*file.values, *file.lists, *file.empty_names]
     if target.prunes or not names:
         return Selection(target.prefix, is_prefix=True)
     first = min(names)
     last = max(names)
-    if first == last and not lists:
+    if first == last and not file.is_nested:
         return Selection(target.prefix + first, is_prefix=False)
     folder_end = first.rfind(b"/", 0, shared_length(first, last)) + 1
     return Selection(target.prefix + first[:folder_end], is_prefix=True)
@@ -88,7 +87,10 @@ def _compare(history: History, plan: FilePlan, options: Options) -> tuple[ApplyR
             history.check_past("unchanged-since", reviewed)
         current = history.header().revision
         baseline = reviewed or current
-        with Progress("Comparing", len(plan.target.values), in_bytes=False) as progress, before_writing():
+        with (
+            Progress("Comparing", len(plan.target.file.values), in_bytes=False) as progress,
+            before_writing(),
+        ):
             plan.compare(history.pairs(baseline), progress.advance, check_deletion)
             if baseline < current:
                 record_later_writes(history, plan, baseline, current)
@@ -103,16 +105,15 @@ def _compare(history: History, plan: FilePlan, options: Options) -> tuple[ApplyR
         raise CommandError(
             f"permission denied: this user may not read {selection.label}. {UNCHANGED}"
         ) from None
-    if not options.is_set("check"):
+    if plan.target.prunes and not options.is_set("check"):
         with before_writing():
             check_prune(plan, options)
-    warn_about_old_items(plan)
     return ApplyReport(history, plan, baseline), current
 
 
 def _check(report: ApplyReport) -> None:
     """Print the differences, and exit with EXIT_DIFFERENT if there are any. This sends no transaction."""
-    is_different = report.plan.count(KeyState.PENDING) > 0
+    is_different = report.plan.count(KeyState.PENDING) > 0 or bool(report.plan.leased_keys)
     report.show_preview(0, is_asking=False)
     report.show_result("different" if is_different else "same", 0, ())
     if is_different:

@@ -1,10 +1,15 @@
-"""Runs `dump`: reads a prefix at one revision, and prints it only when all of it has been read."""
+"""Runs `dump`: reads a prefix at one revision, and prints or saves it only when all of it has been read."""
 
 from __future__ import annotations
 
+import os
+import shutil
 import sys
+import tempfile
 from contextlib import closing
 from dataclasses import replace
+from functools import partial
+from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
@@ -13,11 +18,13 @@ from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.commands.ctl.client import open_quiet_client
 from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX
 from etcdpy.commands.ctl.files.json_output import escape_for_terminal, json_parts
+from etcdpy.commands.ctl.files.key_file import syntax_of
 from etcdpy.commands.ctl.files.output import as_base64, as_text
 from etcdpy.commands.ctl.files.prefixes import warn_about_open_end
 from etcdpy.commands.ctl.files.yaml_output import yaml_parts
 from etcdpy.commands.ctl.scan import print_scan, temporary_file
 from etcdpy.commands.ctl.usage import ScanProgress
+from etcdpy.foundation.fsync import sync_file, sync_name
 from etcdpy.foundation.text_input import text_bytes
 
 if TYPE_CHECKING:
@@ -29,32 +36,70 @@ if TYPE_CHECKING:
 
 
 def dump(arguments: Sequence[str], options: Options) -> None:
-    """Print the keys with a prefix as YAML or JSON."""
+    """Print or save the keys with a prefix as YAML or JSON."""
     check_argument_count(arguments, 1, "dump command needs one argument: a prefix, or '' for all keys")
     if options.number("rev") < 0:
         raise CommandError("--rev must be a revision, 1 or higher", EXIT_BAD_ARGUMENTS)
     prefix = text_bytes(arguments[0])
+    path = _check_output(options)
     if options.text("write-out") == "yaml":
         options = replace(options, values={**options.values, "write-out": "simple"})
     client = open_quiet_client(options)
     with closing(client):
         client.printer.require_format("simple", "json")
         warn_about_open_end(prefix)
-        leased, size = print_scan(History(client, Selection(prefix, is_prefix=True)), "dump", _store)
+        is_json = client.printer.format == "json"
+        store = partial(_store, syntax_of(path, "dump") or ("json" if is_json else "yaml"), not path)
+        history = History(client, Selection(prefix, is_prefix=True))
+        leased, size = print_scan(history, "dump", store, partial(_save, path) if path else None)
     if leased:
         sys.stderr.write(f"Left out, because of a lease: {count_text(leased, 'key')}.\n")
     if size > FILE_BYTES_MAX:
         sys.stderr.write(f"Warning: `apply` reads at most {FILE_BYTES_MAX >> 20} MiB; dump longer prefixes\n")
 
 
-def _store(history: History, revision: int, text: IO[bytes]) -> int:
+def _check_output(options: Options) -> str:
+    """Return the file of `--output`, or "" for standard output. Raises CommandError."""
+    path = options.text("output")
+    if "output" not in options.given or path == "-":
+        return ""
+    syntax = syntax_of(path, "dump")
+    asked = options.text("write-out")
+    if not path or (os.path.exists(path) and not os.path.isfile(path)):
+        problem = "--output needs the name of a regular file"
+    elif syntax and "write-out" in options.given and (asked == "json") != (syntax == "json"):
+        problem = f"`apply` would read {path} as {syntax.upper()}; leave out -w {asked}, or change the suffix"
+    else:
+        return path
+    raise CommandError(problem, EXIT_BAD_ARGUMENTS)
+
+
+def _save(path: str, text: IO[bytes]) -> None:
+    """Replace a file in one step by one that only its owner can read. Raises CommandError."""
+    target = Path(os.path.realpath(path))
+    try:
+        descriptor, name = tempfile.mkstemp(".part", "dump-", target.parent)
+        try:
+            with open(descriptor, "wb") as file:
+                shutil.copyfileobj(text, file)
+                file.flush()
+                sync_file(descriptor)
+            os.replace(name, target)
+        finally:
+            Path(name).unlink(missing_ok=True)
+        sync_name(target)
+    except OSError as error:
+        raise CommandError(f"cannot write {path}: {error.strerror}") from error
+
+
+def _store(syntax: str, is_printed: bool, history: History, revision: int, text: IO[bytes]) -> int:
     prefix = history.selection.key
     with ScanProgress("keys read") as progress, temporary_file() as deferred:
         entries = _Entries(prefix, deferred, progress.advance)
         fields = entries.fields(history.pairs(revision))
-        if history.client.printer.format != "json":
+        if syntax == "yaml":
             parts = yaml_parts(prefix, fields)
-        elif sys.stdout.isatty():
+        elif is_printed and sys.stdout.isatty():
             parts = map(escape_for_terminal, json_parts(prefix, fields))
         else:
             parts = json_parts(prefix, fields)

@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from etcdpy.commands.ctl.changes.history import side_by_side
 from etcdpy.commands.ctl.changes.plan import KeyState, Plan, WriteKind
 from etcdpy.proto.kv_pb2 import Event, KeyValue
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Mapping
+    from collections.abc import Callable, Iterable
 
-# A part of a name that has only digits.
-_INDEX: Final = re.compile(rb"(?<![^/])[0-9]+(?![^/])")
+    from etcdpy.commands.ctl.files.formats.content import KeyFile
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,41 +20,50 @@ class FileTarget:
     """The state that `apply` brings about.
 
     Attributes:
-        values: the file's values by name. A key is the prefix followed by a name.
+        file: its names follow the prefix.
         prunes: whether keys that the file lacks are deleted.
         only_creates: whether keys that exist keep their values.
-        skipped, skip_reason, skips_hidden_names, lists: as in `KeyFile`.
     """
 
     prefix: bytes
-    values: Mapping[bytes, bytes]
+    file: KeyFile
     prunes: bool
     only_creates: bool
-    skipped: Collection[bytes] = ()
-    skip_reason: str = ""
-    skips_hidden_names: bool = False
-    lists: Collection[bytes] = ()
 
-    def may_prune(self, key: bytes) -> bool:
-        """Return whether a key under the prefix is deleted if the file has no value for it."""
+    def must_be_absent(self, key: bytes) -> bool:
+        """Return whether a key under the prefix, for which the file has no value, is a difference."""
         name = key.removeprefix(self.prefix)
-        is_hidden = self.skips_hidden_names and b"/." in b"/" + name
-        return self.prunes and not is_hidden and name not in self.skipped
+        if not self.prunes:
+            return not self.only_creates and self.is_removed(key)
+        is_hidden = self.file.skips_hidden_names and b"/." in b"/" + name
+        return not is_hidden and name not in self.file.skipped
 
-    def is_in_list(self, key: bytes) -> bool:
-        """Return whether a key under the prefix belongs to an item of one of the file's lists."""
+    def is_removed(self, key: bytes) -> bool:
+        """Return whether a tree contradicts a key that it lacks.
+
+        It does if it sets the key or a folder above it to nothing, or if the key belongs to an item of a list
+        that is now shorter, or has become a single value.
+        """
+        file = self.file
+        if not file.is_nested:
+            return False
         name = key.removeprefix(self.prefix)
-        return bool(self.lists) and any(
-            name[: index.start()] in self.lists for index in _INDEX.finditer(name)
-        )
+        folder = b""
+        for part in name.split(b"/"):
+            if part.isdigit() and (folder in file.lists or (folder and folder[:-1] in file.values)):
+                return True
+            if folder + part in file.empty_names:
+                return True
+            folder += part + b"/"
+        return name + b"/" in file.lists
 
     def skipped_keys(self) -> list[bytes]:
         """Return the keys that the skipped names would have had, in order."""
-        return [self.prefix + name for name in sorted(self.skipped)]
+        return [self.prefix + name for name in sorted(self.file.skipped)]
 
     def value_of(self, key: bytes) -> bytes | None:
         """Return the file's value for a key under the prefix, or None."""
-        return self.values.get(key.removeprefix(self.prefix))
+        return self.file.values.get(key.removeprefix(self.prefix))
 
 
 class FilePlan(Plan):
@@ -64,8 +71,8 @@ class FilePlan(Plan):
 
     Attributes:
         equal: the number of keys that had the file's value at the baseline.
-        shared: the number of the file's keys that existed at the baseline.
-        old_items: the keys in the file's lists that the file lacks, and that stay.
+        shared: the number of the baseline's keys that the file sets or removes by name.
+        leased_keys: the baseline's keys with a lease that the file would change or remove by name.
     """
 
     def __init__(self, target: FileTarget, *, keeps_replaced_values: bool) -> None:
@@ -73,7 +80,7 @@ class FilePlan(Plan):
         self.target = target
         self.equal = 0
         self.shared = 0
-        self.old_items: list[bytes] = []
+        self.leased_keys: list[bytes] = []
 
     def compare(
         self,
@@ -83,19 +90,20 @@ class FilePlan(Plan):
     ) -> None:
         """Add the differences from the baseline's keys. `advance` is called for each key of the file."""
         target = self.target
-        wanted = (
-            KeyValue(key=target.prefix + name, value=target.values[name]) for name in sorted(target.values)
-        )
+        values = target.file.values
+        wanted = (KeyValue(key=target.prefix + name, value=values[name]) for name in sorted(values))
         for key, then, now in side_by_side(wanted, live):
             if then is not None:
                 advance(1)
-                self.shared += now is not None
-            elif not target.may_prune(key):
-                if now is not None and not now.lease and target.is_in_list(key):
-                    self.old_items.append(key)
+            elif not target.must_be_absent(key):
                 continue
-            elif now is not None and not now.lease:
-                check_deletion(now)
+            if now is not None:
+                self.shared += then is not None or target.is_removed(key)
+                is_named = then is not None or key.removeprefix(target.prefix) in target.file.empty_names
+                if now.lease and is_named and not target.only_creates:
+                    self.leased_keys.append(key)
+                elif then is None and not now.lease:
+                    check_deletion(now)
             if now is None or now.lease:
                 self.add(key, then, now)
             elif then is not None and then.value == now.value:
@@ -134,5 +142,5 @@ class FilePlan(Plan):
         if event.type == Event.DELETE:
             return value is not None
         if value is None:
-            return self.target.may_prune(event.kv.key) and not event.kv.lease
+            return self.target.must_be_absent(event.kv.key) and not event.kv.lease
         return not self.target.only_creates and (event.kv.value != value or event.kv.lease != 0)

@@ -1,4 +1,4 @@
-"""The guards of `apply` for pipelines: `--max-deletes` and `--unchanged-since`.
+"""Why `apply` refuses a plan: keys that would still differ, `--max-deletes` and `--unchanged-since`.
 
 With `--unchanged-since`, the file is compared with that revision, so the plan is the one that was reviewed.
 Each later write that contradicts the file marks its key as modified.
@@ -19,11 +19,12 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.labels import key_label
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.ctl.changes.history import History
     from etcdpy.commands.ctl.changes.plan import Plan
+    from etcdpy.commands.ctl.files.file_plan import FilePlan
 
 NAMED_KEYS_MAX: Final = 3
 
@@ -49,18 +50,35 @@ def record_later_writes(history: History, plan: Plan, baseline: int, current: in
             plan.record(event)
 
 
-def find_objections(plan: Plan, options: Options) -> Iterator[Problem]:
+def find_objections(plan: FilePlan, options: Options) -> Iterator[Problem]:
     """Yield the objection of each guard that the plan violates."""
     deletions = plan.count(KeyState.PENDING, WriteKind.DELETE)
+    if deletions and not plan.target.prunes and not options.is_set("check"):
+        names = _name_some(plan.keys(KeyState.PENDING, WriteKind.DELETE), deletions)
+        yield Problem(
+            "removed",
+            f"{names} would stay, although the file has a shorter list, null or nothing there; "
+            "use `del`, or pass --prune, which deletes all keys under the prefix that the file lacks",
+        )
+    if plan.leased_keys and not options.is_set("check"):
+        names = _name_some(plan.leased_keys, len(plan.leased_keys))
+        yield Problem(
+            "lease",
+            f"a lease holds {names}, which the file names; remove such keys from the file or the cluster",
+        )
     allowed = options.number("max-deletes")
     if "max-deletes" in options.given and deletions > allowed:
         text = f"this would delete {count_text(deletions, 'key')}, and --max-deletes allows {allowed:,}"
         yield Problem("max-deletes", text)
     if "unchanged-since" in options.given and (modified := plan.count(KeyState.MODIFIED)):
-        names = ", ".join(map(key_label, islice(plan.keys(KeyState.MODIFIED), NAMED_KEYS_MAX)))
-        more = f" and {modified - NAMED_KEYS_MAX:,} more" if modified > NAMED_KEYS_MAX else ""
+        names = _name_some(plan.keys(KeyState.MODIFIED), modified)
         yield Problem(
             "unchanged-since",
-            f"{names}{more} changed after --unchanged-since={options.number('unchanged-since')}; "
+            f"{names} changed after --unchanged-since={options.number('unchanged-since')}; "
             "update the file, and review a new dry run",
         )
+
+
+def _name_some(keys: Iterable[bytes], count: int) -> str:
+    more = f" and {count - NAMED_KEYS_MAX:,} more" if count > NAMED_KEYS_MAX else ""
+    return ", ".join(map(key_label, islice(keys, NAMED_KEYS_MAX))) + more

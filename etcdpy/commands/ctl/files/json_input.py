@@ -10,39 +10,23 @@ import json
 import re
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.commands.ctl.files.tokens import BRANCHES, LEVELS_MAX, LIST_PROBLEM, FileError, Kind, Token
+from etcdpy.commands.ctl.files.tokens import LIST_PROBLEM, NULL_PROBLEM, FileError, Kind, Token
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-_START: Final = re.compile(r'[ \t\n]*+(\{|\[[\[{ \t\n]*+)[ \t\n]*+"')
 _SPACE: Final = re.compile(r"[ \t\n]*")
-_COMMENT: Final = r"//.*+|/\*(?s:.*?)\*/"
-_SPACE_OR_COMMENTS: Final = re.compile(rf"(?>[ \t\n]++|{_COMMENT}|#.*+)*+")
-# YAML has comments with # too, and reads `[//host/share]` as a list with one item.
-_START_WITH_COMMENT: Final = re.compile(
-    rf"\s*+(?>(?:{_COMMENT})\s*+)++[\[{{]|[\[\s]*+\{{\s*+/[/*]|\s*+\[[\[\s]*+/(?:/|\*+)\s"
-)
-# YAML would read `//host/share` or `/*.txt` as a value, but these can only be meant as comments.
-_SPACE_OR_CLEAR_COMMENTS: Final = re.compile(rf"(?>[ \t\n]++|(?=/(?:/|\*++)\s)(?:{_COMMENT}))*+")
-# Ends before the first line that begins with `---` outside a comment, or before a comment that is not closed.
-_FIRST_DOCUMENT: Final = re.compile(
-    rf'(?>[^"/#\n]++|"(?>[^"\\\n]++|\\.)*+"?|{_COMMENT}|#.*+|/(?!\*)|\n(?!---))*+'
-)
+_SPACE_OR_COMMENTS: Final = re.compile(r"(?>[ \t\n]++|//.*+|/\*(?s:.*?)\*/|#.*+)*+")
 _LITERAL: Final = re.compile(r"true|false|-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][-+]?[0-9]+)?")
 _DECODER: Final = json.JSONDecoder()
-
-
-def is_json(text: str, *, allows_comments: bool = False) -> bool:
-    """Return whether a text begins like a JSON object or list, or is a valid one."""
-    is_start = _START.match(text) or (allows_comments and _START_WITH_COMMENT.match(text))
-    return bool(is_start) or _is_valid(text, _SPACE_OR_CLEAR_COMMENTS if allows_comments else _SPACE)
-
-
-def has_document_marker(text: str) -> bool:
-    """Return whether a line begins with YAML's `---`, outside JSON's comments."""
-    first = _FIRST_DOCUMENT.match(text) if "\n---" in text else None
-    return first is not None and text.find("\n---", first.end()) >= 0
+# What an unexpected character says about the mistake.
+_CAUSES: Final = {
+    "": ", but the file ends",
+    "`": "; remove the Markdown fence",
+    **dict.fromkeys("/#", "; JSON has no comments"),
+    **dict.fromkeys("'\u2018\u201c\u201d\u201e", '; use straight double quotes (")'),
+    **dict.fromkeys("\xa0\u200b\u202f\u3000\ufeff", "; replace the invisible character by a space"),
+}
 
 
 def json_tokens(
@@ -53,25 +37,11 @@ def json_tokens(
     `allows_comments` also allows a comma after the last entry, which most files with comments may have.
     """
     scanner = _Scanner(text, allows_lists, allows_null, _SPACE_OR_COMMENTS if allows_comments else _SPACE)
+    if not scanner.peek():
+        return
     yield from scanner.value()
     if scanner.peek():
         raise FileError(scanner.line, "text follows the end of the JSON; remove it")
-
-
-def _is_valid(text: str, space: re.Pattern[str]) -> bool:
-    """Return whether the whole text is an object or a list. Its start cannot tell `[1, 2]` from `[1, a]`."""
-    scanner = _Scanner(text, allows_lists=True, allows_null=True, space=space)
-    if scanner.peek() not in ("[", "{"):
-        return False
-    depth = 0
-    try:
-        for token in scanner.value():
-            depth += (token.kind in BRANCHES) - (token.kind is Kind.END)
-            if depth > LEVELS_MAX:
-                return False
-    except FileError:
-        return False
-    return not scanner.peek()
 
 
 class _Scanner:
@@ -110,7 +80,7 @@ class _Scanner:
             yield Token(Kind.TEXT, self.line, literal[0], is_unquoted=True)
         elif self._text.startswith("null", self._position):
             if not self._allows_null:
-                raise FileError(self.line, 'null is not a value; write "" or "null", or remove the key')
+                raise FileError(self.line, NULL_PROBLEM)
             self._position += len("null")
             yield Token(Kind.NULL, self.line)
         elif self._text.startswith(("NaN", "Infinity", "-Infinity"), self._position):
@@ -170,7 +140,7 @@ class _Scanner:
 
     def _error(self, expected: str) -> FileError:
         letter = self.peek()
-        cause = {"": ", but the file ends", "/": "; JSON has no comments", "#": "; JSON has no comments"}
+        cause = dict(_CAUSES)
         if self._allows_comments:
             cause["/"] = "; write a comment as // text or /* text */"
         return FileError(self.line, f"invalid JSON: expected {expected}{cause.get(letter, '')}")

@@ -1,10 +1,16 @@
-"""Reads the input of `apply` in the format of `--format`."""
+"""Reads the input of `apply` with the parser that its suffix or a flag chooses.
+
+The *format* says how a file's content becomes keys. The *syntax* is YAML, JSON or TOML, for the formats that
+exist in several. Many broken JSON and TOML files are valid YAML, so no second parser is ever tried.
+"""
 
 from __future__ import annotations
 
 import os
+import re
 import sys
 from contextlib import nullcontext
+from pathlib import PurePath
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_INVALID_INPUT, CommandError
@@ -14,28 +20,46 @@ from etcdpy.commands.ctl.files.formats.dump_fields import parse_dump
 from etcdpy.commands.ctl.files.formats.env import parse_env
 from etcdpy.commands.ctl.files.formats.exports import parse_consul, parse_etcdctl
 from etcdpy.commands.ctl.files.formats.folder import read_folder
-from etcdpy.commands.ctl.files.formats.guess import format_hint
 from etcdpy.commands.ctl.files.formats.traefik import parse_traefik
 from etcdpy.commands.ctl.files.formats.tree import parse_tree
 from etcdpy.commands.ctl.files.tokens import FileError
 from etcdpy.foundation.text_input import BOM, decode_text
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from etcdpy.commands.ctl.files.formats.content import KeyFile
 
 STANDARD_INPUT: Final = "-"
 # The formats that can have several documents.
 NESTED_PARSERS: Final = {"tree": parse_tree, "traefik": parse_traefik}
-_PARSERS: Final[dict[str, Callable[[str, Callable[[int], None]], KeyFile]]] = {
-    "dump": parse_dump,
-    **NESTED_PARSERS,
-    "env": parse_env,
-    "etcdctl": parse_etcdctl,
-    "consul": parse_consul,
+_FLAT_PARSERS: Final = {"env": parse_env, "etcdctl": parse_etcdctl, "consul": parse_consul}
+FORMATS: Final = ("dump", *NESTED_PARSERS, *_FLAT_PARSERS, "dir")
+SYNTAXES: Final = {"dump": ("yaml", "json"), **dict.fromkeys(NESTED_PARSERS, ("yaml", "json", "toml"))}
+_SYNTAX_BY_SUFFIX: Final = {
+    ".yaml": "yaml",
+    ".yml": "yaml",
+    ".json": "json",
+    ".jsonc": "json",
+    ".toml": "toml",
 }
-FORMATS: Final = (*_PARSERS, "dir")
+_FORMAT_BY_SUFFIX: Final = {".env": "env", ".toml": "tree"}
+# A pipe has no suffix, and `dump -w json | apply -` must work. Only the JSON form of a dump begins so.
+_JSON_DUMP: Final = re.compile(r'\s*\{\s*"')
+
+
+def format_of(path: str) -> str:
+    """Return the format of a file for which `--format` is not given."""
+    return _FORMAT_BY_SUFFIX.get(_suffix(path), "dump")
+
+
+def syntax_of(path: str, format_name: str) -> str:
+    """Return the syntax that a file's suffix names, or "" if it names none that the format has."""
+    syntax = _SYNTAX_BY_SUFFIX.get(_suffix(path), "")
+    return syntax if syntax in SYNTAXES.get(format_name, ()) else ""
+
+
+def _suffix(path: str) -> str:
+    name = PurePath(path.lower())
+    return name.suffix or name.name  # `.env` has no suffix
 
 
 def source_name(path: str) -> str:
@@ -43,7 +67,7 @@ def source_name(path: str) -> str:
     return "standard input" if path == STANDARD_INPUT else path
 
 
-def read_key_file(path: str, format_name: str = "dump", document: int = 0) -> KeyFile:
+def read_key_file(path: str, format_name: str = "dump", syntax: str = "", document: int = 0) -> KeyFile:
     """Read a file, a folder, or standard input for `-`. Raises CommandError."""
     name = source_name(path)
     if format_name == "dir" and path == STANDARD_INPUT:
@@ -53,7 +77,7 @@ def read_key_file(path: str, format_name: str = "dump", document: int = 0) -> Ke
     try:
         if format_name == "dir":
             return read_folder(path)
-        return parse_key_file(_read_bytes(path), format_name, document)
+        return parse_key_file(_read_bytes(path), format_name, syntax, document)
     except OSError as error:
         raise CommandError(f"cannot read {error.filename or name}: {error.strerror}") from error
     except FileError as error:
@@ -63,19 +87,22 @@ def read_key_file(path: str, format_name: str = "dump", document: int = 0) -> Ke
     raise CommandError(f"cannot read {name}: out of memory; raise the memory limit, or split it by prefix")
 
 
-def parse_key_file(data: bytes, format_name: str = "dump", document: int = 0) -> KeyFile:
-    """Parse text in UTF-8, UTF-16 or UTF-32. Only a tree can have a `document`. Raises FileError."""
+def parse_key_file(data: bytes, format_name: str = "dump", syntax: str = "", document: int = 0) -> KeyFile:
+    """Parse text in UTF-8, UTF-16 or UTF-32. A tree needs a `syntax`. Raises FileError."""
     text = _decode(data)
     del data  # frees a large file early
+    if format_name == "dump" and not syntax:
+        syntax = "json" if _JSON_DUMP.match(text) else "yaml"
     try:
         with Progress("Reading the file", text.count("\n"), in_bytes=False) as progress:
-            if document:
-                return NESTED_PARSERS.get(format_name, parse_tree)(text, progress.advance_to, document)
-            return _PARSERS[format_name](text, progress.advance_to)
+            if format_name == "dump":
+                return parse_dump(text, progress.advance_to, syntax)
+            if format_name in NESTED_PARSERS:
+                return NESTED_PARSERS[format_name](text, progress.advance_to, syntax, document)
+            return _FLAT_PARSERS[format_name](text, progress.advance_to)
     except FileError as error:
-        if hint := format_hint(text, format_name):
-            raise FileError(None, f"{error}\n{hint}") from None
-        raise
+        flags = f"--format={format_name}{f' --syntax={syntax}' if syntax else ''}"
+        raise FileError(None, f"{error}\nThe file was read with {flags}; --help lists the others.") from None
 
 
 def _read_bytes(path: str) -> bytes:

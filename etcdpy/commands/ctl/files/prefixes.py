@@ -1,4 +1,4 @@
-"""Warns about prefixes and names that probably do not mean what the user intends."""
+"""Checks the prefix of a prune, and warns about prefixes and names that make unusual keys."""
 
 from __future__ import annotations
 
@@ -28,8 +28,6 @@ def warn_about_open_end(prefix: bytes) -> None:
 
 def warn_about_destination(file: KeyFile, prefix: bytes) -> None:
     """Write warnings if the prefix and the file's names probably do not make the intended keys."""
-    if not all(name.startswith(b"/") for name in file.values or [b""]):
-        warn_about_open_end(prefix)
     if prefix != file.prefix and (not prefix or b"//" in prefix):
         warn(f"the prefix {f'{key_label(prefix)} contains //' if prefix else 'is empty'}; {_CHECK_PREFIX}")
     if prefix and file.values and (problem := _find_odd_name(file, prefix)):
@@ -43,16 +41,6 @@ def check_prune(plan: FilePlan, options: Options) -> None:
         replaced = (plan.keys(KeyState.PENDING, action) for action in (WriteKind.DELETE, WriteKind.CHANGE))
         check_prefix_end(prefix, chain.from_iterable(replaced), options)
         check_pruned_prefix(prefix, deleted, options, shares_key=plan.shared > 0)
-
-
-def warn_about_old_items(plan: FilePlan) -> None:
-    """Write a warning if readers would see a mixture of a list's old and new items."""
-    if plan.old_items:
-        amount = count_text(len(plan.old_items), "old key")
-        warn(
-            f"a list or one of its items has become shorter, and {amount} would stay, "
-            f"such as {key_label(plan.old_items[0])}; --prune deletes all keys that the file lacks"
-        )
 
 
 def warn(problem: str) -> None:

@@ -45,7 +45,7 @@ class ApplyReport(PlanReport):
         return CommandError(f"{cause}. {self.incomplete}; --check --diff shows what differs")
 
     def _list_writes(self, keys_max: int | None) -> None:
-        # A truncated file is still valid YAML, so the deletions come first.
+        # Deletions do the most harm if the file is incomplete, so they come first.
         if self.plan.target.prunes:
             deletions = self.plan.count(KeyState.PENDING, WriteKind.DELETE)
             self.say(f"{count_text(deletions, 'key')} to delete.\n")
@@ -58,8 +58,8 @@ class ApplyReport(PlanReport):
         yield f"{f'Under {key_label(prefix)}' if prefix else 'Without a prefix'}: {work}."
         if self.plan.equal:
             yield f"Equal: {count_text(self.plan.equal, 'key')}."
-        if skipped := len(self.plan.target.skipped):
-            yield f"Skipped, because of {self.plan.target.skip_reason}: {count_text(skipped, 'key')}."
+        if skipped := len(self.plan.target.file.skipped):
+            yield f"Skipped, because of {self.plan.target.file.skip_reason}: {count_text(skipped, 'key')}."
 
     def _json_head(self, status: str, counts: Mapping[str, object]) -> dict[str, object]:
         return {

@@ -17,8 +17,11 @@ from etcdpy.commands.ctl.files.key_file import (
     FORMATS,
     NESTED_PARSERS,
     STANDARD_INPUT,
+    SYNTAXES,
+    format_of,
     read_key_file,
     source_name,
+    syntax_of,
 )
 from etcdpy.commands.ctl.files.prefixes import warn, warn_about_destination
 from etcdpy.commands.ctl.files.tokens import FileError
@@ -44,7 +47,10 @@ def read_target(arguments: Sequence[str], options: Options) -> FileTarget:
         raise CommandError("--prune and --create-only cannot be set at the same time", EXIT_BAD_ARGUMENTS)
     if path == STANDARD_INPUT:
         _check_needs_no_input(options)
-    file = read_key_file(path, _check_format(options), options.number("document"))
+    format_name = _choose_format(path, options)
+    file = read_key_file(
+        path, format_name, _choose_syntax(path, format_name, options), options.number("document")
+    )
     name = source_name(path)
     prefix = text_bytes(options.text("dest-prefix")) if "dest-prefix" in options.given else file.prefix
     if prefix is None:
@@ -61,23 +67,12 @@ def read_target(arguments: Sequence[str], options: Options) -> FileTarget:
     if prunes and not file.values:
         problem = "--prune would delete the whole prefix; use `del --prefix` for that"
         raise CommandError(f"{name} has no keys, so {problem}", EXIT_INVALID_INPUT)
-    if prunes and options.text("format") in _EXPORTS:
+    if prunes and format_name in _EXPORTS:
         _check_keeps_originals(file.values, prefix)
-    if path.lower().endswith(".toml") and b"" in file.lists:  # `[server]` alone is valid in both
-        warn("the file is read as a YAML list, because it has no line of the form name = value")
     for problem in file.warnings:
         warn(problem)
     warn_about_destination(file, prefix)
-    return FileTarget(
-        prefix,
-        file.values,
-        prunes,
-        only_creates,
-        file.skipped,
-        file.skip_reason,
-        file.skips_hidden_names,
-        file.lists,
-    )
+    return FileTarget(prefix, file, prunes, only_creates)
 
 
 def _check_keeps_originals(keys: Collection[bytes], prefix: bytes) -> None:
@@ -91,9 +86,9 @@ def _check_keeps_originals(keys: Collection[bytes], prefix: bytes) -> None:
             )
 
 
-def _check_format(options: Options) -> str:
-    """Return the value of `--format`. Raise CommandError if it is unknown or needs `--dest-prefix`."""
-    name = options.text("format")
+def _choose_format(path: str, options: Options) -> str:
+    """Return the file's format. Raise CommandError if it is unknown or needs `--dest-prefix`."""
+    name = options.text("format") or format_of(path)
     if name not in FORMATS:
         problem = f"--format must be one of {', '.join(FORMATS)}; tree is nested YAML, JSON or TOML"
     elif "document" in options.given and (name not in NESTED_PARSERS or options.number("document") < 1):
@@ -107,6 +102,19 @@ def _check_format(options: Options) -> str:
         problem = "--prune needs --dest-prefix, because an export does not say which prefix it covers"
     else:
         return name
+    raise CommandError(problem, EXIT_BAD_ARGUMENTS)
+
+
+def _choose_syntax(path: str, format_name: str, options: Options) -> str:
+    """Return the file's syntax, or "" if the format needs none. Raises CommandError."""
+    syntax = options.text("syntax") or syntax_of(path, format_name)
+    known = SYNTAXES.get(format_name, ())
+    if syntax in known or not (syntax or format_name in NESTED_PARSERS):
+        return syntax
+    choices = " or ".join(f"--syntax={name}" for name in known)
+    if syntax:
+        raise CommandError(f"--format={format_name} takes {choices or 'no --syntax'}", EXIT_BAD_ARGUMENTS)
+    problem = f"{source_name(path)} has no suffix .yaml, .json or .toml; pass {choices}"
     raise CommandError(problem, EXIT_BAD_ARGUMENTS)
 
 

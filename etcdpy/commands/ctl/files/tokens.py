@@ -16,6 +16,8 @@ _QUOTED_BYTES_MAX: Final = 200
 # Maximum depth of maps, lists or folders. Their readers are recursive.
 LEVELS_MAX: Final = 64
 DEPTH_PROBLEM: Final = f"the maps and lists are nested too deeply; the limit is {LEVELS_MAX} levels"
+_NULLS: Final = ("~", "null", "Null", "NULL")
+NULL_PROBLEM: Final = 'null is not a value; write "" or "null", or remove the key'
 LIST_PROBLEM: Final = "lists are not supported; put the value in quotes to store it as text"
 
 
@@ -59,6 +61,11 @@ class FileError(Exception):
 
     def __init__(self, line: int | None, problem: str) -> None:
         super().__init__(f"line {line}: {problem}" if line else problem)
+
+
+def is_null(token: Token) -> bool:
+    """Return whether a value is JSON's null, or YAML's `null` or `~`."""
+    return token.kind is Kind.NULL or (token.is_unquoted and token.text in _NULLS)
 
 
 def line_at(text: str, position: int) -> int:

@@ -12,12 +12,6 @@ from etcdpy.commands.ctl.files.tokens import DEPTH_PROBLEM, LEVELS_MAX, FileErro
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-_COMMENTS: Final = r"(?>\s++|#.*+)*+"
-_NAME: Final = r"""(?>[\w. \t-]|"(?>[^"\\\n]|\\.)*+"|'[^'\n]*+')++"""
-# A header with nothing after it is also a list in YAML, and `- a = 1` is an item.
-_START: Final = re.compile(
-    rf"""{_COMMENTS}(?:(?!-\s){_NAME}=|\[\[?{_NAME}\]\]?{_COMMENTS}(?!---)[\w"'\[-])"""
-)
 # Without the optional ends, each quote in a string that is not closed would start another search.
 _STRING_OR_COMMENT: Final = re.compile(
     r'''"""(?>[^"\\]++|\\[\s\S]|"(?!""))*+"{0,5}|"(?>[^"\\\n]++|\\.)*+"?|'''
@@ -41,11 +35,6 @@ _HINTS: Final = (
 )
 
 
-def is_toml(text: str) -> bool:
-    """Return whether a text begins like TOML."""
-    return _START.match(text) is not None
-
-
 def toml_tokens(text: str) -> Iterator[Token]:
     """Parse a text, and return its tokens. Raises FileError.
 
@@ -55,6 +44,8 @@ def toml_tokens(text: str) -> Iterator[Token]:
     if _DEEP_NAME.search(_STRING_OR_COMMENT.sub("text", text)):
         raise FileError(None, DEPTH_PROBLEM)
     table = _load(text)
+    if not table:
+        raise FileError(1, "the file is empty")
     # Python's types would drop nanoseconds and change the spelling, so valid dates are read again as strings.
     quoted = _DATE.sub(lambda found: f'"{found[1]}"' if found[1] else found[0], text)
     return _tokens(table if quoted == text else _load(quoted))
@@ -70,6 +61,8 @@ def _load(text: str) -> dict[str, object]:
         hint = next((f"; {hint}" for start, hint in _HINTS if problem.startswith(start)), "")
         if _INVISIBLE.search(text.split("\n", line)[line - 1]):
             hint = "; replace the invisible character in this line by a space"
+        elif text.startswith("`", error.pos):
+            hint = "; remove the Markdown fence"
         raise FileError(line, f"invalid TOML: {problem[:1].lower()}{problem[1:]}{hint}") from None
     except RecursionError:
         raise FileError(None, DEPTH_PROBLEM) from None

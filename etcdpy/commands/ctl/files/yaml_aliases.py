@@ -32,24 +32,22 @@ _NAME_WITHOUT_VALUE: Final = (
 )
 
 
-def expand_aliases(tokens: Iterator[Token], warnings: list[str]) -> Iterator[Token]:
+def expand_aliases(tokens: Iterator[Token]) -> Iterator[Token]:
     """Yield the tokens of a document without aliases and merge keys. Raises FileError."""
     expander = _Expander(tokens)
     for root in tokens:
         yield from expander.expand(root)
     # YAML reads the password `&abc` as an anchor with an empty value.
     if lines := expander.unused_anchor_lines:
-        warnings.append(
-            f"line {min(lines.values())}: & begins an anchor that no alias uses, and is not stored; "
-            + _QUOTE_IT.format("&")
-        )
+        problem = "& begins an anchor that has no value and no alias; " + _QUOTE_IT.format("&")
+        raise FileError(min(lines.values()), problem)
 
 
 class _Expander:
     """Reads one document. Only what has an anchor or is merged stays in memory.
 
     Attributes:
-        unused_anchor_lines: the line numbers of scalar anchors that no alias refers to yet.
+        unused_anchor_lines: the line numbers of anchors without a value that no alias refers to yet.
     """
 
     def __init__(self, tokens: Iterator[Token]) -> None:
@@ -72,7 +70,7 @@ class _Expander:
         self._count(start, tokens)
         if start.anchor and self._anchors[start.anchor] is None:  # a later anchor of this name has precedence
             self._anchors[start.anchor] = tokens
-            if start.kind not in BRANCHES:
+            if start.kind is Kind.NOTHING:
                 self.unused_anchor_lines[start.anchor] = start.line
         return tokens
 

@@ -17,6 +17,10 @@ if TYPE_CHECKING:
 
     from etcdpy.commands.ctl.files.output import Fields
 
+# Truncated YAML is usually valid, so `apply` demands the second mark in a file that has the first. Other
+# readers skip them as comments. The lines of a value are indented, so none can be taken for a mark.
+BEGIN_MARK: Final = "# etcdpyctl dump"
+END_MARK: Final = "# end of dump"
 # YAML looks only 1,024 characters ahead for the colon. A longer name needs the form with `?`.
 _NAME_BYTES_MAX: Final = 1000
 _INDENT: Final = "    "
@@ -32,19 +36,17 @@ _LINE: Final = re.compile(r"[^\n]*\n|[^\n]+")
 def yaml_parts(prefix: bytes, fields: Fields) -> Iterator[str]:
     """Yield the parts of the text."""
     text = as_text(prefix)
-    part = f"prefix: {_binary(prefix) if text is None else _one_line(text)}\n"
-    yield part
+    yield f"{BEGIN_MARK}; keep the last line, which shows that the file is complete\n"
+    yield f"prefix: {_binary(prefix) if text is None else _one_line(text)}\n"
     for field, entries in fields:
         yield f"{field}:"
         start = "\n"
         for name, value in entries:
-            part = f"{start}  {_name(name)}: {_value(value)}\n"
-            yield part
+            yield f"{start}  {_name(name)}: {_value(value)}\n"
             start = ""
         if start:
             yield " {}\n"
-    if part.endswith("\n\n"):  # editors remove blank lines from the end of a file
-        yield "...\n"
+    yield f"{END_MARK}\n"
 
 
 def _name(name: str) -> str:

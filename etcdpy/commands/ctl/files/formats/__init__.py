@@ -7,5 +7,4 @@ traefik     a tree with the keys that Traefik's etcd provider needs
 env         `.env` files
 folder      one key for each file
 exports     the output of `etcdctl get -w json` and `consul kv export`
-guess       names the format that a refused file seems to have
 """

@@ -8,16 +8,13 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import IO, TYPE_CHECKING, Final
 
-from etcdpy.commands.ctl.files.json_input import is_json, json_tokens
 from etcdpy.commands.ctl.files.tokens import (
     FileError,
-    Token,
     quote_name,
 )
-from etcdpy.commands.ctl.files.yaml_input import yaml_tokens
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator
+    from collections.abc import Collection
 
 # The file is held in memory, at times more than once.
 FILE_BYTES_MAX: Final = 256 << 20
@@ -39,6 +36,8 @@ class KeyFile:
         skip_reason: completes "Skipped, because of".
         skips_hidden_names: whether the format cannot have a name with a part that begins with a dot.
         lists: for each list of a tree, the start of its names, such as `db/hosts/`.
+        empty_names: the names that a tree sets to null, or to an empty map or list.
+        is_nested: whether the file is a tree.
     """
 
     prefix: bytes | None = None
@@ -48,6 +47,8 @@ class KeyFile:
     skip_reason: str = ""
     skips_hidden_names: bool = False
     lists: set[bytes] = field(default_factory=set)
+    empty_names: set[bytes] = field(default_factory=set)
+    is_nested: bool = False
     warnings: list[str] = field(default_factory=list)
 
     def add(self, line: int, name: bytes, value: bytes) -> None:
@@ -95,8 +96,3 @@ class SizeLimit:
         if self._total + size > self._bytes_max:
             limit = f"the limit for {self._subject} is {self._bytes_max >> 20} MiB"
             raise FileError(None, f"the input is too large: {limit}; split it by prefix")
-
-
-def document_tokens(text: str) -> Iterator[Token]:
-    """Yield the tokens of YAML or JSON. Raises FileError."""
-    return json_tokens(text) if is_json(text) else yaml_tokens(text)

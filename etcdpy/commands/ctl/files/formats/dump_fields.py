@@ -4,16 +4,21 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.commands.ctl.files.formats.content import KeyFile, document_tokens
+from etcdpy.commands.ctl.files.formats.content import KeyFile
+from etcdpy.commands.ctl.files.json_input import json_tokens
 from etcdpy.commands.ctl.files.tokens import (
+    NULL_PROBLEM,
     FileError,
     Kind,
     Token,
     base64_bytes,
+    is_null,
     map_entries,
     quote_name,
     token_bytes,
 )
+from etcdpy.commands.ctl.files.yaml_input import yaml_tokens
+from etcdpy.commands.ctl.files.yaml_output import BEGIN_MARK, END_MARK
 from etcdpy.config.yaml_text import syntax_hint
 
 if TYPE_CHECKING:
@@ -27,9 +32,18 @@ _NESTED: Final = (
 )
 
 
-def parse_dump(text: str, show_line: Callable[[int], None]) -> KeyFile:
-    """Parse the fields `prefix`, `keys` and `base64_keys`. Raises FileError."""
-    return _Parser(document_tokens(text), show_line).parse()
+def parse_dump(text: str, show_line: Callable[[int], None], syntax: str) -> KeyFile:
+    """Parse the fields `prefix`, `keys` and `base64_keys`, in YAML or JSON. Raises FileError."""
+    if syntax == "json":
+        return _Parser(json_tokens(text), show_line).parse()
+    if _has_line(text, BEGIN_MARK) and not _has_line(text, END_MARK):
+        problem = f'the dump is truncated: its last line, "{END_MARK}", is missing'
+        raise FileError(None, f"{problem}; dump it again, or add that line if you have removed it")
+    return _Parser(yaml_tokens(text), show_line).parse()
+
+
+def _has_line(text: str, start: str) -> bool:
+    return text.startswith(start) or f"\n{start}" in text
 
 
 class _Parser:
@@ -77,6 +91,8 @@ class _Parser:
             self._show_line(token.line)
 
     def _read_value(self, start: Token) -> bytes:
+        if is_null(start):
+            raise FileError(start.line, NULL_PROBLEM)
         if start.kind is not Kind.MAP:
             return token_bytes(start)
         name = next(self._tokens)

@@ -51,14 +51,14 @@ _MISREAD_VALUES: Final = (
 _SEVERAL_EXPORTS: Final = re.compile(r"""\s*export\s+\w+=[^\s"']*[ \t]+(export[ \t]+)?\w+=""")
 # Outside single quotes, Compose replaces $NAME, ${NAME} and $$. In double quotes, it also replaces \$.
 _VARIABLE: Final = re.compile(r"\$[A-Za-z_{$]")
-_VARIABLE_WARNING: Final = (
-    "the value has a $ that Docker Compose would replace, but it is stored as typed; "
-    "if that is intended, put the value in single quotes"
+_VARIABLE_PROBLEM: Final = (
+    "other programs replace the $ in this value by a variable; write the result, "
+    "or put the value in single quotes to store it as typed"
 )
 
 
 def parse_env(text: str, show_line: Callable[[int], None]) -> KeyFile:
-    """Parse lines of the form NAME=value, without expanding variables. Raises FileError."""
+    """Parse lines of the form NAME=value. Raises FileError, also for a variable in a value."""
     from dotenv.parser import parse_stream
 
     if found := _FORBIDDEN.search(text):
@@ -73,7 +73,7 @@ def parse_env(text: str, show_line: Callable[[int], None]) -> KeyFile:
         if binding.error or binding.key is not None:
             file.add(line, *_name_and_value(binding, line))
             if _differs_in_compose(binding):
-                file.warnings.append(f"line {line}: {_VARIABLE_WARNING}")
+                raise FileError(line, _VARIABLE_PROBLEM)
         show_line(line)
         position += len(source)
         _check_next_length(text, position)

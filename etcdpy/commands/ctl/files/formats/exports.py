@@ -79,7 +79,7 @@ def parse_consul(text: str, show_line: Callable[[int], None]) -> KeyFile:
 
 def _export_tokens(text: str, opening: str, command: str) -> Iterator[Token]:
     first = text.lstrip()[:2]
-    if not first.startswith((opening, "//", "/*", "#")):  # the scanner explains comments
+    if not first.startswith((opening, "//", "/*", "#", "`")):  # the scanner explains these
         problem = f"the file does not begin with {opening}" if first else "the file is empty"
         raise FileError(1, f"{problem}; expected the output of `{command}`")
     return json_tokens(text, allows_lists=True, allows_null=True)

@@ -10,8 +10,8 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.commands.ctl.files.formats.tree import TRAEFIK_SECTIONS, is_null, read_nested
-from etcdpy.commands.ctl.files.tokens import FileError, Kind, line_at, quote_name, token_bytes
+from etcdpy.commands.ctl.files.formats.tree import nested_tokens, read_nested
+from etcdpy.commands.ctl.files.tokens import FileError, Kind, is_null, line_at, quote_name, token_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from etcdpy.commands.ctl.files.formats.tree import Node
     from etcdpy.commands.ctl.files.tokens import Token
 
+_SECTIONS: Final = re.compile(rb"(?i)(http|tcp|udp|tls)(/|\Z)")
 _PLUGIN: Final = rb"\w+/middlewares/[^/]+/plugin/[^/]+"
 _PLUGIN_SETTING: Final = re.compile(rb"(?i)%b/" % _PLUGIN)
 # The maps that may be empty in Traefik 3.7: those that the user names, and those with `kv:"allowEmpty"`.
@@ -41,12 +42,12 @@ _FLOAT: Final = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]{1,
 _BOOLEANS: Final = ("True", "TRUE", "False", "FALSE")
 
 
-def parse_traefik(text: str, show_line: Callable[[int], None], document: int = 0) -> KeyFile:
+def parse_traefik(text: str, show_line: Callable[[int], None], syntax: str, document: int = 0) -> KeyFile:
     """Parse Traefik's dynamic configuration in YAML, JSON or TOML. Raises FileError."""
     if (position := text.find("{{")) >= 0:
         problem = "Traefik expands {{ }} only in files, even in comments; replace the template by its result"
         raise FileError(line_at(text, position), problem)
-    file = read_nested(text, show_line, document, _add_keys, _item_name)
+    file = read_nested(nested_tokens(text, syntax, document), show_line, _add_keys, _item_name)
     if not file.values:
         raise FileError(None, "expected Traefik's dynamic configuration, with http, tcp, udp or tls")
     file.warn_about(
@@ -72,14 +73,14 @@ def _add_keys(nodes: Iterator[Node], file: KeyFile) -> None:
     empty: dict[bytes, Node] = {}
     folded_names: set[bytes] = set()
     for node in nodes:
-        if not TRAEFIK_SECTIONS.match(node.name):
+        if not _SECTIONS.match(node.name):
             if not node.folder:
                 ignored.append(node.name)
             continue
         _check_node(node, folded_names)
-        if node.start.kind in (Kind.LIST, Kind.NOTHING, Kind.NULL):
+        if node.start.kind is Kind.LIST:
             file.lists.add(node.name + b"/")
-        if is_null(node.start):  # a map with only nulls is empty, and can still be a switch
+        if _is_unset(node.start):  # a map with only nulls is empty, and can still be a switch
             ignored.append(node.name)
             continue
         empty.pop(node.folder, None)
@@ -94,13 +95,20 @@ def _add_keys(nodes: Iterator[Node], file: KeyFile) -> None:
             ignored.append(node.name)
         else:
             file.add(node.line, node.name, _empty_value(node))
+    # Several files can share a section, so one of them does not empty it with `middlewares: {}`.
+    names = (*ignored, *(node.name for node in empty.values()))
+    file.empty_names.update(name for name in names if name.count(b"/") >= 2 and _SECTIONS.match(name))
     file.warn_about("these give no key, because they set nothing in Traefik's dynamic configuration", ignored)
     file.warn_about("Traefik reads a plugin's list from etcd as one text with commas", plugin_lists)
 
 
+def _is_unset(token: Token) -> bool:
+    return token.kind is Kind.NOTHING or is_null(token)
+
+
 def _check_node(node: Node, folded_names: set[bytes]) -> None:
     own_name = node.name.removeprefix(node.folder)
-    if node.is_item and (node.start.kind is Kind.LIST or is_null(node.start)):
+    if node.is_item and (node.start.kind is Kind.LIST or _is_unset(node.start)):
         problem = "an item cannot be null or a list"
     elif node.is_item and "," in node.start.text:
         problem = "it would split this item at its comma; write several items, or avoid the comma"

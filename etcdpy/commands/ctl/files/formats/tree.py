@@ -6,7 +6,7 @@ import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX, KeyFile, SizeLimit
-from etcdpy.commands.ctl.files.json_input import has_document_marker, is_json, json_tokens
+from etcdpy.commands.ctl.files.json_input import json_tokens
 from etcdpy.commands.ctl.files.tokens import (
     BRANCHES,
     DEPTH_PROBLEM,
@@ -14,11 +14,12 @@ from etcdpy.commands.ctl.files.tokens import (
     FileError,
     Kind,
     Token,
+    is_null,
     map_entries,
     quote_name,
     token_bytes,
 )
-from etcdpy.commands.ctl.files.toml_input import is_toml, toml_tokens
+from etcdpy.commands.ctl.files.toml_input import toml_tokens
 from etcdpy.commands.ctl.files.yaml_aliases import expand_aliases
 from etcdpy.commands.ctl.files.yaml_input import yaml_tokens
 from etcdpy.config.yaml_text import syntax_hint
@@ -29,8 +30,8 @@ if TYPE_CHECKING:
 # Maximum size of the names and values that aliases produce. With only the limit for the whole input, a file
 # of a few lines could take several hundred MiB before it is refused.
 COPIED_BYTES_MAX: Final = 32 << 20
-TRAEFIK_SECTIONS: Final = re.compile(rb"(?i)(http|tcp|udp|tls)(/|\Z)")
-_NULLS: Final = ("~", "null", "Null", "NULL")
+# Traefik needs a key for `tls: {}`, and sorts the items of a list as text: 0, 1, 10, 2.
+_TRAEFIK_SETTING: Final = re.compile(rb"(?i)(http|tcp|udp)/(routers|middlewares|services)/[^/]+/")
 # The exports of etcdctl and Consul are valid trees, but have formats of their own.
 _EXPORT_NAMES: Final = ({b"header/cluster_id", b"kvs/0/key"}, {b"0/key", b"0/flags", b"0/value"})
 # YAML accepts these as the start of a name, although the author meant something else.
@@ -43,8 +44,6 @@ _MISREAD_NAMES: Final = (
 _ENTRY_AS_VALUE: Final = re.compile(r"[A-Za-z_][\w.-]*(:(?!//)| *= *[^=])")
 # YAML reads `- port: 5432` as text if the space is a no-break space, as in text from a web page.
 _ENTRY_AS_ITEM: Final = re.compile(r"[\w.-]+:[^\S \t\n]")
-# YAML reads the comment in `[8080, // http` or `port: 1 /* note */` as a part of a value.
-_COMMENT_IN_VALUE: Final = re.compile(r"(?:\s|^(?:[-0-9.]+|true|false|null))/[/*]|^/[/*].*(?:\s|\*/)")
 
 
 class Node(NamedTuple):
@@ -63,101 +62,77 @@ class Node(NamedTuple):
     is_item: bool
 
 
-def parse_tree(text: str, show_line: Callable[[int], None], document: int = 0) -> KeyFile:
+def parse_tree(text: str, show_line: Callable[[int], None], syntax: str, document: int = 0) -> KeyFile:
     """Parse nested maps and lists. `document` chooses one of several, counting from 1. Raises FileError."""
-    file = read_nested(text, show_line, document, _add_keys, lambda index: b"%d" % index)
+    tokens = nested_tokens(text, syntax, document)
+    file = read_nested(tokens, show_line, _add_keys, lambda index: b"%d" % index)
     if file.lists and any(names <= file.values.keys() for names in _EXPORT_NAMES):
-        raise FileError(1, "the file is an export, whose values are in base64")
+        raise FileError(1, "the file is an export, with values in base64; pass --format=etcdctl or consul")
+    if b"prefix" in file.values and {name.partition(b"/")[0] for name in file.values} == {b"prefix", b"keys"}:
+        raise FileError(1, "the file has only the fields of a dump, prefix and keys; pass --format=dump")
     if not file.values:
         file.warnings.append("the file gives no keys")
-    if {name.partition(b"/")[0] for name in file.values} == {b"prefix", b"keys"}:
-        file.warnings.append("the file looks like a dump, which is read without --format")
     if doubled := next((name for name in file.values if b"//" in name.replace(b"://", b"")), None):
         file.warnings.append(f"names are joined with /, and {quote_name(doubled)} has two in a row")
     return file
 
 
+def nested_tokens(text: str, syntax: str, document: int) -> Iterator[Token]:
+    """Return the tokens of YAML, JSON or TOML. Raises FileError."""
+    if syntax == "yaml":
+        return expand_aliases(yaml_tokens(text, is_tree=True, document=document))
+    if document > 1:
+        raise FileError(None, f"there is no document {document}; only YAML can have several")
+    if syntax == "toml":
+        return toml_tokens(text)
+    return json_tokens(text, allows_lists=True, allows_null=True, allows_comments=True)
+
+
 def read_nested(
-    text: str,
+    tokens: Iterator[Token],
     show_line: Callable[[int], None],
-    document: int,
     add_keys: Callable[[Iterator[Node], KeyFile], None],
     item_name: Callable[[int], bytes],
 ) -> KeyFile:
-    """Pass the nodes of a text to `add_keys`, each before its children. Raises FileError."""
-    file = KeyFile()
-    toml_error = None
-    tokens = None
-    if document <= 1 and is_toml(text):
-        try:
-            tokens = toml_tokens(text)
-        except FileError as error:  # a name in YAML may contain =
-            toml_error = error
-            file.warnings.append(f"the file is read as YAML, although it begins like TOML ({error})")
-    tokens = tokens or _yaml_or_json_tokens(text, document, file.warnings)
-    try:
-        root = next(tokens, None)
-        if root is None:
-            raise FileError(1, "the file is empty")
-        if root.kind not in BRANCHES:
-            raise FileError(root.line, f"expected names with values; {syntax_hint(root.text)}")
-        if root.kind is Kind.LIST:
-            file.lists.add(b"")
-        nodes = _within_limits(_walk(tokens, root, b"", 1, item_name), show_line)
-        add_keys(_warn_about_comments(nodes, file), file)
-        next(tokens, None)  # raises an error for whatever follows the root
-    except FileError as error:
-        raise toml_error or error from None
+    """Pass the nodes of a document to `add_keys`, each before its children. Raises FileError."""
+    file = KeyFile(is_nested=True)
+    root = next(tokens, None)
+    if root is None:
+        raise FileError(1, "the file is empty")
+    if root.kind not in BRANCHES:
+        raise FileError(root.line, f"expected names with values; {syntax_hint(root.text)}")
+    if root.kind is Kind.LIST:
+        file.lists.add(b"")
+    add_keys(_within_limits(_walk(tokens, root, b"", 1, item_name), show_line), file)
+    next(tokens, None)  # raises an error for whatever follows the root
     return file
 
 
-def is_null(token: Token) -> bool:
-    """Return whether other programs read a token as null."""
-    return token.kind in (Kind.NOTHING, Kind.NULL) or (token.is_unquoted and token.text in _NULLS)
-
-
-def _yaml_or_json_tokens(text: str, document: int, warnings: list[str]) -> Iterator[Token]:
-    if is_json(text, allows_comments=True) and document <= 1 and not has_document_marker(text):
-        return json_tokens(text, allows_lists=True, allows_null=True, allows_comments=True)
-    return expand_aliases(yaml_tokens(text, is_tree=True, document=document), warnings)
-
-
 def _add_keys(nodes: Iterator[Node], file: KeyFile) -> None:
-    keyless: dict[bytes, None] = {}
-    null_texts: list[bytes] = []
-    long_lists: list[bytes] = []
-    for line, folder, name, start, is_item in nodes:
+    keyless: dict[bytes, Node] = {}
+    for node in nodes:
+        line, folder, name, start, is_item = node
         if folder:
             keyless.pop(folder[:-1], None)
-        if start.kind in (Kind.LIST, Kind.NOTHING, Kind.NULL):  # a block list without items is an empty value
+        if start.kind is Kind.LIST:
             file.lists.add(name + b"/")
-        if start.kind in (Kind.TEXT, Kind.NOTHING):
-            file.add(line, name, token_bytes(start))
+        if start.kind in BRANCHES or is_null(start):
+            keyless[name] = node
         else:
-            keyless[name] = None
-        if start.kind is Kind.TEXT and is_null(start):
-            null_texts.append(name)
+            file.add(line, name, token_bytes(start))
         if is_item and name == folder + b"10":
-            long_lists.append(folder[:-1])
+            _check_not_traefik(node)
+    for node in keyless.values():
+        if node.start.kind is Kind.MAP:
+            _check_not_traefik(node)
+    file.empty_names.update(keyless)
     file.warn_about("empty maps, empty lists and null give no key", keyless)
-    file.warn_about(
-        "YAML's null and ~ are stored as text; put them in quotes if that is intended", null_texts
-    )
-    file.warn_about("Traefik and `get` read the items of these lists in the order 0, 1, 10, 2", long_lists)
-    if any(map(TRAEFIK_SECTIONS.match, [*keyless, *null_texts, *long_lists])):
-        file.warnings.append("if this file is for Traefik, pass --format=traefik, or routes can lose TLS")
 
 
-def _warn_about_comments(nodes: Iterator[Node], file: KeyFile) -> Iterator[Node]:
-    names: list[bytes] = []
-    for node in nodes:
-        if node.start.is_unquoted and "/" in node.start.text and _COMMENT_IN_VALUE.search(node.start.text):
-            names.append(node.name)
-        yield node
-    file.warn_about(
-        "the file is read as YAML, where // and /* are text; begin a comment with #, or quote the value",
-        names,
-    )
+def _check_not_traefik(node: Node) -> None:
+    if _TRAEFIK_SETTING.match(node.name):
+        problem = f"Traefik would miss or misplace {quote_name(node.name)}, so that a route can lose TLS"
+        raise FileError(node.line, f"{problem}; pass --format=traefik")
 
 
 def _within_limits(nodes: Iterator[Node], show_line: Callable[[int], None]) -> Iterator[Node]:
