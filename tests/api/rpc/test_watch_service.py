@@ -51,12 +51,12 @@ def test_ids_start_at_zero_and_skip_used_ones(stream: Stream) -> None:
 
 
 def test_events_have_the_id_of_their_watch(member: FakeMember, stream: Stream) -> None:
-    for watch_id in (7, 300, 0):
+    for watch_id in (7, 300, 0, 5000, -5):
         stream.create(watch_id=watch_id)
     stream.create(b"b")
     stream.receive()
     member.write(b"a")
-    assert sorted(response.watch_id for response in stream.receive()) == [0, 7, 300]
+    assert sorted(response.watch_id for response in stream.receive()) == [-5, 0, 7, 300, 5000]
 
 
 def rejection(stream: Stream) -> str:
@@ -270,6 +270,21 @@ class TestSlowClients:
         member.state.hub.catch_up()
         values = [event.kv.value for response in stream.receive() for event in response.events]
         assert values[1:] == [b"1", b"2", b"3"]
+
+    @pytest.mark.parametrize(("responses", "sizes"), [(127, [1, 1, 1]), (128, [3])])
+    def test_revisions_are_merged_only_behind_128_unsent_responses(self, member, stream, responses, sizes):
+        stream.create()
+        stream.receive()
+        stream.call.is_writable = False
+        member.write(b"a", bytes(PENDING_BYTES_MAX // 2))
+        for _ in range(responses - 2):
+            member.write(b"a")
+        for value in (bytes(PENDING_BYTES_MAX // 2), b"1", b"2", b"3"):
+            member.write(b"a", value)
+        stream.call.is_writable = True
+        stream.call.flush()
+        member.state.hub.catch_up()
+        assert [len(response.events) for response in stream.receive()] == [1] * responses + sizes
 
     @pytest.mark.parametrize(("spare_mib", "accepted"), [(64, 100), (2, 70)])
     def test_a_batch_for_many_watches_is_queued_if_memory_allows(

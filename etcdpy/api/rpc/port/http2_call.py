@@ -416,7 +416,7 @@ class Http2Call(Call):
         if batch is None:
             batch = self._start_batch()
         size = len(message)
-        batch.append(size.to_bytes(PREFIX_BYTES, "big"))
+        batch.append(_PREFIXES[size] if size < len(_PREFIXES) else size.to_bytes(PREFIX_BYTES, "big"))
         batch.append(message)
         self._batch_bytes += size + PREFIX_BYTES
         if self._batch_bytes >= BATCH_BYTES:

@@ -66,6 +66,8 @@ EMPTY_RANGE: Final = "mvcc: watcher range is empty"
 NEGATIVE_START: Final = "etcdserver: mvcc: required revision has been compacted"
 
 _WATCH_ID: Final = b"\x10"  # WatchResponse.watch_id = 2
+# That field for the first IDs, so that most responses need not encode it. The ID 0 is left out.
+_ID_FIELDS: Final = [b"", *[_WATCH_ID + encode_varint(watch_id) for watch_id in range(1, 1024)]]
 _FRAGMENT: Final = b"\x38\x01"  # WatchResponse.fragment = 7, true
 # Maximum size of a response without events: header (46 bytes), watch ID (11), fragment flag (2), rounded up.
 _ENVELOPE_BYTES_MAX: Final = 64
@@ -269,16 +271,17 @@ class WatchStream:
         if events.origin is not None:
             self._origin = events.origin
         self._backlog.add(pending_bytes, 1)
-        prefix = self._header(revision)
+        if not events.header:
+            events.header = self._header(revision)
         watch_id = watcher.watch_id
-        if watch_id:
-            prefix = prefix + _WATCH_ID + encode_varint(watch_id)
+        is_small = 0 <= watch_id < len(_ID_FIELDS)
+        id_field = _ID_FIELDS[watch_id] if is_small else _WATCH_ID + encode_varint(watch_id)
         if events.size > COPIED_BYTES_MAX:
-            self._send_large(watcher, prefix, events)
+            self._send_large(watcher, events.header + id_field, events)
         elif self._reads_packs:
-            call.send_joinable(pack(prefix + events.data))
+            call.send_joinable(pack(b"%b%b%b" % (events.header, id_field, events.data)))
         else:
-            call.send(prefix + events.data)
+            call.send(b"%b%b%b" % (events.header, id_field, events.data))
         return True
 
     def _may_queue(self, events: EncodedEvents) -> bool:

@@ -47,15 +47,17 @@ class EncodedEvents:
     Attributes:
         fields: one item per event, or per group of events in a large revision. A response can be split
             between items.
+        header: the encoded header of the response, which the first sink stores for the others.
         size: the total length of `fields` in bytes.
         rows: the cost of sending the events to one watcher, in the unit of `Store.rows_max`.
         origin: a token that all responses of one catch-up pass share. None for newly published events.
     """
 
-    __slots__ = ("_count", "_data", "fields", "origin", "rows", "size")
+    __slots__ = ("_count", "_data", "fields", "header", "origin", "rows", "size")
 
     def __init__(self, fields: Sequence[bytes], count: int = 0, size: int = 0, origin: object = None) -> None:
         self.fields = fields
+        self.header = b""
         self.origin = origin
         self.size = size or sum(map(len, fields))
         self.rows = 1 + self.size // _ROW_BYTES
