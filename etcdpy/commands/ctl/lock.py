@@ -21,7 +21,7 @@ from etcdpy.client.sync_async import SyncMixin, iterate_sync
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CommandError
 from etcdpy.commands.ctl import responses
 from etcdpy.commands.ctl.client import go_error_text, open_client
-from etcdpy.commands.ctl.watch import POLL_SECONDS, run_command
+from etcdpy.commands.ctl.watch import run_command
 from etcdpy.foundation.systems.signals import ENDING_SIGNALS
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from etcdpy.commands.ctl.client import CommandClient
 
 DEFAULT_TTL_SECONDS: Final = 60
+POLL_SECONDS: Final = 0.1
 KEY_IS_GONE: Final = "mutex: session is expired"
 
 
@@ -134,7 +135,7 @@ class BackgroundWork:
 def lock(arguments: Sequence[str], options: Options) -> None:
     """Acquire a lock and hold it while a command runs. Without a command, hold it until a signal arrives.
 
-    If the lock is lost, the command is terminated.
+    If the lock is lost, the command and its children are terminated.
     """
     if not arguments:
         text = "lock takes a lock name argument and an optional command to execute"

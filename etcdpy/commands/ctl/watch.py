@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import os
 import subprocess
@@ -29,6 +28,7 @@ from etcdpy.commands.ctl.printer import write
 from etcdpy.commands.ctl.standard_input import read_line
 from etcdpy.commands.ctl.streams import ResumingWatch
 from etcdpy.foundation.escaping import printable
+from etcdpy.foundation.systems.process_groups import run_while
 from etcdpy.foundation.systems.processes import start_command
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.proto import kv_pb2 as kv
@@ -40,10 +40,6 @@ if TYPE_CHECKING:
     from etcdpy.commands.ctl.client import CommandClient
 
 BAD_ARGUMENT_COUNT: Final = "bad number of arguments"
-# How often `lock` and `elect` check their lease.
-POLL_SECONDS: Final = 0.1
-# Grace period between SIGTERM and SIGKILL when a child process has to be stopped.
-TERMINATION_SECONDS: Final = 2.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -206,35 +202,24 @@ def _run_for_event(command: Sequence[str], revision: int, event: kv.Event) -> No
 def run_command(
     command: Sequence[str], variables: dict[str, str], may_continue: Callable[[], bool] | None = None
 ) -> tuple[int, str]:
-    """Run a command with extra environment variables. Terminate it if `may_continue` returns False.
+    """Run a command with extra environment variables, for as long as `may_continue` returns True.
 
     Return its exit code and an error message in the format of Go's `os/exec`, which is empty on success.
     """
     # Do not pass on the variable that we set for our own gRPC library.
     environment = {name: value for name, value in os.environ.items() if (name, value) != flags.LIBRARY_LOG}
+    environment |= variables
     try:
-        process = start_command(command, env=environment | variables, stdin=subprocess.DEVNULL)
+        if may_continue is None:
+            code = start_command(command, env=environment, stdin=subprocess.DEVNULL).wait()
+        else:
+            code = run_while(command, may_continue, env=environment, stdin=subprocess.DEVNULL)
     except OSError as error:
         if not os.path.dirname(command[0]) and error.errno != errno.EINVAL:
             return EXIT_ERROR, f"exec: {quote(command[0])}: executable file not found in $PATH"
         return EXIT_ERROR, f"fork/exec {command[0]}: {(error.strerror or '').lower()}"
-    _wait_for_exit(process, may_continue)
-    if process.returncode < 0:
+    if code < 0:
         import signal
 
-        return EXIT_ERROR, f"signal: {(signal.strsignal(-process.returncode) or '').lower()}"
-    return process.returncode, f"exit status {process.returncode}" if process.returncode else ""
-
-
-def _wait_for_exit(process: subprocess.Popen[bytes], may_continue: Callable[[], bool] | None) -> None:
-    try:
-        while process.poll() is None and (may_continue is None or may_continue()):
-            with contextlib.suppress(subprocess.TimeoutExpired):
-                process.wait(None if may_continue is None else POLL_SECONDS)
-        process.terminate()  # a no-op if the process has already exited
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            process.wait(TERMINATION_SECONDS)
-    finally:
-        if process.poll() is None:
-            process.kill()
-        process.wait()
+        return EXIT_ERROR, f"signal: {(signal.strsignal(-code) or '').lower()}"
+    return code, f"exit status {code}" if code else ""

@@ -11,6 +11,7 @@ the import, so a frequent call costs no more than the function of the standard l
     signals         the signals that end a process
     sockets         socket options and the event loop; `windows_loop` is the loop for Windows
     processes       starting, stopping and pausing children; `jobs` holds them together on Windows
+    process_groups  ending a user's command with all its children
     programs        finding a program by its name
     shells          the syntax of commands that are printed for a shell
     terminal        whether a person types the input
