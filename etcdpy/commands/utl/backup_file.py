@@ -17,7 +17,7 @@ from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.utl.database import Contents, is_lmdb, map_bbolt, read_contents
 from etcdpy.commands.utl.file_kind import HEAD_BYTES, damaged, foreign, has_lmdb_magic, truncated
 from etcdpy.commands.utl.output import log_warning
-from etcdpy.commands.utl.unflushed import warn_if_behind_log
+from etcdpy.commands.utl.unflushed import check_against_log
 from etcdpy.commands.utl.unpacking import open_unpacked
 from etcdpy.foundation.systems.files import posix_files
 from etcdpy.foundation.systems.locks import try_lock
@@ -38,6 +38,7 @@ def open_backup(
     *,
     needs_digest: bool = False,
     checks_digest: bool = False,
+    needs_all_writes: bool = False,
     directory: Path | None = None,
     releases_pages: bool = False,
 ) -> Iterator[Contents]:
@@ -46,6 +47,7 @@ def open_backup(
     Args:
         needs_digest: whether the file must end with a valid SHA-256 checksum, which only snapshots have.
         checks_digest: whether anything after the last page must be such a checksum.
+        needs_all_writes: whether to refuse a member's database that lags behind its log.
         directory: where to create temporary files; defaults to the system's temporary directory.
         releases_pages: see `BoltFile`.
 
@@ -62,7 +64,7 @@ def open_backup(
     with open_unpacked(path, directory) as (file, name):
         is_ours = has_lmdb_magic(posix_files.pread(file.fileno(), HEAD_BYTES, 0))
         open_bbolt = partial(_open_bbolt, checks_digest=checks_digest, releases_pages=releases_pages)
-        opener = _open_lmdb if is_ours else open_bbolt
+        opener = partial(_open_lmdb, needs_all_writes=needs_all_writes) if is_ours else open_bbolt
         with opener(file, name, needs_digest) as contents:
             yield contents
 
@@ -100,7 +102,9 @@ def _check_digest(file: IO[bytes], size: int) -> None:
 
 
 @contextmanager
-def _open_lmdb(file: IO[bytes], name: str, needs_digest: bool) -> Iterator[Contents]:
+def _open_lmdb(
+    file: IO[bytes], name: str, needs_digest: bool, *, needs_all_writes: bool
+) -> Iterator[Contents]:
     descriptor = file.fileno()
     if not try_lock(descriptor, Path(name), is_shared=True):
         raise CommandError(
@@ -119,7 +123,7 @@ def _open_lmdb(file: IO[bytes], name: str, needs_digest: bool) -> Iterator[Conte
                     "add --skip-hash-check"
                 )
             head, version = describe(view, Extension)
-            warn_if_behind_log(Path(name), head.index)
+            check_against_log(Path(name), head.index, needs_all_writes=needs_all_writes)
             yield Contents(database(view, head.conf_state, version), view.entries(Bucket.KEY), size)
     except MissingTable as error:
         raise foreign(name, "it is an LMDB database of another program") from error

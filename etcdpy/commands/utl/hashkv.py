@@ -19,7 +19,7 @@ from etcdpy.commands.utl.backup_file import open_backup
 from etcdpy.commands.utl.database import Contents, is_lmdb, open_lmdb, require_exists
 from etcdpy.commands.utl.lock import LOCK_FILE_NAME, lock_database
 from etcdpy.commands.utl.output import ResultValue, check_format, print_result
-from etcdpy.commands.utl.unflushed import warn_if_behind_log
+from etcdpy.commands.utl.unflushed import check_against_log
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.state.mvcc import Compacted, CorruptStore, FutureRevision, Store
 from etcdpy.state.mvcc.compaction import FINISHED, NOTHING_COMPACTED, SCHEDULED
@@ -73,7 +73,7 @@ def _hash_lmdb(path: Path, revision: int) -> HashKV:
     # Opening the database of an earlier release can add a missing table, but changes nothing else.
     try:
         with open_lmdb(path) as backend, explained(path):
-            warn_if_behind_log(path, backend.consistent_index)
+            check_against_log(path, backend.consistent_index, needs_all_writes=False)
             return Store(backend).hash_kv(revision)
     except Compacted as error:
         raise CommandError(COMPACTED) from error

@@ -95,7 +95,9 @@ def restore(arguments: Sequence[str], options: Options) -> None:
     with create_data_directory(layout) as staging:
         log_info("restoring snapshot", **paths)
         try:
-            with open_backup(file, needs_digest=needs_digest, directory=staging.data_dir) as contents:
+            with open_backup(
+                file, needs_digest=needs_digest, needs_all_writes=True, directory=staging.data_dir
+            ) as contents:
                 write_member(contents, staging, cluster, bump)
         except (bolt.CorruptFile, CorruptStore) as error:
             raise damaged(str(file), str(error)) from error

@@ -1,4 +1,4 @@
-"""Warns that the database file of a killed member lacks writes that its log has."""
+"""Detects that the database file of a killed member lacks writes that its log has."""
 
 from __future__ import annotations
 
@@ -21,8 +21,12 @@ UNFLUSHED = (
 )
 
 
-def warn_if_behind_log(path: Path, consistent_index: int) -> None:
-    """Warn if `path` is the database in a data directory whose log has requests after `consistent_index`."""
+def check_against_log(path: Path, consistent_index: int, *, needs_all_writes: bool) -> None:
+    """Warn if `path` is the database in a data directory whose log has requests after `consistent_index`.
+
+    Args:
+        needs_all_writes: raise CommandError instead.
+    """
     path = path.absolute()
     try:
         layout = resolve_layout(str(path.parent.parent.parent), "")
@@ -32,5 +36,7 @@ def warn_if_behind_log(path: Path, consistent_index: int) -> None:
     except (CommandError, DecodeError, wal.WalError, OSError):  # the log is elsewhere or unreadable
         return
     missing = sum(entry.Index > consistent_index and bool(entry.Data) for entry in entries)
+    if missing and needs_all_writes:
+        raise CommandError(f"{path}: {UNFLUSHED}. To give them up, use a copy of the file")
     if missing:
         log_warning(UNFLUSHED, path=path, missing_entries=missing)

@@ -1,4 +1,4 @@
-"""Offline commands keep the writes that only a killed member's log has, or warn that they do not."""
+"""Offline commands keep the writes that only a killed member's log has, or say that they cannot."""
 
 import pytest
 
@@ -17,24 +17,24 @@ from tests.support.programs import candidate_kind
 from tests.support.server import Server
 
 
-def test_the_database_of_a_killed_member_gets_a_warning_until_a_start_has_completed_it(utl, tmp_path):
+def test_the_database_of_a_killed_member_is_not_restored_until_a_start_has_completed_it(utl, tmp_path):
     server = Server(candidate_kind("etcdpy"), tmp_path / "server", ["--backend-batch-interval=1h"])
     path = server.data_directory / "member/snap/db"
 
-    def warnings(target):
+    def warnings(target, restore_code):
         restore = ("snapshot", "restore", "--skip-hash-check", "--bump-revision=0", f"--data-dir={target}")
         results = [utl.run(*command, path) for command in (("hashkv",), ("snapshot", "status"), restore)]
-        assert [result.code for result in results] == [0, 0, 0]
+        assert [result.code for result in results] == [0, 0, restore_code]
         return [result.errors.count(UNFLUSHED) for result in results]
 
     with server, Client(server.endpoint) as client:
         client.call(pb.HashRequest())  # flushes the database
         client.put(b"key", b"only in the log")
         server.kill()
-    assert warnings("first") == [1, 1, 1]
+    assert warnings("first", 1) == [1, 1, 1]
     with server:
         server.stop()
-    assert warnings("second") == [0, 0, 0]
+    assert warnings("second", 0) == [0, 0, 0]
 
 
 def export_after_kill(utl, tmp_path, target, *last_requests):

@@ -52,7 +52,7 @@ class SnapshotSource(Source):
     ) -> None:
         super().__init__(options)
         needs_digest = not options.is_set("skip-hash-check")
-        opened = open_backup(path, needs_digest=needs_digest, directory=scratch_dir)
+        opened = open_backup(path, needs_digest=needs_digest, needs_all_writes=True, directory=scratch_dir)
         self._file = stack.enter_context(ExitStack())
         try:
             self._contents = self._file.enter_context(opened)
