@@ -6,6 +6,8 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
+from etcdpy.foundation.systems.shells import SHELL
+
 OWN = Path("/var/lib/etcd")
 BITNAMI = Path("/bitnami/etcd")
 MOUNTS = Path("/proc/self/mounts")
@@ -34,7 +36,7 @@ def default_data_directory() -> tuple[Path, list[str]]:
         raise NeedsImport(
             f"{data} has the data of etcd. Convert it with this command, in a container with the same volume "
             f"and user, and then set ETCD_DATA_DIR={target}:\n"
-            f"etcdpyutl import --from={data} --data-dir={target}"
+            + SHELL.command(["etcdpyutl", "import", f"--from={data}", f"--data-dir={target}"])
         )
     else:
         return data, []

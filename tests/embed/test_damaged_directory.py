@@ -247,8 +247,9 @@ def test_directory_of_a_go_member_is_refused_and_not_changed(directory: Path) ->
     with (directory / "member" / "snap" / "db").open("wb") as file:
         write_file(file, {b"meta": list})
     (directory / "member" / "lock").unlink()  # etcd has none
+    directory = directory.rename(directory.with_name("my $(data)"))
     before = {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
-    command = f"etcdpyutl import --from={directory} --data-dir="
+    command = f"etcdpyutl import --from='{directory}' --data-dir="
     with pytest.raises(DataDirectoryError, match=f"data directory of a Go member.*{re.escape(command)}"):
         run_member(directory, 1)
     assert {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()} == before

@@ -113,4 +113,6 @@ def _escape(letter: str) -> str:
     return f"$([char]0x{ord(letter):x})" if ord(letter) <= 0xFFFF else f"`u{{{ord(letter):x}}}"
 
 
-SHELL: Final = PowerShell() if sys.platform == "win32" else PosixShell()
+# For the commands that do not run on Windows, whose users paste them into WSL or a container.
+POSIX_SHELL: Final = PosixShell()
+SHELL: Final = PowerShell() if sys.platform == "win32" else POSIX_SHELL

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 
+from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.net.tls import der
 from etcdpy.net.tls.private_file import as_file
 from etcdpy.net.tls.settings import BadTls, FileContent
@@ -241,7 +242,7 @@ def _certificate(file: _PemFile, block: _Block) -> der.Certificate | None:
         return None
     if block.label in _OLD_LABELS:
         cause = f"has the label {block.label} in line {block.line}, which etcd does not read"
-        file.warn(cause, f"convert it with `openssl x509 -in {file.path} -out NEW.pem`")
+        file.warn(cause, f"convert it with {_openssl(file, 'x509')}")
     return certificate
 
 
@@ -262,7 +263,7 @@ def _private_key(file: _PemFile) -> tuple[str, bytes]:
     if block is None:
         raise file.error(*_why_missing(file, "key"))
     if block.is_encrypted:
-        remedy = f"decrypt it with `openssl pkey -in {file.path} -out NEW.pem`"
+        remedy = f"decrypt it with {_openssl(file, 'pkey')}"
         raise file.error("is encrypted with a passphrase", remedy)
     if block.label.startswith("OPENSSH"):
         raise file.error("contains an SSH key", "give the key with which the certificate was requested")
@@ -325,16 +326,17 @@ def _why_missing(file: _PemFile, wanted: str) -> tuple[str, str]:
     if wanted == "certificate" and labels[0].endswith("REQUEST"):
         return "contains a signing request (CSR)", "give the certificate that the CA has issued for it"
     if wanted == "certificate" and labels == ["PKCS7"]:
-        return (
-            "is in PKCS#7 format",
-            f"convert it with `openssl pkcs7 -print_certs -in {file.path} -out NEW.pem`",
-        )
+        return ("is in PKCS#7 format", f"convert it with {_openssl(file, 'pkcs7', '-print_certs')}")
     return f"contains no {wanted}, only {', '.join(labels)}", f"give the PEM file of the {wanted}"
+
+
+def _openssl(file: _PemFile, *words: str) -> str:
+    """Return the command that converts a file, between backticks."""
+    return f"`{SHELL.command(['openssl', *words, '-in', file.path, '-out', 'NEW.pem'])}`"
 
 
 def _why_not_pem(file: _PemFile, wanted: str) -> tuple[str, str]:
     data = file.data.strip()
-    path = file.path
     if not data:
         return "is empty", _COPY_AGAIN
     if b"-\0-\0-\0-\0-\0B\0E\0G\0I\0N" in data:
@@ -345,11 +347,14 @@ def _why_not_pem(file: _PemFile, wanted: str) -> tuple[str, str]:
             "remove indentation, and restore line breaks",
         )
     if data.startswith(b"LS0tLS1CRUdJTi"):
-        return "is PEM that was encoded in base64", f"decode it with `base64 -d < {path} > NEW.pem`"
+        return (
+            "is PEM that was encoded in base64",
+            f"decode it with `base64 -d < {SHELL.quote(file.path)} > NEW.pem`",
+        )
     if re.match(rb"\x30(?:\x80|\x82..|\x83...)\x02\x01\x03", data, re.DOTALL):
-        part = "-nocerts -nodes" if wanted == "key" else "-nokeys"
-        return "is in PKCS#12 format", f"convert it with `openssl pkcs12 {part} -in {path} -out NEW.pem`"
+        part = ["-nocerts", "-nodes"] if wanted == "key" else ["-nokeys"]
+        return "is in PKCS#12 format", f"convert it with {_openssl(file, 'pkcs12', *part)}"
     if data[0] == der.SEQUENCE and bytes([der.INTEGER]) in data[:16]:
         tool = "pkey" if wanted == "key" else "x509"
-        return "is in DER format", f"convert it with `openssl {tool} -inform der -in {path} -out NEW.pem`"
+        return "is in DER format", f"convert it with {_openssl(file, tool, '-inform', 'der')}"
     return "is not in PEM format", f"give a file with a line -----BEGIN ...----- before the {wanted}"

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from shlex import quote
 from typing import TYPE_CHECKING
 
 from etcdpy.foundation.advice import ADD_ARCHIVE, REPLACE, SEE_RECOVERY
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.foundation.systems.features import HAS_UNIX_FEATURES
+from etcdpy.foundation.systems.shells import POSIX_SHELL
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -39,11 +39,11 @@ def way_out(
         is_alone: whether the member has the only copy of the data. None if that is unknown.
         has_database: False if the file is missing or outdated, as after an attempt to rebuild it.
     """
-    command = f"{_RECOVER} {quote(str(data_dir))} {in_place_flags(data_dir, wal_dir)}"
+    command = f"{_RECOVER} {POSIX_SHELL.quote(str(data_dir))} {in_place_flags(data_dir, wal_dir)}"
     if not has_log:
         command += " --allow-missing-log"
     elif _is_log_apart(data_dir, wal_dir):
-        command += f" --from-wal-dir={quote(str(wal_dir))}"
+        command += f" --from-wal-dir={POSIX_SHELL.quote(str(wal_dir))}"
     place = "" if HAS_UNIX_FEATURES else " in WSL or Docker, with the paths that it has there"
     rescue = f"keep {_FROM_OWN_DATA} with `{command}`{place}. {ADD_ARCHIVE}. {SEE_RECOVERY}"
     if not has_database:
@@ -60,8 +60,8 @@ def in_place_flags(data_dir: Path, wal_dir: Path | None) -> str:
 
 def directory_flags(data_dir: Path, wal_dir: Path | None) -> str:
     """Return the flags that name this member's directories."""
-    log_flag = f" --wal-dir={quote(str(wal_dir))}" if _is_log_apart(data_dir, wal_dir) else ""
-    return f"--data-dir={quote(str(data_dir))}{log_flag}"
+    log_flag = f" --wal-dir={POSIX_SHELL.quote(str(wal_dir))}" if _is_log_apart(data_dir, wal_dir) else ""
+    return f"--data-dir={POSIX_SHELL.quote(str(data_dir))}{log_flag}"
 
 
 def missed_restore(data_dir: Path, wal_dir: Path | None, peer: str) -> str:
@@ -169,7 +169,7 @@ def with_archive(text: str, backup_url: str) -> str:
 def archive_source(backup_url: str) -> str:
     """Return `--backup-url` as an argument of `etcdpyutl recover`, which takes a path for a member's data."""
     is_path = backup_url.startswith(("/", "."))
-    return quote(Path(backup_url).absolute().as_uri() if is_path else hide_in_setting(backup_url))
+    return POSIX_SHELL.quote(Path(backup_url).absolute().as_uri() if is_path else hide_in_setting(backup_url))
 
 
 def _own_files(data_dir: Path, wal_dir: Path | None) -> str:

@@ -23,6 +23,7 @@ from etcdpy.foundation.fsync import sync_name
 from etcdpy.foundation.read_errors import is_unreadable
 from etcdpy.foundation.systems.files import HAS_MODES, posix_files
 from etcdpy.foundation.systems.locks import try_lock
+from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.proto.etcdserver_pb2 import Metadata
 from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
 from etcdpy.proto.version import ETCD_VERSION
@@ -242,10 +243,12 @@ def check_data_directory(config: Config, log: Logger) -> None:
             return
         raise
     if bolt.is_database(head):
-        log_flags = f" --from-wal-dir={config.wal_dir} --wal-dir=NEW_WAL_DIR" if config.wal_dir else ""
+        command = f"etcdpyutl import --from={SHELL.quote(str(where.data_dir))} --data-dir=NEW_DIR"
+        if config.wal_dir:
+            command += f" --from-wal-dir={SHELL.quote(str(config.wal_dir))} --wal-dir=NEW_WAL_DIR"
         raise DataDirectoryError(
             f"{where.data_dir} is the data directory of a Go member. Convert it for etcdpy, then start "
-            f"on the new directory: etcdpyutl import --from={where.data_dir} --data-dir=NEW_DIR{log_flags}"
+            f"on the new directory: {command}"
         )
 
 

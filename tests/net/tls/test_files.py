@@ -79,6 +79,14 @@ def test_the_message_names_the_file_and_the_cause(member, tmp_path, change, caus
         read_key_pair(member.cert, bad)
 
 
+@pytest.mark.parametrize("kind", ["DER", "base64"])
+def test_the_command_that_converts_a_file_quotes_its_path(member, tmp_path, kind):
+    bad = tmp_path / "my $(file)"
+    bad.write_bytes(UNREADABLE[kind][0](member.cert.read_bytes()))
+    with pytest.raises(BadTls, match=re.escape(f" '{bad}' ")):
+        read_authorities(bad)
+
+
 def test_wrong_files_are_named(authority, member, tmp_path):
     key = serialization.load_pem_private_key(member.key.read_bytes(), None)
     secret, plain = serialization.BestAvailableEncryption(b"secret"), serialization.NoEncryption()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import errno
 import os
-import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -16,6 +15,7 @@ from etcdpy.commands.utl.backup.outcome import bump_to, contents_of, describe_re
 from etcdpy.foundation.fsync import sync_file, sync_name
 from etcdpy.foundation.private_files import open_private
 from etcdpy.foundation.systems.files import UNSUPPORTED
+from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.operations.backup.replay import replayed
 from etcdpy.storage import bolt
 
@@ -44,7 +44,7 @@ def export(arguments: Sequence[str], options: Options) -> None:
         _publish(_write_snapshot(replay, target), target)
     path = os.path.join(".", target) if str(target)[0] == "-" else str(target)
     flags = (f"--bump-revision={bump}", "--mark-compacted", f"--initial-cluster-token={token}")
-    command = shlex.join(["etcdutl", "snapshot", "restore", path, *flags])
+    command = SHELL.command(["etcdutl", "snapshot", "restore", path, *flags])
     fields = outcome.fields | {"file": str(target), "bump_revision": bump, "command": command}
     advice = "Restore it on each member with this command, adding the member's --data-dir and cluster flags:"
     write_result(

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -23,6 +22,7 @@ from etcdpy.commands.utl.database import REVISION_MAX
 from etcdpy.commands.utl.new_member import data_of, write_new_member
 from etcdpy.commands.utl.revision_bump import REVISION_MARGIN
 from etcdpy.commands.utl.snapshot import read_member_flags
+from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.operations.backup.catalog import time_text
 from etcdpy.operations.backup.format import recorded_retention_s
 from etcdpy.operations.backup.moments import choose_files
@@ -182,7 +182,7 @@ def _commands(
         own.append(f"--data-dir={_path_for(name, options, 'data-dir') or f'{name}.etcd'}")
         if wal_dir := _path_for(name, options, "wal-dir"):
             own.append(f"--wal-dir={wal_dir}")
-        commands[name] = shlex.join(shared + own)
+        commands[name] = SHELL.command(shared + own)
     return commands
 
 
