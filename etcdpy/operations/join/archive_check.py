@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
-from shlex import quote
 from typing import TYPE_CHECKING
 
 from etcdpy.api.peer.initial_cluster import has_started
 from etcdpy.api.peer.port import peer_client
 from etcdpy.foundation.advice import SEE_RECOVERY
 from etcdpy.foundation.deployment import own_deployment
+from etcdpy.foundation.systems.shells import POSIX_SHELL
 from etcdpy.operations.join.decision import Refuse, Wait
 from etcdpy.server.startup.advice import archive_source, in_place_flags
 from etcdpy.state.cluster.bootstrap import BootstrapError
@@ -89,7 +89,7 @@ async def find_obstacle(config: Config, log: Logger, find_data: FindData) -> Ref
     return Refuse(
         f"{problem}. If the cluster still runs, start this member with --join and the client URLs of the "
         "other members. If no cluster runs, check that the volumes are mounted. If they are lost, stop all "
-        f"members, and recover only one: `{command} --name={quote(config.name)} "
-        f"--initial-advertise-peer-urls={quote(peer_urls)}`. To start empty on purpose, choose another "
-        f"--backup-url, or set --refuse-empty-bootstrap=false. {SEE_RECOVERY}"
+        f"members, and recover only one: `{command} --name={POSIX_SHELL.quote(config.name)} "
+        f"--initial-advertise-peer-urls={POSIX_SHELL.quote(peer_urls)}`. To start empty on purpose, "
+        f"choose another --backup-url, or set --refuse-empty-bootstrap=false. {SEE_RECOVERY}"
     )
