@@ -39,11 +39,12 @@ RUN /opt/etcdpy/bin/etcdpyutl link /usr/local/bin \
 EXPOSE 2379 2380
 VOLUME /var/lib/etcd
 WORKDIR /var/lib/etcd
-# Healthy means that the member has a leader and reaches a quorum. Bash asks because it starts in milliseconds.
+# Healthy means that the member serves clients and reaches a quorum, also during an alarm, whose remedy may be a restart.
+# Bash asks because it starts in milliseconds.
 # A member that joins is healthy when it votes; the start period is its time to receive the data.
 # With TLS or another client port, set ETCD_LISTEN_METRICS_URLS=http://127.0.0.1:2381, and the check asks there.
 HEALTHCHECK --interval=5s --timeout=5s --start-period=2m CMD ["bash", "-c", \
     "[[ $ETCD_LISTEN_METRICS_URLS =~ http://(127.0.0.1|0.0.0.0):([0-9]+) ]]; \
     exec 3<>/dev/tcp/127.0.0.1/${BASH_REMATCH[2]:-2379} || exec 3<>/dev/tcp/127.0.0.1/2379 && \
-    printf 'GET /health HTTP/1.0\\r\\n\\r\\n' >&3 && grep -q '\"health\":\"true\"' <&3"]
+    printf 'GET /readyz?rollout&exclude=data_corruption HTTP/1.0\\r\\n\\r\\n' >&3 && timeout 4 grep -qx ok <&3"]
 ENTRYPOINT ["/opt/etcdpy/bin/python", "-m", "etcdpy.commands.container"]
