@@ -257,6 +257,9 @@ def _explained(failure: str, kind: type[BackupError] = StoreError) -> Iterator[N
                 advice += ": name the file of its CA in AWS_CA_BUNDLE (S3 only) or SSL_CERT_FILE"
         elif kind is StoreError and _TRANSIENT.search(text):
             kind = UnavailableError
+        if "unknown variant `external_account`" in text:
+            text = "Google's credentials of the type external_account are not supported"
+            advice = "; use a service account's key, or the machine's cloud identity"
         if " s3://" in failure and is_profile_ignored():
             advice += f"; {PROFILE_IGNORED}"
         raise kind(f"{failure}: {_reason(text)}{advice}") from None

@@ -451,6 +451,14 @@ def test_keys_lose_line_ends_and_must_not_have_quotes(refusing, monkeypatch):
             open_store(url)
 
 
+def test_external_account_credentials_are_refused_with_the_cause(refusing, monkeypatch, tmp_path):
+    (tmp_path / "google.json").write_text('{"type": "external_account"}')
+    monkeypatch.setenv("GOOGLE_APPLICATION_CREDENTIALS", str(tmp_path / "google.json"))
+    monkeypatch.setenv("GOOGLE_BASE_URL", f"http://127.0.0.1:{refusing.server_port}")
+    with pytest.raises(SettingError, match="external_account are not supported; use a service account"):
+        open_store("gs://bucket")
+
+
 class Answering(Refusing):
     """Answers as S3 would, but only if the thread that waits lets this one run."""
 
