@@ -19,7 +19,7 @@ INTERVAL_S = 1
 
 
 def lead(client: Client, replica: str) -> None:
-    """Wait until this replica leads, and run the job for as long as it does."""
+    """Wait until this replica leads, and run the job for as long as it does. Then raises NotHeld."""
     with client.election("report-leader", ttl=TTL_S) as election:
         print(f"{replica} waits", flush=True)
         election.campaign(replica)

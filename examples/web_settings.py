@@ -19,7 +19,8 @@ from etcdpy.client import Client, prefix
 def create_app() -> WSGIApplication:
     """Load the settings, and return an application that always uses the newest ones."""
     client = Client.from_env().namespace("shop/settings/")
-    settings = client.view(prefix(""), decode=json.loads)
+    # After a typo, the last good value stays. If there has been none, reading that setting raises.
+    settings = client.view(prefix(""), decode=json.loads, keep_last_good=True)
 
     def application(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         # This reads local memory, also while the cluster is away. One request sees one revision.

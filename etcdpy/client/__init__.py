@@ -61,6 +61,7 @@ if TYPE_CHECKING:
     from etcdpy.client.errors import ForkError as ForkError
     from etcdpy.client.errors import FutureRevision as FutureRevision
     from etcdpy.client.errors import InvalidArgument as InvalidArgument
+    from etcdpy.client.errors import InvalidValue as InvalidValue
     from etcdpy.client.errors import LeaseExists as LeaseExists
     from etcdpy.client.errors import LeaseNotFound as LeaseNotFound
     from etcdpy.client.errors import NoLeader as NoLeader
@@ -130,9 +131,9 @@ _NAMES: Final = {
     "recipes.election": "AsyncElection Election",
     "errors": (
         "AuthFailed Cancelled Closed CompactedError Conflict DataLoss DeadlineExceeded EtcdError "
-        "FailedPrecondition ForkError FutureRevision InvalidArgument LeaseExists LeaseNotFound NoLeader "
-        "NoSpace NotFound NotHeld NotSent OutOfRange PermissionDenied ResourceExhausted Unauthenticated "
-        "Unavailable Unimplemented WatchEnded"
+        "FailedPrecondition ForkError FutureRevision InvalidArgument InvalidValue LeaseExists LeaseNotFound "
+        "NoLeader NoSpace NotFound NotHeld NotSent OutOfRange PermissionDenied ResourceExhausted "
+        "Unauthenticated Unavailable Unimplemented WatchEnded"
     ),
     "keys": "KeyRange between from_key prefix",
     "lease": "AsyncLease Lease TimeToLive",

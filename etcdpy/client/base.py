@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, ParamSpec, TypeVar
 from etcdpy.client.arguments import checked_timeout
 from etcdpy.client.errors import EtcdError
 from etcdpy.client.keys import Key, as_bytes
+from etcdpy.client.settings import check_not_plain
 from etcdpy.client.sync_async import sync_or_async, sync_or_async_iterator
 from etcdpy.client.transport.caller import DEFAULT, Caller, Timeout
 
@@ -48,6 +49,7 @@ class Calls:
 
         Watches and lease renewals stay on the streams that all copies share.
         """
+        check_not_plain(self._caller.settings, [endpoint])
         view = copy.copy(self)
         view._endpoint = self._caller.find_endpoint(endpoint).text
         return view

@@ -12,7 +12,7 @@ from etcdpy.client.recipes.election import AsyncElection, Election
 from etcdpy.client.recipes.lock import AsyncLock, Lock
 from etcdpy.client.recipes.transaction import ATTEMPTS_MAX, AsyncTransaction, Transaction, conflict
 from etcdpy.client.recipes.waiting_line import LineCalls
-from etcdpy.client.settings import DEFAULT_ENDPOINT, Settings, Tls, parse_endpoints
+from etcdpy.client.settings import DEFAULT_ENDPOINT, Settings, Tls, check_not_plain, parse_endpoints
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync
 from etcdpy.client.transport.async_transport import AsyncTransport
 from etcdpy.client.transport.caller import Caller
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 LOCK_TTL_S: Final = 15
+RETRY_DELAY_S: Final = 1.0
 _TIMEOUT_S: Final = 10.0
 
 
@@ -52,12 +53,16 @@ class AllCalls(KvCalls, LineCalls, AuthCalls, ClusterCalls):
         settings = _merge_settings(
             settings, endpoints=endpoints, user=user, password=password, tls=tls, timeout=timeout
         )
+        self._check_endpoints(settings)
         self._transport = (AsyncTransport if isinstance(self, AsyncMixin) else SyncTransport)(settings)
         self._bind(Caller(settings, self._transport))
         if settings.follow_members is not None:
             from etcdpy.client.transport.member_follower import MemberFollower
 
             self._transport.on_channel = MemberFollower(self._caller, settings.follow_members).start
+
+    def _check_endpoints(self, settings: Settings) -> None:
+        check_not_plain(settings, settings.endpoints)
 
     @classmethod
     def from_env(cls, **settings: Unpack[SettingsArguments]) -> Self:
@@ -133,7 +138,7 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
         *,
         ttl: int = LOCK_TTL_S,
         lease: Lease | None = None,
-        retry_delay: float = 0,
+        retry_delay: float = RETRY_DELAY_S,
         max_deliveries: int | None = None,
     ) -> WorkQueue:
         """Return the work queue with this name, shared by all clients. No request is sent yet.
@@ -143,8 +148,9 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
             lease: use this existing lease instead of granting one per item. This saves a write per item.
             retry_delay: seconds before an item is redelivered after this worker returns it to the queue. The
                 delay doubles with each delivery, up to an hour or `retry_delay`, whichever is longer.
+                With 0, the item returns at once, ahead of all others, which keeps their order.
             max_deliveries: an item that is not done after this many deliveries becomes a dead letter. Only
-                deliveries to workers that set `retry_delay` or `max_deliveries` are counted.
+                deliveries to workers that have a `retry_delay` or `max_deliveries` are counted.
         """
         from etcdpy.client.recipes.work_queue import WorkQueue
 
@@ -231,7 +237,7 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
         *,
         ttl: int = LOCK_TTL_S,
         lease: AsyncLease | None = None,
-        retry_delay: float = 0,
+        retry_delay: float = RETRY_DELAY_S,
         max_deliveries: int | None = None,
     ) -> AsyncWorkQueue:
         """Return the work queue with this name, shared by all clients. No request is sent yet.
@@ -241,8 +247,9 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
             lease: use this existing lease instead of granting one per item. This saves a write per item.
             retry_delay: seconds before an item is redelivered after this worker returns it to the queue. The
                 delay doubles with each delivery, up to an hour or `retry_delay`, whichever is longer.
+                With 0, the item returns at once, ahead of all others, which keeps their order.
             max_deliveries: an item that is not done after this many deliveries becomes a dead letter. Only
-                deliveries to workers that set `retry_delay` or `max_deliveries` are counted.
+                deliveries to workers that have a `retry_delay` or `max_deliveries` are counted.
         """
         from etcdpy.client.recipes.work_queue import AsyncWorkQueue
 

@@ -137,7 +137,11 @@ class ClusterCalls(Calls):
         """Replace the endpoints with the client URLs that the voters advertise, and return them.
 
         If the client is using a read replica, the replica's URLs come first, so that it stays there.
+        A client with TLS omits URLs without it, and a client of another machine omits those of localhost.
+        If no URL is left, the endpoints do not change.
         """
+        from etcdpy.client.transport.member_follower import usable_endpoints
+
         response = await self._send(rpcs.MEMBER_LIST, pb.MemberListRequest(linearizable=True))
         in_use = [
             member
@@ -146,8 +150,8 @@ class ClusterCalls(Calls):
         ]
         voters = [member for member in response.members if not member.isLearner]
         urls = tuple(url for member in in_use + voters for url in member.clientURLs)
-        if urls:
-            self._caller.set_endpoints(urls)
+        if usable := usable_endpoints(self._caller.settings, urls):
+            self._caller.set_endpoints(endpoint.text for endpoint in usable)
         return self._caller.endpoints
 
     # Maintenance.

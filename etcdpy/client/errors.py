@@ -104,7 +104,7 @@ class NoLeader(Unavailable):
 
 
 class CompactedError(OutOfRange):
-    """The revision was compacted.
+    """The revision was compacted, or a watch's cluster has gone back to an earlier revision.
 
     Attributes:
         compact_revision: the oldest revision that still exists, or 0 if the server did not report it.
@@ -151,6 +151,13 @@ class Conflict(EtcdError):
 
     def __init__(self, text: str) -> None:
         super().__init__(text, Code.ABORTED)
+
+
+class InvalidValue(EtcdError, ValueError):
+    """A view's key exists, but its value could not be decoded. The cause is the exception of `decode`."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__(text, Code.FAILED_PRECONDITION)
 
 
 class Closed(EtcdError):

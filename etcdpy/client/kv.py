@@ -39,30 +39,30 @@ class KvCalls(Calls):
     async def put(
         self,
         key: Key,
-        value: str | bytes | None,
+        value: str | bytes | op.Keep,
         *,
-        lease: op.SupportsLease | int | None = 0,
+        lease: op.SupportsLease | int | op.Keep | None = None,
         prev_kv: bool = False,
         ttl: int | None = None,
     ) -> PutResult:
         """Write a key.
 
         Args:
-            value: None keeps the current value.
-            lease: the lease to attach the key to, as an id or as a `Lease`. 0 means no lease, and None keeps
-                the key's current lease.
+            value: `op.KEEP` keeps the current value.
+            lease: the lease to attach the key to, as an id or as a `Lease`. None or 0 means no lease, and
+                `op.KEEP` keeps the key's current lease.
             prev_kv: return the previous key-value pair.
             ttl: delete the key after this many seconds. This grants a new lease, which costs an extra write;
                 keys that can expire together should share a lease.
 
         Raises:
             LeaseNotFound: the lease does not exist.
-            InvalidArgument: `value` or `lease` is None, but the key does not exist.
+            InvalidArgument: `value` or `lease` is `op.KEEP`, but the key does not exist.
         """
         operation = op.put(key, value, lease=lease, prev_kv=prev_kv)
         if ttl is None:
             return await self._run(operation)
-        if lease != 0:
+        if lease not in (None, 0):
             raise ValueError("`ttl` grants a new lease; pass either `ttl` or `lease`")
         grant = pb.LeaseGrantRequest(TTL=checked_ttl(ttl, is_positive=True))
         deadline = self._caller.deadline(self._timeout)

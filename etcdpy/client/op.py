@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
+from enum import Enum
 from typing import TYPE_CHECKING, Any, Final, Generic, Literal, Protocol, SupportsIndex, TypeVar
 
 from etcdpy.client import rpcs
@@ -44,6 +45,15 @@ _SORT_TARGETS: Final[dict[SortBy, pb.RangeRequest.SortTarget]] = {
 # Iterable types that could be mistaken for a list of operations. Without this check, an empty result from
 # `client.get` would be accepted silently.
 _ITERABLE_MISTAKES: Final = (str, bytes, GetResult, TxnResult)
+
+
+class Keep(Enum):
+    """The type of `KEEP`, with which `put` leaves a key's value or lease as it is."""
+
+    KEEP = "keep"
+
+
+KEEP: Final = Keep.KEEP
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,30 +141,33 @@ def get(
 
 def put(
     key: Key,
-    value: str | bytes | None,
+    value: str | bytes | Keep,
     *,
-    lease: SupportsLease | int | None = 0,
+    lease: SupportsLease | int | Keep | None = None,
     prev_kv: bool = False,
 ) -> KeyOperation[PutResult]:
     """Write a key.
 
     Args:
-        value: None keeps the current value.
-        lease: the lease to attach the key to, as an id or as a `Lease`. 0 means no lease, and None keeps the
-            key's current lease.
+        value: `op.KEEP` keeps the current value.
+        lease: the lease to attach the key to, as an id or as a `Lease`. None or 0 means no lease, and
+            `op.KEEP` keeps the key's current lease.
         prev_kv: return the previous key-value pair.
 
     Raises:
         LeaseNotFound: the lease does not exist.
-        InvalidArgument: `value` or `lease` is None, but the key does not exist.
+        InvalidArgument: `value` or `lease` is `op.KEEP`, but the key does not exist.
     """
+    given: object = value
+    if given is None:
+        raise TypeError("a value is str or bytes, not None; pass `op.KEEP` to keep the current value")
     request = pb.PutRequest(
         key=as_bytes(key),
-        value=b"" if value is None else as_bytes(value),
-        lease=0 if lease is None else lease_id(lease),
+        value=b"" if value is KEEP else as_bytes(value),
+        lease=0 if lease is None or lease is KEEP else lease_id(lease),
         prev_kv=prev_kv,
-        ignore_value=value is None,
-        ignore_lease=lease is None,
+        ignore_value=value is KEEP,
+        ignore_lease=lease is KEEP,
     )
     return KeyOperation(rpcs.PUT, request, put_result, writes=True)
 

@@ -86,7 +86,8 @@ class Settings:
             them in order, and stays with the first working endpoint until it fails.
         user, password: for clusters with authentication. Set both or neither.
         token: a token obtained elsewhere, used instead of user and password. The client cannot renew it.
-        tls: used for `https` and `unixs`, and for endpoints without a scheme.
+        tls: used for `https` and `unixs`, and for endpoints without a scheme. A client with TLS accepts no
+            `http` endpoint.
         timeout: the default timeout of a request, including its retries; None for no limit.
         dial_timeout: how long to wait for a connection to an endpoint before trying the next endpoint.
         keepalive_time: ping a connection that has been idle for this long. etcd rejects clients that ping
@@ -128,13 +129,14 @@ class Settings:
             raise BadEndpoint("a client needs an endpoint")
         if (self.user is None) != (self.password is None):
             raise ValueError("a user needs a password, and a password its user")
-        for text in self.endpoints:
-            Endpoint.parse(text)
+        endpoints = [Endpoint.parse(text) for text in self.endpoints]
         if self.proxy_from_env:
             WebProxy.from_environment()  # raises if the variable is invalid
         tls: object = self.tls
         if not isinstance(tls, Tls | None):
             raise TypeError(f"`tls` is a `Tls`, such as `Tls(ca='ca.pem')`, not {type(tls).__name__}")
+        if tls is None and needs_tls(self) and not all(endpoint.scheme for endpoint in endpoints):
+            object.__setattr__(self, "tls", Tls())  # as in etcd's client, `https://a,b` uses TLS for both
         object.__setattr__(self, "timeout", checked_timeout(self.timeout))
         checked_interval(self.dial_timeout, "dial_timeout")
         checked_interval(self.keepalive_time, "keepalive_time")
@@ -272,12 +274,35 @@ class Endpoint:
         """Return whether connections to the endpoint use TLS."""
         return self.scheme in _SECURE_SCHEMES or (not self.scheme and tls is not None)
 
+    def is_plain(self, tls: Tls | None) -> bool:
+        """Return whether connections to the endpoint use TCP without TLS."""
+        return not self.is_unix and not self.is_secure(tls)
+
     @property
     def target(self) -> str:
         """The endpoint in the syntax of the gRPC library."""
         if self.is_unix:
             return f"unix:{self.path}"
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+def needs_tls(settings: Settings) -> bool:
+    """Return whether the client must not fail over to plain TCP. As in etcd, the first endpoint decides."""
+    endpoints = [Endpoint.parse(text) for text in settings.endpoints]
+    has_tls = any(endpoint.is_secure(settings.tls) for endpoint in endpoints)
+    return has_tls and not endpoints[0].is_plain(settings.tls)
+
+
+def check_not_plain(settings: Settings, endpoints: Iterable[str]) -> None:
+    """Raise BadEndpoint if the settings ask for TLS, but one of these endpoints would not use it."""
+    if settings.tls is None and not any(Endpoint.parse(text).is_secure(None) for text in settings.endpoints):
+        return
+    for text in endpoints:
+        if Endpoint.parse(text).is_plain(settings.tls):
+            raise BadEndpoint(
+                f"{text!r} has no TLS, but this client asks for it; use https:// for all endpoints, or "
+                "remove the TLS settings and the https endpoints"
+            )
 
 
 def proxy_for(settings: Settings, endpoint: Endpoint) -> WebProxy | None:

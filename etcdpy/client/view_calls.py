@@ -65,7 +65,7 @@ class SyncViewCalls(LeaseCalls):
         Args:
             keys: the result of `prefix`, `between` or `from_key`, or a single key.
             decode: converts each stored value, for example `json.loads`. If it raises an exception, that key
-                is missing from the view and is listed in `errors`.
+                is listed in `errors`, and reading its value raises `InvalidValue`.
             keep_last_good: if `decode` fails, keep the key's previous value. The key is still listed in
                 `errors`.
             text_keys: return keys as `str`. Bytes that are not UTF-8 become surrogates, as in file names.

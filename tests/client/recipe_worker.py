@@ -7,6 +7,7 @@ Arguments: the endpoints, `sync` or `asyncio`, the semaphore's limit, and option
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import inspect
 import itertools
 import os
@@ -15,7 +16,7 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from etcdpy.client import AsyncClient, Client, EtcdError, compare, op
+from etcdpy.client import AsyncClient, Client, EtcdError, NotHeld, compare, op
 from etcdpy.client.recipes.queue_item import BaseQueueItem
 from etcdpy.client.recipes.queue_keys import QueueKeys
 from etcdpy.client.recipes.waiting_line import LineEntry
@@ -38,7 +39,7 @@ class Worker:
         self.client, self.limit = client, limit
         self.name = str(os.getpid())
         self.stop = threading.Event()
-        self.queue = client.queue("jobs", ttl=TTL_S)
+        self.queue = client.queue("jobs", ttl=TTL_S, retry_delay=0)
         self.numbers = itertools.count()
         self.lease = None
 
@@ -73,7 +74,8 @@ class Worker:
             await self.sleep(HOLD_S)
             await self.write(condition, f"held/{kind}", holder)
         finally:
-            await result_of(leave())
+            with contextlib.suppress(NotHeld):  # a former holder must try the write below too
+                await result_of(leave())
         await self.write(condition, f"held/{kind}", holder)
 
     async def lock(self):
@@ -105,7 +107,7 @@ class Worker:
     async def consume(self):
         try:
             lease = await self.any_lease()
-            queue = self.queue if lease is None else self.client.queue("jobs", lease=lease)
+            queue = self.queue if lease is None else self.client.queue("jobs", lease=lease, retry_delay=0)
             item = await result_of(queue.get(1.0))
         except TimeoutError:
             return

@@ -102,7 +102,7 @@ def test_only_a_write_whose_response_is_too_large_may_have_been_applied(shared_s
         (lambda client: client.put("k", "v", ttl=1.5), TypeError, "whole number of seconds"),
         (lambda client: client.put("k", "v", ttl="30s"), TypeError, "whole number of seconds"),
         (lambda client: client.put("k", "v", ttl=30, lease=7), ValueError, "either `ttl` or `lease`"),
-        (lambda client: client.put("k", "v", ttl=30, lease=None), ValueError, "either `ttl` or `lease`"),
+        (lambda client: client.put("k", "v", ttl=30, lease=op.KEEP), ValueError, "either `ttl` or `lease`"),
         (lambda client: client.get("k", sort_by="age"), ValueError, "one of key, version"),
         (lambda client: client.pages(5), TypeError, "str or bytes, not int"),
         (lambda client: client.pages("k", page_size=-1), ValueError, "`page_size`"),

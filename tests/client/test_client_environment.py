@@ -169,8 +169,7 @@ def test_a_failed_login_names_the_cr_of_a_windows_file(variables, candidate_serv
 def test_srv_records_give_endpoints():
     def check(address):
         secure = ("https://c.example.test:3",)
-        plain = ("http://a.example.test:1", "http://b.example.test:2")
-        assert srv_endpoints("example.test", dns_server=address) == secure + plain
+        assert srv_endpoints("example.test", dns_server=address) == secure
         assert srv_endpoints("example.test", https_only=True, dns_server=address) == secure
         assert srv_endpoints("example.test", name="two", dns_server=address) == ("http://d.example.test:4",)
         with pytest.raises(Unavailable, match="not for https"):

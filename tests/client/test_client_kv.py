@@ -43,13 +43,13 @@ def test_put_get_and_delete_return_values_and_revisions(client: Client) -> None:
 
 def test_put_can_keep_the_value_or_the_lease(client: Client) -> None:
     client.put("key", "value")
-    client.put("key", None)
+    client.put("key", op.KEEP)
     kv = client.get("key").kv
     assert kv is not None
     assert (kv.value, kv.version) == (b"value", 2)
-    client.put("key", "other", lease=None)
+    client.put("key", "other", lease=op.KEEP)
     with pytest.raises(InvalidArgument):
-        client.put("absent", None)
+        client.put("absent", op.KEEP)
     with pytest.raises(LeaseNotFound):
         client.put("key", "value", lease=12345)
 

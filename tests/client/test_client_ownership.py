@@ -172,7 +172,8 @@ def test_a_lost_owner_does_not_free_its_successor_with_the_same_lease(client, cl
     clock.advance(TTL_S)
     new = getattr(client, recipe)("name", lease=client.keep_alive(lease.id))
     assert enter(new)
-    leave(old)
+    with pytest.raises(NotHeld) if recipe == "lock" else contextlib.nullcontext():
+        leave(old)
     assert not enter(getattr(client, recipe)("name", ttl=TTL_S), 0.2)
     assert (old.is_held, new.is_held) == (False, True)
 
@@ -464,7 +465,8 @@ def test_failed_release_is_repeated_only_while_the_lease_is_held(client, clock, 
     claim = lock._claim
     clock.advance(TTL_S)
     fail_transactions(client, monkeypatch, errors := [timed_out(), timed_out()])
-    lock.release()
+    with pytest.raises(NotHeld):
+        lock.release()
     eventually(lambda: claim.is_removed)
     assert len(errors) == 1
 

@@ -79,7 +79,7 @@ def test_web_application_reloads_its_settings(start, shop):
     assert answer() == {"text": "Hello, all", "invalid_settings": [], "is_up_to_date": True}
     shop.put("settings/audience", "no JSON")
     shop.put("settings/greeting", '"Good morning"')
-    eventually(lambda: answer()["text"] == "Good morning, world")
+    eventually(lambda: answer()["text"] == "Good morning, all")
     assert answer()["invalid_settings"] == ["audience"]
 
 

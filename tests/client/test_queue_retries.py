@@ -168,7 +168,7 @@ def test_item_that_a_worker_cannot_receive_counts_as_failed(client, either_serve
     queue.put_many([b"c" * 3000, b"d" * 3000, b"e" * 3000, "good"])
     revoke_unnoticed(client, queue.get(0)._claim.lease.id)  # the first item has no delivery left
     with Client(either_server.endpoint, settings=Settings(max_message_bytes=2000)) as small:
-        for policy in ({"max_deliveries": 1}, {}, {"retry_delay": 3600}):
+        for policy in ({"max_deliveries": 1}, {"retry_delay": 0}, {"retry_delay": 3600}):
             with pytest.raises(ResourceExhausted, match=r"the item .* exceeds `max_message_bytes`"):
                 small.queue("q", ttl=TTL_S, **policy).get(0)
         assert drain(small.queue("q", ttl=TTL_S)) == [b"good"]
@@ -232,7 +232,7 @@ def test_item_that_is_retried_between_the_reads_of_a_worker_is_not_passed_over(c
 
 
 def test_deliveries_to_workers_without_retries_do_not_count(client, wall):
-    plain, queue = client.queue("q"), client.queue("q", retry_delay=100, max_deliveries=2)
+    plain, queue = client.queue("q", retry_delay=0), client.queue("q", retry_delay=100, max_deliveries=2)
     queue.put_many(["a", "b"])
     fail(queue)
     wall.now_s += 100

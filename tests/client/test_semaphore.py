@@ -129,7 +129,7 @@ def test_release_makes_only_the_next_waiter_read(run):
         client._transport.send = recording_send
         await line[2].release()
         await tasks[3]
-        assert reads == [2, 1]  # the other holders, and its own key
+        assert reads == [1, 2, 1]  # the released key; then the other holders, and the waiter's own key
         for task in tasks:
             task.cancel()
         await asyncio.wait(tasks)

@@ -14,6 +14,7 @@ from etcdpy.client import (
     Client,
     Closed,
     DeadlineExceeded,
+    InvalidValue,
     NotSent,
     ResourceExhausted,
     Settings,
@@ -163,9 +164,9 @@ def test_reader_that_is_far_behind_gets_the_differences(blocking, monkeypatch):
 def test_value_that_cannot_be_decoded_does_not_stop_the_others(client, caplog):
     client.txn(then=[op.put("a/bad", "{"), op.put("a/good", "1")])
     with client.view(prefix("a/"), decode=json.loads) as view:
-        assert (view.snapshot(), list(view.errors)) == ({b"a/good": 1}, [b"a/bad"])
+        assert (view["a/good"], list(view.errors)) == (1, [b"a/bad"])
         assert "cannot decode the value of b'a/bad': JSONDecodeError" in caplog.text
-        with pytest.raises(KeyError) as missing:
+        with pytest.raises(InvalidValue) as missing:
             view["a/bad"]
         assert isinstance(missing.value.__cause__, json.JSONDecodeError)
         changes = view.changes()
@@ -177,7 +178,7 @@ def test_value_that_cannot_be_decoded_does_not_stop_the_others(client, caplog):
             ("put", b"a/new", 3, None),
         ]
         assert view.errors == {b"a/good": found.changes[1].error}
-        assert (len(view.snapshot()), view.snapshot().kv("a/good").value) == (2, b"\xff")
+        assert (len(view.snapshot()), view.snapshot().kv("a/good").value) == (3, b"\xff")
 
 
 def test_callbacks_that_raise_or_block_harm_nothing_else(blocking, caplog):
@@ -282,7 +283,10 @@ def test_last_good_value_is_kept_until_the_key_is_deleted(client):
             client.put("a/kept", value)
         client.delete("a/gone")
         write(client, view, op.put("a/gone", "typo"))
-        assert (dict(view.snapshot()), len(view.snapshot())) == ({b"a/kept": 2}, 1)
+        assert view["a/kept"] == 2
+        for key in ("a/gone", "a/never"):
+            with pytest.raises(InvalidValue):
+                view[key]
         assert sorted(view.errors) == [b"a/gone", b"a/kept", b"a/never"]
         with view.changes(initial=True) as changes:
             assert ("invalid", b"a/kept", 2, None) in described(changes.next(0))
@@ -320,8 +324,7 @@ def test_last_good_value_survives_a_new_list(blocking):
 def test_text_keys(client):
     client.txn(then=[op.put("a/é", "1"), op.put(b"a/\xff", "2"), op.put("a/bad", "x")])
     with client.view(prefix("a/"), decode=int, text_keys=True) as view, view.changes() as changes:
-        copy = dict(unwrapped(view))
-        assert json.loads(json.dumps(copy)) == {"a/é": 1, "a/\udcff": 2}
+        assert json.loads(json.dumps(list(unwrapped(view)))) == ["a/bad", "a/é", "a/\udcff"]
         assert (view[b"a/\xff"], view["a/\udcff"], list(view.errors)) == (2, 2, ["a/bad"])
         client.txn(then=[op.delete("a/é"), op.put("a/new", "3")])
         assert [one.key for one in changes.next(WAIT_S)] == ["a/é", "a/new"]

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import queue
-import shutil
-import subprocess
 from dataclasses import replace
 
 import pytest
@@ -16,11 +14,11 @@ from etcdpy.client.sync_async import run_sync
 from etcdpy.client.view import follower as view_follower
 from etcdpy.client.view import session as view_session
 from etcdpy.client.watch.stream import ReceivedBatch, Stage
-from etcdpy.commands.utl.main import main as etcdpyutl
 from etcdpy.testing.ports import free_ports
 from etcdpy.testing.servers import Servers
 from tests.client.loop_thread import connector
-from tests.support.programs import old_kind, reference_program
+from tests.client.restoring import restore
+from tests.support.programs import old_kind
 from tests.support.proxies import GrpcProxy
 from tests.support.relay import Relay
 from tests.support.waiting import eventually
@@ -44,22 +42,6 @@ def stored(client, keys):
 def wait_for(views, revision):
     for view in views:
         view.wait_for_revision(revision)
-
-
-def restore(cluster, backup, *, is_etcd):
-    """Start the only member again from a backup, with the same ids and the backup's revision."""
-    (member,) = cluster.members
-    directory = cluster.directory / member.name
-    cluster.kill(member)
-    shutil.rmtree(directory)
-    arguments = ["snapshot", "restore", str(backup), f"--data-dir={directory}", f"--name={member.name}"]
-    arguments += [f"--initial-cluster={member.name}={member.peer_url}"]
-    arguments += [f"--initial-advertise-peer-urls={member.peer_url}", "--bump-revision=0"]
-    if is_etcd:
-        subprocess.run([reference_program("etcdutl"), *arguments], check=True, capture_output=True)
-    else:
-        assert etcdpyutl(arguments) == 0
-    cluster.start_member(member)
 
 
 def test_restore_is_reported_as_changes(either_servers, connect_both, tmp_path):

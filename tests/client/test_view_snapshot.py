@@ -15,9 +15,9 @@ TRANSACTIONS = st.lists(st.dictionaries(st.sampled_from(KEYS), st.sampled_from([
 def new_entry(key, kind, revision):
     if kind == "delete":
         return None
-    return Entry(
-        key, key, revision, b"%d" % revision, revision, kind == "put", None if kind == "put" else ValueError()
-    )
+    is_valid = kind == "put"
+    error = None if is_valid else ValueError()
+    return Entry(key, key, revision, b"%d" % revision, revision, is_valid, error, is_listed=is_valid)
 
 
 def replayed(entries, transitions):

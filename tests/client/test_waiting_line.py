@@ -30,11 +30,19 @@ def other(shared_server, monkeypatch):
 def enter(client, kind, **options):
     """Wait for a turn, and return the owner's object and the method that gives it up."""
     if kind == "queue":
-        item = client.queue("q", ttl=TTL_S, **options).get()
+        item = client.queue("q", ttl=TTL_S, retry_delay=0, **options).get()
         return item, item.release
     entry = getattr(client, kind)(kind, *([1] if kind == "semaphore" else []), ttl=TTL_S, **options)
     assert entry.campaign("") if kind == "election" else entry.acquire()
     return entry, entry.resign if kind == "election" else entry.release
+
+
+def leave_lost(kind, leave):
+    if kind in ("queue", "election"):  # these give up whatever is left
+        leave()
+        return
+    with pytest.raises(NotHeld, match="was lost"):
+        leave()
 
 
 def leased_keys(client):
@@ -141,7 +149,7 @@ def test_owners_report_a_loss(shared_server, other, connect_running, clock, kind
         waiting = threads.submit(entry.wait_lost)
         clock.advance(TTL_S)
         assert (waiting.result(WAIT_S), entry.is_lost) == (True, True)
-        leave()
+        leave_lost(kind, leave)
         assert (entry.is_lost, entry.wait_lost()) == (True, True)
 
 
@@ -209,7 +217,7 @@ def test_owner_whose_key_was_deleted_writes_nothing(other, kind, is_written_agai
         with pytest.raises(NotHeld):
             entry.proclaim("value")
         assert (entry.is_held, entry.is_lost) == (False, True)
-    leave()
+    leave_lost(kind, leave)
     assert (key in leased_keys(other)) == is_written_again
 
 

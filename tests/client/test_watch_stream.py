@@ -28,6 +28,9 @@ class ListStream(WatchStream):
     def ensure_running(self) -> None:
         pass
 
+    def _suspect_restore(self, watch: WatchState) -> None:
+        pass  # there is no server to read from
+
     def send(self, request: pb.WatchRequest) -> None:
         self.sent.append(request)
 

@@ -39,7 +39,7 @@ client = queue_faults.client
 
 @pytest.fixture
 def queue(client):
-    return client.queue("q", ttl=TTL_S)
+    return client.queue("q", ttl=TTL_S, retry_delay=0)
 
 
 # Delivery.
@@ -47,7 +47,7 @@ def queue(client):
 
 @both_leases
 def test_items_come_in_order_and_return_to_the_front(client, is_lease_given):
-    queue = client.queue("q", ttl=TTL_S, lease=client.lease(TTL_S) if is_lease_given else None)
+    queue = client.queue("q", ttl=TTL_S, lease=client.lease(TTL_S) if is_lease_given else None, retry_delay=0)
     queue.put("a")
     queue.put_many(["b", "", b"\xff"])
     first, second = queue.get(), queue.get()
@@ -141,7 +141,7 @@ def test_async_block_finishes_its_item_unless_it_raises(either_server, queue):
     async def main():
         async with either_server.async_client() as own:
             with pytest.raises(ZeroDivisionError):
-                async with own.queue("q").get():
+                async with own.queue("q", retry_delay=0).get():
                     raise ZeroDivisionError
             async with own.queue("q").get(0) as item:
                 return item.value, item.deliveries
@@ -243,7 +243,7 @@ def test_put_survives_the_end_of_the_receipts_unless_it_needs_one(client, queue)
 
 @both_leases
 def test_get_and_done_without_a_response_take_effect_once(client, is_lease_given):
-    queue = client.queue("q", ttl=TTL_S, lease=client.lease(TTL_S) if is_lease_given else None)
+    queue = client.queue("q", ttl=TTL_S, lease=client.lease(TTL_S) if is_lease_given else None, retry_delay=0)
     queue.put_many(["a", "b"])
     intercept(client, b"/owner", lose_response)
     item = queue.get()

@@ -87,6 +87,8 @@ async def write_registration(client: Calls, key: bytes, value: bytes, lease: int
 class BaseService(BaseView[Instance]):
     """Base class of `Service` and `AsyncService`."""
 
+    _omits_invalid = True  # one broken registration must not hide the other instances
+
     def __init__(self, client: LeaseCalls, service: Key) -> None:
         super().__init__(client, prefix(checked_name("service", service) + b"/"), decode_instance)
 

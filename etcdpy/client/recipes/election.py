@@ -107,8 +107,8 @@ def _apply_revision(events: deque[Event], candidates: dict[bytes, KeyValue]) -> 
 
 
 class Election(BaseElection, SyncResource):
-    """An election. The client resigns when it exits the `with` block."""
+    """An election. Leaving its `with` block resigns, and raises NotHeld if the leadership was lost."""
 
 
 class AsyncElection(BaseElection, AsyncResource):
-    """An election. The client resigns when it exits the `async with` block."""
+    """An election. Leaving its `async with` block resigns, and raises NotHeld if the leadership was lost."""

@@ -25,16 +25,16 @@ class BaseLock(QueueEntry):
 
     @sync_or_async
     async def release(self) -> None:
-        """Release the lock. Raises NotHeld if it was not acquired."""
-        await self._withdraw(self._owned_claim() or self._held_claim())
+        """Release the lock. Raises NotHeld if it was not acquired, or has been lost."""
+        await self._release_held()
 
     async def _enter(self) -> None:
         await self._acquire(b"", None)
 
 
 class Lock(BaseLock, SyncResource):
-    """A lock that is held for the duration of a `with` block."""
+    """A lock that is held during a `with` block. If it was lost, leaving raises NotHeld."""
 
 
 class AsyncLock(BaseLock, AsyncResource):
-    """A lock that is held for the duration of an `async with` block."""
+    """A lock that is held during an `async with` block. If it was lost, leaving raises NotHeld."""

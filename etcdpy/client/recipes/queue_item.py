@@ -101,7 +101,7 @@ class BaseQueueItem(UniqueEntry):
 
     @sync_or_async
     async def release(self) -> None:
-        """Return the item to the front of the queue. Does nothing if it is already done or released.
+        """Return the item to the queue. Does nothing if it is already done or released.
 
         The queue's `retry_delay` and `max_deliveries` apply.
         """

@@ -233,7 +233,7 @@ class QueueKeys:
         return [
             op.delete(self.items + delivery.id),
             op.delete(self._slot(delivery)),
-            op.put(self.owner(delivery), None, lease=None),
+            op.put(self.owner(delivery), op.KEEP, lease=op.KEEP),
             *([op.delete(self.attempts(delivery))] if delivery.attempt else []),
         ]
 
@@ -290,7 +290,7 @@ class QueueKeys:
         # Write the cursor even if its value stays the same. This invalidates the `Delivery` of any worker
         # that saw the item in its old slot. Such a worker would otherwise skip the item.
         rewind = op.txn(
-            compare.value(self.cursor, ">", id), op.put(self.cursor, id), op.put(self.cursor, None)
+            compare.value(self.cursor, ">", id), op.put(self.cursor, id), op.put(self.cursor, op.KEEP)
         )
         return op.txn(compare.exists(self.cursor), rewind)
 

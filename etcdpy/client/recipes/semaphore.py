@@ -50,8 +50,8 @@ class BaseSemaphore(UniqueEntry):
 
     @sync_or_async
     async def release(self) -> None:
-        """Release the permit. Raises NotHeld if none was acquired."""
-        await self._withdraw(self._owned_claim() or self._held_claim())
+        """Release the permit. Raises NotHeld if none was acquired, or if it has been lost."""
+        await self._release_held()
 
     async def _enter(self) -> None:
         await self._acquire_permit(None)
@@ -64,8 +64,8 @@ class BaseSemaphore(UniqueEntry):
 
 
 class Semaphore(BaseSemaphore, SyncResource):
-    """A semaphore. A `with` block holds one permit."""
+    """A semaphore. A `with` block holds one permit. If that was lost, leaving raises NotHeld."""
 
 
 class AsyncSemaphore(BaseSemaphore, AsyncResource):
-    """A semaphore. An `async with` block holds one permit."""
+    """A semaphore. An `async with` block holds one permit. If that was lost, leaving raises NotHeld."""

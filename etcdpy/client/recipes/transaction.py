@@ -51,11 +51,12 @@ class BaseTransaction:
             raise TypeError("`keys` is a collection of keys; use `get` for a single one")
         return await self._get([as_bytes(key) for key in keys])
 
-    def put(self, key: Key, value: str | bytes, *, lease: op.SupportsLease | int = 0) -> None:
+    def put(self, key: Key, value: str | bytes, *, lease: op.SupportsLease | int | None = None) -> None:
         """Write a key when the transaction is committed."""
         name = as_bytes(key)
-        self._writes[name] = op.put(name, value, lease=lease)
-        self._values[name] = as_bytes(value)
+        stored = as_bytes(value)
+        self._writes[name] = op.put(name, stored, lease=lease)
+        self._values[name] = stored
 
     def delete(self, key: Key) -> None:
         """Delete a key when the transaction is committed."""

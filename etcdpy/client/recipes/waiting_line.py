@@ -353,8 +353,40 @@ class LineEntry(ABC):
         if (claim := self._claim) is not None:
             await self._withdraw(claim)
 
+    async def _release_held(self) -> None:
+        """Give up ownership. Raises NotHeld if it was never acquired, or has been lost."""
+        if self._owned_claim() is None:
+            raise NotHeld(f"{self._name!r} is not held")
+        await self._finish_holding()
+
     async def _exit(self, error: BaseException | None) -> None:
-        await self._release()
+        await (self._finish_holding() if error is None else self._release())
+
+    async def _finish_holding(self) -> None:
+        """Leave the wait queue. Raises NotHeld if this client was an owner, but not until now."""
+        claim = self._owned_claim()
+        if self._claim is not None and self._claim.pid != os.getpid():
+            await self._release()  # a forked child counts its parent's lease as lost
+            return
+        try:
+            if claim is not None and self.is_held and await self._is_key_gone(claim):
+                self._was_lost = True
+        finally:
+            if not self.is_lost:
+                await self._release()
+            elif self._claim is not None:
+                await self._withdraw_quietly(self._claim)
+        if self._was_lost:
+            raise NotHeld(f"{self._name!r} was lost before its release, so another client may have held it")
+
+    async def _is_key_gone(self, claim: Claim) -> bool:
+        """Read whether another client has deleted the key or revoked its lease. False if that is unknown."""
+        read = op.get(claim.key, keys_only=True)
+        try:
+            found = read.parse(await self._client._send(rpcs.RANGE, read.request, timeout=REMOVAL_WAIT_S)).kv
+        except EtcdError:
+            return False  # the release reports the outage
+        return not claim.is_withdrawn and (found is None or found.create_revision != claim.revision)
 
     async def _create_key(self, claim: Claim, value: bytes, *conditions: Compare) -> None:
         """Write `claim.key` unless it exists, and record its revision.

@@ -42,8 +42,8 @@ class BaseWorkQueue:
         name: Key,
         ttl: int,
         lease: Lease | AsyncLease | None,
-        retry_delay: float = 0,
-        max_deliveries: int | None = None,
+        retry_delay: float,
+        max_deliveries: int | None,
     ) -> None:
         check_lease_arguments(ttl, lease)
         self._policy = RetryPolicy(retry_delay, max_deliveries)

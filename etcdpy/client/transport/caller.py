@@ -25,7 +25,7 @@ from etcdpy.client.errors import (
     error_from_rpc,
     error_from_status,
 )
-from etcdpy.client.settings import BadEndpoint, Endpoint
+from etcdpy.client.settings import BadEndpoint, Endpoint, needs_tls
 from etcdpy.client.transport.retry import Attempts, Backoff, Decision, is_unprocessed
 from etcdpy.client.transport.token_cache import TokenCache
 from etcdpy.foundation.text_input import find_wrapping
@@ -78,6 +78,8 @@ class Caller:
         self._shared = _SharedState()
         self.on_failure: Callable[[Endpoint], None] | None = None
         self._endpoints = [Endpoint.parse(text) for text in settings.endpoints]
+        if needs_tls(settings):
+            self._endpoints = [other for other in self._endpoints if not other.is_plain(settings.tls)]
         self._endpoints_lock = transport.new_lock()
         self._metadata: Metadata = ()
         self._token_cache = TokenCache(transport, self._authenticate)

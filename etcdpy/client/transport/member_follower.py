@@ -13,10 +13,13 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
-from etcdpy.client.settings import BadEndpoint, Endpoint
+from etcdpy.client.settings import BadEndpoint, Endpoint, needs_tls
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from etcdpy.client.settings import Settings
     from etcdpy.client.transport.caller import Caller
 
 _LOG: Final = logging.getLogger("etcdpy.client")
@@ -28,9 +31,6 @@ class MemberFollower:
     def __init__(self, caller: Caller, interval_s: float) -> None:
         self._caller = caller
         self._interval_s = interval_s
-        given = [Endpoint.parse(text) for text in caller.settings.endpoints]
-        self._needs_tls = any(endpoint.is_secure(caller.settings.tls) for endpoint in given)
-        self._is_cluster_local = any(map(_is_local, given))
         self._added: set[Endpoint] = set()
         self._foreign: set[Endpoint] = set()
         """The advertised URLs at which another cluster has answered."""
@@ -58,7 +58,7 @@ class MemberFollower:
             rpcs.MEMBER_LIST, pb.MemberListRequest(linearizable=True), timeout=timeout
         )
         urls = [url for member in response.members if not member.isLearner for url in member.clientURLs]
-        advertised = [endpoint for url in urls if (endpoint := self._parse_if_usable(url)) is not None]
+        advertised = usable_endpoints(caller.settings, urls)
         for endpoint in self._added.difference(advertised):
             self._added.remove(endpoint)
             caller.remove_endpoint(endpoint)
@@ -75,17 +75,6 @@ class MemberFollower:
             else:
                 caller.transport.retire(endpoint)
 
-    def _parse_if_usable(self, url: str) -> Endpoint | None:
-        """Return None for a URL that is invalid, lacks required TLS, or is localhost in a remote cluster."""
-        try:
-            endpoint = Endpoint.parse(url)
-        except BadEndpoint:
-            return None
-        if self._needs_tls and not endpoint.is_secure(None):
-            return None
-        # Servers with default flags all advertise localhost, and all have the same cluster id.
-        return None if _is_local(endpoint) and not self._is_cluster_local else endpoint
-
     async def _reaches_cluster(self, endpoint: Endpoint, cluster_id: int) -> bool:
         try:
             response = await self._caller.call(
@@ -101,6 +90,22 @@ class MemberFollower:
             _LOG.warning("the advertised URL %s is not used: it leads to another cluster", endpoint.text)
             self._foreign.add(endpoint)
         return endpoint not in self._foreign
+
+
+def usable_endpoints(settings: Settings, urls: Iterable[str]) -> list[Endpoint]:
+    """Parse advertised URLs. Omit those that are invalid, lack required TLS, or lead to the wrong machine."""
+    is_cluster_local = any(_is_local(Endpoint.parse(text)) for text in settings.endpoints)
+    is_tls_needed = needs_tls(settings)
+    usable = []
+    for url in urls:
+        try:
+            endpoint = Endpoint.parse(url)
+        except BadEndpoint:
+            continue
+        # Servers with default flags all advertise localhost, and all have the same cluster id.
+        if (is_cluster_local or not _is_local(endpoint)) and (endpoint.is_secure(None) or not is_tls_needed):
+            usable.append(endpoint)
+    return usable
 
 
 def _is_local(endpoint: Endpoint) -> bool:

@@ -15,7 +15,8 @@ def srv_endpoints(
     """Return the endpoints that DNS lists for a domain, for use as `Client(srv_endpoints("example.com"))`.
 
     It reads the same records as `etcdctl --discovery-srv`: `_etcd-client-ssl._tcp` for https and
-    `_etcd-client._tcp` for http. The https endpoints come first. The call blocks until DNS has answered.
+    `_etcd-client._tcp` for http. If there are https endpoints, it returns only those. The call blocks until
+    DNS has answered.
 
     Args:
         name: selects one of several clusters in the domain: `_etcd-client-NAME._tcp`.
@@ -43,4 +44,5 @@ def find_urls(
         found = run_sync(find_client_endpoints(domain, name, BlockingResolver(dns_server)))
     except LookupFailed as error:
         raise Unavailable(str(error), grpc.StatusCode.UNAVAILABLE) from error
-    return tuple(url for url, _ in found if not https_only or url.startswith("https:"))
+    secure = tuple(url for url, _ in found if url.startswith("https:"))
+    return secure if secure or https_only else tuple(url for url, _ in found)

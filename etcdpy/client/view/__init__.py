@@ -67,7 +67,10 @@ class BaseView(Mapping[Any, T], Generic[T, K]):
 
     Each read, iteration or copy sees one revision; use `snapshot` for several reads at the same revision.
     Keys can be looked up as `bytes` or `str`. All readers share the decoded values, so do not modify them.
+    Reading a value that could not be decoded raises `InvalidValue`.
     """
+
+    _omits_invalid = False
 
     def __init__(
         self,
@@ -89,6 +92,7 @@ class BaseView(Mapping[Any, T], Generic[T, K]):
             is_async=isinstance(self, AsyncMixin),
             keep_last_good=keep_last_good,
             text_keys=text_keys,
+            omits_invalid=self._omits_invalid,
         )
         timeout = client._timeout
         self._timeout = client._caller.settings.timeout if isinstance(timeout, Default) else timeout
@@ -155,7 +159,7 @@ class BaseView(Mapping[Any, T], Generic[T, K]):
     @overload
     def get(self, key: Key, /, default: D) -> T | D: ...
     def get(self, key: Key, /, default: object = None) -> object:
-        """Return the value of a key, or `default` if the key is not in the view."""
+        """Return the value of a key, or `default` if the key is not in the view. Raises InvalidValue."""
         return self.snapshot().get(key, default)
 
     def keys(self) -> KeysView[K]:

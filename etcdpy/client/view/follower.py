@@ -72,7 +72,9 @@ class Follower:
         is_async: bool,
         keep_last_good: bool = False,
         text_keys: bool = False,
+        omits_invalid: bool = False,
     ) -> None:
+        self._omits_invalid = omits_invalid
         self.keys = keys
         self.snapshot: ViewSnapshot[Any, Any] = snapshot_of(0, {})
         self.error: EtcdError | None = None
@@ -376,6 +378,7 @@ class Follower:
         except Exception as error:  # noqa: BLE001 - the user's function; the error is reported with the key
             # Drop the traceback, which would keep our stack frames and everything they reference alive.
             entry.error = error.with_traceback(None)
+            entry.is_listed = not self._omits_invalid
             self._undecodable.append(entry)
             if self._keep_last_good and (previous := find_previous(key)) is not None:
                 entry.value = previous.value

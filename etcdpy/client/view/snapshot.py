@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, overload
 
 from typing_extensions import TypeVar
 
+from etcdpy.client.errors import InvalidValue
 from etcdpy.client.results import key_value
 from etcdpy.proto import kv_pb2
 
@@ -45,6 +46,8 @@ class Entry:
     has_value: bool = False
     """Whether `value` is valid. If `error` is also set, `value` is the last good value."""
     error: Exception | None = None
+    is_listed: bool = True
+    """Whether the mapping has this key. Service discovery leaves out invalid entries, as Go does."""
 
 
 Layer = dict[bytes, Entry | None]
@@ -57,7 +60,8 @@ Transition = tuple[Entry | None, Entry | None, int]
 class ViewSnapshot(Mapping[Any, T], Generic[T, K]):
     """An immutable mapping that holds a view's contents at one revision, in key order.
 
-    Keys can be looked up as `bytes` or `str`. Keys whose values cannot be decoded are listed in `errors`.
+    Keys can be looked up as `bytes` or `str`. Reading a value that could not be decoded raises
+    `InvalidValue`; `errors` lists those keys.
     """
 
     __slots__ = ("_base", "_errors", "_length", "_older", "_recent", "_revision", "_sorted")
@@ -97,9 +101,9 @@ class ViewSnapshot(Mapping[Any, T], Generic[T, K]):
     @overload
     def get(self, key: Key, /, default: D) -> T | D: ...
     def get(self, key: Key, /, default: object = None) -> object:
-        """Return the value of a key, or `default` if the key is not in the snapshot."""
+        """Return the value of a key, or `default` if the key is not in the snapshot. Raises InvalidValue."""
         entry = self._find(key)
-        return default if entry is None or not entry.has_value else entry.value
+        return default if entry is None or not entry.is_listed else _value_of(entry)
 
     def keys(self) -> KeysView[K]:
         """Return the keys, in order."""
@@ -112,19 +116,19 @@ class ViewSnapshot(Mapping[Any, T], Generic[T, K]):
 
     def __getitem__(self, key: Key) -> T:
         entry = self._find(key)
-        if entry is None or not entry.has_value:
-            raise KeyError(key) from None if entry is None else entry.error
-        value: T = entry.value
+        if entry is None or not entry.is_listed:
+            raise KeyError(key)
+        value: T = _value_of(entry)
         return value
 
     def __contains__(self, key: object) -> bool:
         entry = self._find(key) if isinstance(key, str | bytes) else None
-        return entry is not None and entry.has_value
+        return entry is not None and entry.is_listed
 
     def __iter__(self) -> Iterator[K]:
         if self._sorted is None:
             entries = self._entries()
-            self._sorted = [entry.name for key in sorted(entries) if (entry := entries[key]).has_value]
+            self._sorted = [entry.name for key in sorted(entries) if (entry := entries[key]).is_listed]
         return iter(self._sorted)
 
     def __len__(self) -> int:
@@ -147,7 +151,7 @@ class ViewSnapshot(Mapping[Any, T], Generic[T, K]):
 
 def snapshot_of(revision: int, entries: dict[bytes, Entry]) -> ViewSnapshot[Any, Any]:
     """Return a snapshot that takes ownership of the `entries` dictionary."""
-    return ViewSnapshot(revision, entries, {}, {}, sum(entry.has_value for entry in entries.values()))
+    return ViewSnapshot(revision, entries, {}, {}, sum(entry.is_listed for entry in entries.values()))
 
 
 def next_snapshot(
@@ -166,7 +170,7 @@ def next_snapshot(
     for key, new, written_at in writes:
         old = recent[key] if key in recent else snapshot._find(key)
         recent[key] = new
-        length += (new is not None and new.has_value) - (old is not None and old.has_value)
+        length += (new is not None and new.is_listed) - (old is not None and old.is_listed)
         if old is not new:
             transitions.append((old, new, written_at))
     if len(recent) > min(RECENT_KEYS_MAX, isqrt(len(base))):
@@ -189,6 +193,12 @@ def differences(before: ViewSnapshot[T, K], after: ViewSnapshot[T, K]) -> list[T
     ]
     found += [(entry, None, after.revision) for key, entry in old.items() if key not in new]
     return sorted(found, key=lambda transition: transition[2])
+
+
+def _value_of(entry: Entry) -> Any:
+    if not entry.has_value:
+        raise InvalidValue(f"cannot decode the value of {entry.name!r}: {entry.error}") from entry.error
+    return entry.value
 
 
 def _merge(base: dict[bytes, Entry], layer: Layer) -> dict[bytes, Entry]:

@@ -255,7 +255,8 @@ class WatchCalls(Calls):
                 large to arrive. That interrupts the watches of its stream.
 
         Raises:
-            CompactedError: raised during iteration if the revision to start or resume from was compacted.
+            CompactedError: raised during iteration if the revision to start or resume from was compacted,
+                or if the cluster has gone back to an earlier one.
             PermissionDenied: the user lacks read permission for all or part of the range.
             EtcdError: the watch could not be created within the client's timeout.
         """

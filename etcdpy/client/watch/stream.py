@@ -13,6 +13,9 @@ watches that it had request fragments. As on any new stream, an idle watch may f
 A member uses the watch ids that we choose, and answers create requests in order. etcd's gRPC proxy assigns
 its own ids and can answer out of order. Therefore only one create request is in flight until the first
 response shows that the server uses our ids.
+
+A watch that resumes at a revision which the member has not reached waits for it. That is right if the member
+lags. After a restore, it would skip the new writes. A linearizable read distinguishes the two cases.
 """
 
 from __future__ import annotations
@@ -36,9 +39,15 @@ from etcdpy.client.errors import (
     WatchEnded,
     error_from_status,
 )
+from etcdpy.client.keys import FIRST_KEY
 from etcdpy.client.settings import limits_responses
 from etcdpy.client.transport.persistent_stream import PersistentStream
-from etcdpy.client.transport.retry import is_token_refusal_text, may_have_been_applied
+from etcdpy.client.transport.retry import (
+    PAUSE_MAX_S,
+    is_stream_interrupted,
+    is_token_refusal_text,
+    may_have_been_applied,
+)
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
@@ -113,6 +122,13 @@ class WatchState:
         return self.header is not None
 
     @property
+    def reached_revision(self) -> int:
+        """The last revision before the watch's position that the cluster is known to have had."""
+        if self.next_revision > self.start_revision or self.header is None:
+            return self.next_revision - 1
+        return min(self.next_revision - 1, self.header.revision)  # the start may be in the future
+
+    @property
     def is_ready(self) -> bool:
         """Whether a read would return without waiting."""
         return bool(self.batches) or self.stage is Stage.ENDED
@@ -132,6 +148,8 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         self._keeps_ids: bool | None = None
         """Whether the server keeps the watch ids that we choose; None until it has created a watch."""
         self._last_id = 0
+        self._ahead: dict[WatchState, int] = {}
+        """The watches that have resumed at a member with an older revision, and how far each had come."""
         self._is_limited = limits_responses(caller.settings)
 
     # Methods for `BaseWatch`.
@@ -205,6 +223,7 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
 
     def after_fork(self) -> None:
         super().after_fork()
+        self._ahead = {}
         for watch in self._watches:
             watch.batches.clear()
         self.on_failure(ForkError("the watch belongs to the parent process"))
@@ -281,7 +300,41 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         if watch.header is None:  # keep the original values when the watch resumes on a new stream
             watch.header = header
             watch.start_revision = watch.next_revision
+        elif header.revision < watch.reached_revision:
+            self._suspect_restore(watch)
         self._notify(watch)
+
+    def _suspect_restore(self, watch: WatchState) -> None:
+        is_checking = bool(self._ahead)
+        self._ahead[watch] = watch.reached_revision
+        if not is_checking:
+            self.caller.transport.run_in_background(self._check_for_restore(), "restore-check")
+
+    async def _check_for_restore(self) -> None:
+        """End the watches that have seen revisions which the cluster no longer has."""
+        with self.lock:
+            ahead = dict(self._ahead)
+        while ahead:
+            is_answered, revision = await self._read_revision(next(iter(ahead)))
+            with self.lock:
+                for watch, reached in ahead.items():
+                    if revision and revision < reached and watch.stage is not Stage.ENDED:
+                        self._send_cancel(watch)
+                        self._end_watch(watch, _restore_error(reached, revision))
+                    if is_answered or watch.stage is Stage.ENDED:
+                        del self._ahead[watch]
+                self.close_if_idle()
+                ahead = dict(self._ahead)
+            if not is_answered:
+                await self.caller.transport.sleep(PAUSE_MAX_S)
+
+    async def _read_revision(self, watch: WatchState) -> tuple[bool, int]:
+        """Return whether the cluster has answered, and its revision. That is 0 after a refusal."""
+        request = pb.RangeRequest(key=watch.request.key or FIRST_KEY, count_only=True)
+        try:
+            return True, (await self.caller.call(rpcs.RANGE, request)).header.revision
+        except EtcdError as error:
+            return not is_stream_interrupted(error), 0
 
     def _handle_cancelled(self, watch: WatchState, response: pb.WatchResponse) -> None:
         reason = response.cancel_reason
@@ -388,6 +441,11 @@ def find_size_error(settings: Settings, messages: Iterable[Message]) -> EtcdErro
             text = f"CLIENT: Received message larger than max ({size} vs. {settings.max_message_bytes})"
             return ResourceExhausted(text, grpc.StatusCode.RESOURCE_EXHAUSTED)
     return None
+
+
+def _restore_error(reached: int, revision: int) -> CompactedError:
+    text = f"the cluster has gone back from revision {reached} to {revision}, as after a restore"
+    return CompactedError(text, grpc.StatusCode.OUT_OF_RANGE, compact_revision=revision)
 
 
 def error_from_reason(text: str) -> EtcdError:

@@ -10,7 +10,7 @@ printed_commands        builds each command that an output suggests
 kv, txn, watch, lease   `get`, `put`, `del` and `compaction`; the commands of the same names
 cluster, endpoint       `member`, `move-leader` and `downgrade`; `endpoint` and `defrag`
 auth, lock, mirror      `auth`, `user` and `role`; `lock` and `elect`; `make-mirror`
-mirror_writer           merges the writes of `make-mirror`; `watch_backlog` collects them meanwhile
+mirror_writer           merges the writes of `make-mirror`
 alarm, check, snapshot  the commands of the same names
 usage, doctor           etcdpy's reports; `usage_text` and `doctor_text` format them
 backup, rollback/       etcdpy's `backup now` and `rollback`

@@ -151,6 +151,13 @@ class CommandClient:
 
     def for_endpoint(self, endpoint: str) -> CommandClient:
         """Return a new authenticated client that connects to this endpoint only."""
+        from etcdpy.client.settings import needs_tls
+
+        has_secret = self.settings.password or self.settings.token
+        is_advertised = endpoint not in self.settings.endpoints
+        if has_secret and is_advertised and needs_tls(self.settings) and endpoint.startswith("http://"):
+            text = f"{printable(endpoint)} has no TLS; to log in there all the same, name it in --endpoints"
+            raise CommandError(text, EXIT_BAD_CONNECTION)
         settings = replace(self.settings, endpoints=(endpoint,))
         client = CommandClient(self.options, settings, self.printer)
         client.authenticate()
@@ -263,6 +270,8 @@ def _read_variables(options: Options) -> dict[str, Value]:
             try:
                 values[flag.name] = flag.parse(text)
             except ValueError as error:  # etcdctl also ignores a variable with an invalid value
+                if flag.name in ("insecure-transport", "insecure-discovery"):  # their defaults turn TLS off
+                    raise ValueError(f"{variable}: {error}") from None
                 log_line("warn", "ignored invalid value", environment_variable=variable, error=str(error))
     return values
 

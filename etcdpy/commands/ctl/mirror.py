@@ -18,7 +18,6 @@ from etcdpy.commands.ctl.client import command_errors, create_client, open_clien
 from etcdpy.commands.ctl.mirror_writer import MirrorWriter
 from etcdpy.commands.ctl.printer import write
 from etcdpy.commands.ctl.streams import ResumingWatch
-from etcdpy.commands.ctl.watch_backlog import WatchBacklog
 from etcdpy.foundation.escaping import printable
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
@@ -76,8 +75,8 @@ class Mirror:
         watch = ResumingWatch(
             self._source, pb.WatchCreateRequest(key=start, range_end=end, start_revision=revision)
         )
-        with command_errors(), closing(WatchBacklog(watch)) as backlog:
-            for responses in iter(backlog.take, []):
+        with command_errors(), closing(watch):
+            for responses in iter(watch.take, []):
                 self._copy_events(event for response in responses for event in response.events)
                 if (last := responses[-1]).canceled:
                     raise CommandError(

@@ -1,29 +1,20 @@
 """Lease renewals and watches that expose the server's raw responses, for `etcdpyctl` commands to print.
 
-Leases are renewed by the client library's `LeaseStream`. A broken watch is recreated on the next endpoint and
-resumes after the last revision received.
+The client library's `LeaseStream` and `WatchStream` log in, fail over and resume.
 """
 
 from __future__ import annotations
 
 import queue
-import threading
-from contextlib import closing
 from typing import TYPE_CHECKING, Any, Final
 
 import grpc
 
 from etcdpy.client import rpcs
-from etcdpy.client.errors import DeadlineExceeded, EtcdError, LeaseNotFound, WatchEnded, error_from_rpc
+from etcdpy.client.errors import DeadlineExceeded, LeaseNotFound, error_from_rpc
 from etcdpy.client.lease_stream import LeaseStream, clock
 from etcdpy.client.sync_async import iterate_sync, run_sync
-from etcdpy.client.transport.retry import (
-    AUTHENTICATIONS_MAX,
-    is_stream_interrupted,
-    is_token_refusal_text,
-    is_token_refused,
-)
-from etcdpy.client.watch.stream import find_size_error
+from etcdpy.client.watch.stream import ReceivedBatch, Stage, WatchState, WatchStream
 from etcdpy.commands.commandline.errors import EXIT_BAD_CONNECTION, CommandError
 from etcdpy.commands.ctl.client import command_errors, go_error_text
 from etcdpy.proto import rpc_pb2 as pb
@@ -38,6 +29,8 @@ if TYPE_CHECKING:
 
 
 RETRY_SECONDS: Final = 0.5
+# A watch stops reading its stream while the responses that wait for the command are larger than this.
+BACKLOG_BYTES_MAX: Final = 8 << 20
 
 
 class BidirectionalStream:
@@ -109,11 +102,8 @@ def renewals(client: CommandClient, lease: int) -> Iterator[pb.LeaseKeepAliveRes
         raise CommandError(go_error_text(error), EXIT_BAD_CONNECTION)
 
 
-class ResumingWatch:
-    """A watch that resumes after the last received revision if its stream breaks.
-
-    It logs in again if the server rejects its token. The client library's `WatchStream` is unsuitable here,
-    because it hides the responses that commands print.
+class ResumingWatch(WatchStream):
+    """One watch on its own stream, which queues the server's responses for a command. It must be closed.
 
     Args:
         is_limited: end the watch at a response above `--max-recv-bytes`.
@@ -122,79 +112,71 @@ class ResumingWatch:
     def __init__(
         self, client: CommandClient, request: pb.WatchCreateRequest, *, is_limited: bool = True
     ) -> None:
-        self._client = client
-        self._request = request
-        self._is_limited = is_limited
-        self._renewals_max = 0 if client.caller.settings.user is None else AUTHENTICATIONS_MAX
-        self._stream: BidirectionalStream | None = None
-        self._lock = threading.Lock()
-        self._closed = threading.Event()
+        super().__init__(client.caller)
+        self._is_limited &= is_limited
+        self._current = pb.WatchResponse()
+        self._backlog: list[pb.WatchResponse] = []
+        self._backlog_bytes = 0
+        with self.lock:
+            self._watch = self.add(request)
+            self._watch.needs_fragments = request.fragment
+
+    def take(self) -> list[pb.WatchResponse]:
+        """Wait for responses, and return all that have arrived. Return none once the watch has ended.
+
+        The server's cancellation is returned too, but not its confirmation of the watch. Raises EtcdError.
+        """
+        watch = self._watch
+        with self.lock:
+            run_sync(watch.changed.wait_for(lambda: bool(self._backlog) or watch.is_ready, None))
+            if not self._backlog and watch.error is not None:
+                raise watch.error
+            responses, self._backlog = self._backlog, []
+            self._backlog_bytes = 0
+            watch.changed.notify()
+            return responses
 
     def responses(self) -> Generator[pb.WatchResponse]:
-        """Yield responses until the watch is closed or the server cancels it. Raises EtcdError.
-
-        The cancellation response is yielded too. Responses that only confirm the watch's creation are not.
-        """
-        caller = self._client.caller
-        renewals = 0
-        while not self._closed.is_set():
-            token = ""
-            may_renew = renewals < self._renewals_max
-            try:
-                if self._renewals_max:
-                    token = run_sync(caller.token(caller.deadline(self._client.command_timeout)))
-                with closing(self._read_stream()) as responses:
-                    for response in responses:
-                        if may_renew and is_token_refusal_text(response.cancel_reason):
-                            raise WatchEnded(response.cancel_reason)
-                        yield response
-                        if response.canceled:
-                            return
-            except EtcdError as error:
-                if may_renew and is_token_refused(error):
-                    renewals += 1
-                    caller.discard_token(token)
-                    continue
-                if not is_stream_interrupted(error):
-                    raise
-                renewals = 0
-            self._closed.wait(RETRY_SECONDS)
-
-    def _read_stream(self) -> Generator[pb.WatchResponse]:
-        """Open one stream and yield its responses until it ends. Raises EtcdError."""
-        with closing(BidirectionalStream(self._client, rpcs.WATCH)) as stream:
-            with self._lock:
-                if self._closed.is_set():
-                    return
-                stream.send(pb.WatchRequest(create_request=self._request))
-                self._stream = stream
-            for response in stream.responses():
-                if self._is_limited and (error := find_size_error(self._client.settings, [response])):
-                    raise error
-                if not response.canceled:
-                    self._record_position(response)
-                if response.canceled or not response.created:
-                    yield response
-
-    def _record_position(self, response: pb.WatchResponse) -> None:
-        """Update the revision at which a new stream would resume after this response."""
-        if response.events:
-            # The last revision of a fragment may be incomplete, so a new stream repeats it.
-            self._request.start_revision = response.events[-1].kv.mod_revision + (not response.fragment)
-        elif response.created and self._request.start_revision:
-            pass  # events from the requested start revision have not arrived yet
-        elif response.watch_id >= 0:  # requested progress notifications (id -1) may overtake events
-            # A lagging member reports an older revision. Never move back, or events would be repeated.
-            self._request.start_revision = max(self._request.start_revision, response.header.revision + 1)
-
-    def request_progress(self) -> None:
-        """Request a progress notification from the server."""
-        if self._stream is not None:
-            self._stream.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
+        """Yield the responses of `take` one by one."""
+        for responses in iter(self.take, []):
+            yield from responses
 
     def close(self) -> None:
-        """Cancel the watch. May be called from any thread."""
-        with self._lock:
-            self._closed.set()
-            if self._stream is not None:
-                self._stream.close()
+        """Cancel the watch, and drop its backlog. May be called from any thread."""
+        with self.lock:
+            self._backlog = []
+            self.cancel(self._watch)
+
+    def on_response(self, response: pb.WatchResponse) -> None:
+        self._current = response
+        super().on_response(response)
+        # Stop reading, so that a slow command cannot fill the memory. The server then holds the events back.
+        watch = self._watch
+        if self._backlog_bytes > BACKLOG_BYTES_MAX:
+            run_sync(watch.changed.wait_for(lambda: not self._backlog or watch.is_ready, None))
+
+    def _handle_events(self, watch: WatchState, response: pb.WatchResponse) -> None:
+        if not response.fragment:
+            super()._handle_events(watch, response)
+        elif response.events:
+            # Joined fragments would take the memory that they are meant to save. The last revision of a
+            # fragment may be incomplete, so a new stream repeats it.
+            watch.next_revision = max(watch.next_revision, response.events[-1].kv.mod_revision)
+            self._queue(watch, response)
+
+    def _handle_cancelled(self, watch: WatchState, response: pb.WatchResponse) -> None:
+        super()._handle_cancelled(watch, response)
+        if watch.stage is Stage.ENDED:
+            watch.error = None
+            self._queue(watch, response)
+
+    def _deliver(self, watch: WatchState, batch: ReceivedBatch) -> None:
+        response = self._current
+        if len(batch.events) < len(response.events):  # the others were delivered before
+            response = pb.WatchResponse(header=response.header, events=batch.events)
+        self._queue(watch, response)
+
+    def _queue(self, watch: WatchState, response: pb.WatchResponse) -> None:
+        self._backlog.append(response)
+        self._backlog_bytes += response.ByteSize()
+        watch.changed.notify()

@@ -215,9 +215,13 @@ def run_command(
         else:
             code = run_while(command, may_continue, env=environment, stdin=subprocess.DEVNULL)
     except OSError as error:
-        if not os.path.dirname(command[0]) and error.errno != errno.EINVAL:
+        if not os.path.dirname(command[0]) and error.errno in (errno.ENOENT, errno.EACCES, errno.ENOTDIR):
             return EXIT_ERROR, f"exec: {quote(command[0])}: executable file not found in $PATH"
-        return EXIT_ERROR, f"fork/exec {command[0]}: {(error.strerror or '').lower()}"
+        text = f"fork/exec {command[0]}: {(error.strerror or '').lower()}"
+        if error.errno == errno.E2BIG:
+            name = max(variables, key=lambda name: len(variables[name]))
+            text += f"; {name} has {len(variables[name])} characters, which is too large for a variable"
+        return EXIT_ERROR, text
     if code < 0:
         import signal
 

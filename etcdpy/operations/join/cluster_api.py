@@ -70,6 +70,8 @@ class ClusterApi:
         for url in self.join_urls:
             if flaw := find_flaw(url):
                 raise ConfigError(f"--join cannot use {url}: {flaw}")
+        if len({url.is_secure for url in self.join_urls}) > 1:
+            raise ConfigError("--join has URLs with and without TLS; use https for all of them")
         password = read_join_password(config, root_password)
         if config.join_user and not password:
             raise ConfigError("--join-user needs --join-password-file or ETCD_JOIN_PASSWORD")

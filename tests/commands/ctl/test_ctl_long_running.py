@@ -226,6 +226,27 @@ def test_watch_continues_after_a_restart_of_the_server(candidate: Kind, tmp_path
         assert [watch.read_line() for _ in range(3)] == ["PUT", "k", "2"]
 
 
+def test_watch_resumes_with_the_rights_that_its_user_has_now(candidate: Kind, tmp_path: Path) -> None:
+    with Server(candidate, tmp_path, ["--bcrypt-cost=4"]) as server:
+        with Client(server.endpoint) as client:
+            client.role_add("reader")
+            client.role_grant_permission("reader", "read", "k")
+            for user, role in (("root", "root"), ("alice", "reader")):
+                client.user_add(user, "pw")
+                client.user_grant_role(user, role)
+        with (
+            Client(server.endpoint, user="root", password="pw") as root,
+            run_in_background(OURS, server, "watch", "k", "--rev=1", "--user=alice:pw") as watch,
+        ):
+            for value, change in (("1", lambda: None), ("2", root.auth_enable)):
+                change()
+                root.put("k", value)
+                assert [watch.read_line() for _ in range(3)] == ["PUT", "k", value]
+            root.user_revoke_role("alice", "reader")
+            root.put("k", "secret")
+            assert (watch.wait(), watch.read_line()) == (5, "")
+
+
 def test_watch_without_events_continues_where_it_was_interrupted() -> None:
     start_revisions: list[int] = []
 

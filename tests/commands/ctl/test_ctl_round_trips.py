@@ -1,5 +1,6 @@
 """Commands that work through many keys or roles do not wait for a round trip for each."""
 
+import sys
 import threading
 from types import SimpleNamespace
 
@@ -9,15 +10,17 @@ from etcdpy.client import op, prefix, rpcs
 from etcdpy.client.errors import TEXT_COMPACTED, Code, PermissionDenied
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.parser import parse
-from etcdpy.commands.ctl import mirror, watch_backlog
+from etcdpy.commands.ctl import mirror, streams
 from etcdpy.commands.ctl.changes import limits
 from etcdpy.commands.ctl.changes.plan import Change, WriteKind
 from etcdpy.commands.ctl.client import CommandClient, open_client
 from etcdpy.commands.ctl.main import ROOT, main
+from etcdpy.commands.ctl.watch import run_command
 from etcdpy.proto import kv_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.servers import Servers
 from tests.operations.backup.rolling_back import PATIENT
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.cluster
 
@@ -55,20 +58,10 @@ def event(revision, key, value=None):
 
 def follow(copier, client, monkeypatch, events):
     """Mirror events that arrive one by one during the first write. Return the destination's events."""
-    has_read_all, write = threading.Event(), copier._writer.write
-
-    def responses():
-        yield from (pb.WatchResponse(events=revision) for revision in events)
-        yield pb.WatchResponse(canceled=True, compact_revision=1)
-        has_read_all.set()
-
-    def write_late(groups):
-        assert has_read_all.wait(WAIT_S)
-        write(groups)
-
-    watch = SimpleNamespace(responses=responses, close=lambda: None)
+    responses = [pb.WatchResponse(events=revision) for revision in events]
+    backlogs = [responses[:1], [*responses[1:], pb.WatchResponse(canceled=True, compact_revision=1)]]
+    watch = SimpleNamespace(take=lambda: backlogs.pop(0), close=lambda: None)
     monkeypatch.setattr(mirror, "ResumingWatch", lambda *_: watch)
-    monkeypatch.setattr(copier._writer, "write", write_late)
     with client.watch(prefix("b/")) as copied:
         with pytest.raises(CommandError, match=TEXT_COMPACTED):
             copier.follow(1)
@@ -111,17 +104,16 @@ def test_mirror_without_a_backlog_keeps_the_revisions_apart(copier, client, monk
     assert len({one.revision for one in found}) == 3
 
 
-def test_backlog_is_bounded_and_ends_with_the_error_of_its_watch(monkeypatch):
-    monkeypatch.setattr(watch_backlog, "BACKLOG_BYTES_MAX", 0)
-
-    def responses():
-        yield from (pb.WatchResponse(watch_id=number) for number in range(1, 50))
-        raise PermissionDenied("denied", Code.PERMISSION_DENIED)
-
-    backlog = watch_backlog.WatchBacklog(SimpleNamespace(responses=responses))
-    assert [[one.watch_id for one in backlog.take()] for _ in range(49)] == [[n] for n in range(1, 50)]
-    with pytest.raises(PermissionDenied):
-        backlog.take()
+def test_backlog_is_bounded(copier, client, monkeypatch):
+    monkeypatch.setattr(streams, "BACKLOG_BYTES_MAX", 0)
+    watch = streams.ResumingWatch(copier._source, pb.WatchCreateRequest(key=b"k"))
+    eventually(lambda: watch._watch.was_created)
+    revisions = [client.put("k", "").header.revision for _ in range(20)]
+    while revisions:
+        (response,) = watch.take()
+        assert all(one.kv.mod_revision == revisions.pop(0) for one in response.events)
+    watch.close()
+    assert watch.take() == []
 
 
 def test_roles_of_a_user_are_requested_together_and_printed_in_order(server, client, monkeypatch, capfd):
@@ -162,6 +154,20 @@ def test_rollback_finds_a_forbidden_key_by_bisection(monkeypatch):
     history = SimpleNamespace(client=SimpleNamespace(settings=SimpleNamespace(user="alice")))
     assert limits.find_forbidden_write(history, plan, limits.Limits(128, 1000)).key == b"100"
     assert len(probes) == 1 + 7
+
+
+def test_a_login_over_tls_is_not_sent_to_an_advertised_plain_url():
+    arguments = ["--endpoints=https://127.0.0.1:1", "--user=root:pw", "endpoint", "status"]
+    connection = open_client(parse(ROOT, arguments).options, authenticate=False)
+    with pytest.raises(CommandError, match="has no TLS"):
+        connection.for_endpoint("http://127.0.0.1:1")
+    connection.close()
+
+
+def test_a_value_that_is_too_large_for_the_command_of_a_watch_is_named():
+    code, text = run_command([sys.executable], {"ETCD_WATCH_KEY": "k", "ETCD_WATCH_VALUE": "x" * 3_000_000})
+    assert code == 1
+    assert "argument list too long; ETCD_WATCH_VALUE has 3000000 characters" in text
 
 
 def test_watch_ends_at_a_response_above_the_limit(server, client, monkeypatch, capfd):

@@ -101,6 +101,12 @@ def test_wrong_input_gets_a_remedy(ctl, arguments, stdin, message):
     assert "Traceback" not in err
 
 
+def test_no_variable_turns_tls_off_by_a_typo(ctl):
+    code, _, err = ctl("get", "a", ETCDCTL_INSECURE_TRANSPORT="no")
+    assert code != 0
+    assert "ETCDCTL_INSECURE_TRANSPORT: " in err
+
+
 def test_passwords_from_files(ctl):
     for encoding in SAMPLE:
         assert ctl("user", "add", encoding, "--interactive=false", stdin="grün\r\n".encode(encoding))[0] == 0

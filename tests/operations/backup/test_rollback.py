@@ -17,6 +17,7 @@ from etcdpy.client import Client, rpcs
 from etcdpy.client.errors import Code, DeadlineExceeded, NoSpace, Unavailable
 from etcdpy.client.keys import prefix
 from etcdpy.client.settings import Settings
+from etcdpy.client.transport.sync_transport import SyncTransport
 from etcdpy.commands.commandline.parser import parse
 from etcdpy.commands.ctl import client as ctl_client
 from etcdpy.commands.ctl import streams
@@ -309,13 +310,13 @@ def test_an_interrupted_run_continues_with_its_command(scene, cause):
 
 def test_a_broken_watch_continues(scene, monkeypatch):
     then, change, expected = every_kind_of_change(scene)
-    opened, stream_class = [], streams.BidirectionalStream
+    opened, on_open = [], streams.ResumingWatch.on_open
     monkeypatch.setattr(
-        streams, "BidirectionalStream", lambda *both: opened.append(stream_class(*both)) or opened[-1]
+        streams.ResumingWatch, "on_open", lambda watch: opened.append(watch) or on_open(watch)
     )
 
     def break_watch(send):
-        opened[0].close()
+        opened[0].reopen()
         change()
         return send()
 
@@ -326,25 +327,18 @@ def test_a_broken_watch_continues(scene, monkeypatch):
 
 
 def test_a_command_that_ends_before_its_watch_begins_leaves_no_thread(scene, monkeypatch):
-    is_opening, is_ending, streams_opened = threading.Event(), threading.Event(), []
-    end_watch, stream_class = plan_watch.PlanWatch.__exit__, streams.BidirectionalStream
+    has_ended, open_stream = threading.Event(), SyncTransport.open_stream
+    earlier = set(threading.enumerate())
 
-    def open_late(*both):
-        is_opening.set()
-        is_ending.wait()
-        streams_opened.append(stream_class(*both))
-        return streams_opened[-1]
+    async def open_late(*arguments):
+        if threading.current_thread().name == "etcd-client-watch":
+            has_ended.wait()
+        return await open_stream(*arguments)
 
-    def end_early(watch, *exception):
-        is_opening.wait()
-        is_ending.set()
-        end_watch(watch, *exception)
-
-    monkeypatch.setattr(streams, "BidirectionalStream", open_late)
-    monkeypatch.setattr(plan_watch.PlanWatch, "__exit__", end_early)
+    monkeypatch.setattr(SyncTransport, "open_stream", open_late)
     assert scene.json(scene.put(a="old"), "--yes")["transactions"] == 0
-    assert "plan-watch" not in [thread.name for thread in threading.enumerate()]
-    assert len(streams_opened) == 1
+    has_ended.set()
+    eventually(lambda: not any("watch" in thread.name for thread in set(threading.enumerate()) - earlier))
 
 
 @pytest.mark.parametrize(

@@ -62,6 +62,7 @@ def test_password_of_the_variable_is_not_shown():
         (["--join-password-file=missing"], "missing: No such file"),
         (["--join-password-file=/dev/null"], "is empty"),
         (["--join=http://a..b:1"], "cannot use http://a..b:1: the host name has an empty"),
+        (["--join=https://127.0.0.1:1,http://127.0.0.1:2"], "with and without TLS"),
         (["--join-user=admin"], "needs --join-password-file"),
         (["--join=https://127.0.0.1:1", "--join-cacert=missing"], "cannot use its TLS files: .*missing"),
     ],

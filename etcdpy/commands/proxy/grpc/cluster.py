@@ -77,6 +77,9 @@ class ClusterClient(AsyncClient):
         self._rounds = Rounds(flush_clients)
         self._watch_streams: WeakValueDictionary[object, ClusterStream] = WeakValueDictionary()
 
+    def _check_endpoints(self, settings: Settings) -> None:
+        """Accept `--cacert` beside `http` endpoints, as etcd's proxy does. `needs_tls` still applies."""
+
     async def close(self) -> None:
         """End all RPCs and both connections."""
         await super().close()
