@@ -42,6 +42,8 @@ _OPEN_END: Final = b"\0"
 _PAGE_KEYS: Final = 256
 # Any number of compares may cover the same page, so one step checks only this many.
 _STEP_COMPARES: Final = 256
+# Checking the numbers of so few keys one by one is faster than building their summary.
+_DIRECT_KEYS_MAX: Final = 16
 
 # Identifies a compare by its fields, so that duplicates are evaluated only once.
 _Fields = tuple[bytes, bytes, int, int, int, bytes]
@@ -188,6 +190,7 @@ class _RangeCompare:
     """
 
     def __init__(self, compare: DecodedCompare) -> None:
+        self.decoded = compare
         self.start = compare.key
         # The range is empty if its end is at or before its start.
         self.end = None if compare.range_end == _OPEN_END else max(compare.key, compare.range_end)
@@ -228,7 +231,7 @@ class _Page:
     def __init__(self, rows: Sequence[tuple[bytes, object]]) -> None:
         self._keys = [key for key, _ in rows]
         self.last_key = self._keys[-1]
-        self._found = [found for _, found in rows]
+        self._found: list[Any] = [found for _, found in rows]
         self._columns: dict[int, list[Any]] = {}
         self._summaries: dict[tuple[int, int, int], tuple[Any, Any, frozenset[Any]]] = {}
 
@@ -241,6 +244,8 @@ class _Page:
         if first >= last:
             return True
         compare.has_keys = True
+        if last - first <= _DIRECT_KEYS_MAX and not compare.with_values:
+            return self._all_hold(compare.decoded, first, last)
         lowest, highest, values = self._summary(compare.target, first, last)
         result = compare.result
         operand = compare.operand
@@ -251,6 +256,12 @@ class _Page:
         if result == _GREATER:
             return bool(lowest > operand)
         return bool(highest < operand) if result == _LESS else True
+
+    def _all_hold(self, compare: DecodedCompare, first: int, last: int) -> bool:
+        for place in range(first, last):  # noqa: SIM110  # a generator is slow in compiled code
+            if not number_holds(compare, self._found[place]):
+                return False
+        return True
 
     def _summary(self, target: int, first: int, last: int) -> tuple[Any, Any, frozenset[Any]]:
         summary = self._summaries.get((target, first, last))

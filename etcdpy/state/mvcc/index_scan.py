@@ -26,8 +26,8 @@ _INDEX: Final = Bucket.INDEX.value
 
 # In etcd's API, this range_end requests all keys greater than or equal to `key`.
 OPEN_END: Final = b"\x00"
-# A scan of unknown length starts with this many small pages, because a page is read in full even if the range
-# ends inside it.
+# A scan of unknown length starts with this many small pages, because a larger page is read in full even if
+# the range ends inside it.
 SMALL_PAGES: Final = 4
 # One fetch covers several small pages.
 FETCHED_ROWS_MIN: Final = 1024

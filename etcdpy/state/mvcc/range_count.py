@@ -19,7 +19,7 @@ from etcdpy.state.mvcc.key_counts import KeyCounts
 from etcdpy.state.mvcc.records import is_tombstone, main_of
 from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.storage.backend.fetching import Lookups
-from etcdpy.storage.backend.reader import AFTER
+from etcdpy.storage.backend.reader import AFTER, PIECE_ROWS_MIN
 
 _KEY: Final = Bucket.KEY.value
 _LINKS: Final = Bucket.LINKS.value
@@ -28,6 +28,8 @@ _LINKS: Final = Bucket.LINKS.value
 CHANGE_COST: Final = 16
 # Skipping a segment takes about as long as scanning this many keys.
 _SEGMENT_ROWS: Final = 4
+# Caching the count of fewer rows takes about as long as scanning them, and would displace longer spans.
+_CACHED_ROWS_MIN: Final = 8
 # Records include their values, so they are read in short pages, and each 4 KiB counts as an extra row.
 RECORDS_MAX: Final = 32
 _ROW_BYTES_SHIFT: Final = 12
@@ -60,6 +62,7 @@ class RangeCount:
         self._record_position: bytes | None = None
         self._link_position: bytes | None = None
         self._links_left = self._records_left
+        self._span_rows = PIECE_ROWS_MIN  # a small page stops at the end of a short range
         self.total = 0
         self._changes = main_of(now) - main_of(before)
         if self._low == self._high or self._changes > self._records_left:
@@ -132,11 +135,12 @@ class RangeCount:
             return 0
         end, count = self._spans.next_span(start, scan.end)
         if count is None:
-            span = IndexScan(self._backend, self._before, start, end, False, SPAN_ROWS)
+            span = IndexScan(self._backend, self._before, start, end, False, self._span_rows)
+            self._span_rows = SPAN_ROWS
             count = span.count(rows_max)
             end = span.position or end
             rows = span.rows
-            if end is not None:
+            if end is not None and (rows >= _CACHED_ROWS_MIN or end != scan.end):
                 self._spans.add(start, end, count)
         self.total += count
         scan.position = None if end == scan.end else end

@@ -260,11 +260,11 @@ class Reader:
             size = min(first_rows, PIECE_ROWS_MAX) or PIECE_ROWS_MIN
             more = True
             while more:
-                rows: list[Row]
                 if is_sized:
                     rows = self._scan(iterator, StepBudget(size, PIECE_BYTES_MAX))
                 else:
-                    rows = list(islice(iterator, size))
+                    # One damaged key could end the piece early, which only `check_row` would notice.
+                    rows = _read_rows(iterator, size, None if check_row is None else high)
                 more = bool(rows) if is_sized else len(rows) == size
                 more = bool(rows) and not self._cut(bucket, rows, high, check_row) and more
                 if more and check_row is not None:  # the next page will begin after this key
@@ -287,7 +287,8 @@ class Reader:
         """Remove the rows from `end` on, and return whether there were any."""
         is_cut = False
         if end is not None and rows[-1][0] >= end:
-            count = bisect_left(rows, end, key=_row_key)
+            is_last = len(rows) == 1 or rows[-2][0] < end
+            count = len(rows) - 1 if is_last else bisect_left(rows, end, key=_row_key)
             if check_row is not None:
                 check_row(self, rows[count][0], rows[count][1], False)
             del rows[count:]
@@ -408,6 +409,22 @@ class Reader:
             stats = [self._txn.stat(db) for db in (*self.dbs, self._tails)]
             self._pages_in_use = 2 + sum(stat[kind] for stat in stats for kind in _PAGE_KINDS)
         return self._pages_in_use
+
+
+def _read_rows(rows: Iterator[Any], rows_max: int, end: bytes | None) -> list[Row]:
+    """Return up to `rows_max` rows. A small piece stops after the first row whose key is not below `end`.
+
+    Most ranges have only a few rows, and reading a row costs ten times as much as comparing its key.
+    """
+    if end is None or rows_max > PIECE_ROWS_MIN:
+        return list(islice(rows, rows_max))
+    taken: list[Any] = []  # typed as Any, because compiled code would copy each Row tuple
+    for row in rows:
+        taken.append(row)
+        whole: Row = row
+        if whole[0] >= end or len(taken) == rows_max:
+            break
+    return taken
 
 
 def _take(rows: Iterator[Row], rows_max: int) -> list[Row]:

@@ -100,10 +100,12 @@ def test_a_flipped_bit_in_the_length_of_a_name_hides_no_key(locks, mask):
 
 
 def test_a_row_that_is_renamed_into_a_range_adds_no_other_key_to_it(locks):
-    # The search for the end of the range begins in the middle of a page of 64 rows.
+    # In a large page, the search for the range's end begins in the middle. A small one is not searched.
     row = KEYS[32] + locks.backend.get(Bucket.INDEX, KEYS[32])
-    with flipped(locks, locks.path.read_bytes().index(row) + 6, 2) as store, pytest.raises(BackendCorrupt):
-        list(store.index_rows(KEYS[0], KEYS[20]))
+    with flipped(locks, locks.path.read_bytes().index(row) + 6, 2) as store:
+        assert [key for key, _ in store.index_rows(KEYS[0], KEYS[20])] == KEYS[:20]
+        with pytest.raises(BackendCorrupt):
+            listed(store, key=KEYS[0], range_end=KEYS[20], limit=64, keys_only=True)
 
 
 def test_a_renamed_tombstone_does_not_delete_another_key(locks):

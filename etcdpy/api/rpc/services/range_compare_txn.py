@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from contextlib import closing
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
-from etcdpy.api.rpc.services.paged_reads import PagedRead, send_txn_response
+from etcdpy.api.rpc.services.paged_reads import RANGE_ROWS, PagedRead, send_txn_response
 from etcdpy.api.rpc.services.readable import readable_store
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.kv_requests import keys_read
 from etcdpy.server.apply.compares import RangeCompares, key_compare_holds
 from etcdpy.server.apply.txn import read_branches
 from etcdpy.state.mvcc import Compacted
+from etcdpy.storage.backend.budget import StepBudget
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -20,6 +21,9 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.proto.wire.kv_requests import DecodedTxn, KeyRead
     from etcdpy.state.mvcc import KeyMeta, RangeReader, Store
+
+# A step evaluates one page of a long range, or about a dozen short ranges.
+STEP_ROWS: Final = 256
 
 
 class StoreAt:
@@ -85,8 +89,7 @@ class RangeCompareTxn(PagedRead):
     def _compare_next(self) -> None:
         self._count_work(0, self._store.rows_max)
         try:
-            is_decided = next(self._steps, self) is self or self._compares.has_failed
-            if is_decided:
+            if self._compare_some():
                 self._respond(succeeded=not self._compares.has_failed)
             else:
                 self._schedule(self._compare_next)
@@ -95,6 +98,16 @@ class RangeCompareTxn(PagedRead):
                 raise
             # It was compacted between two steps, so start again at the current revision.
             self._begin(readable_store(self._member, self._call, self._request))
+
+    def _compare_some(self) -> bool:
+        """Evaluate compares for one step. Return whether the outcome is decided."""
+        budget = StepBudget(min(self._store.rows_max, STEP_ROWS))
+        for rows in self._steps:
+            if self._compares.has_failed:
+                return True
+            if budget.spend(rows + RANGE_ROWS):
+                return False
+        return True
 
     def _respond(self, *, succeeded: bool) -> None:
         self._steps.close()
