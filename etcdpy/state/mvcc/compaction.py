@@ -29,14 +29,10 @@ from heapq import merge
 from itertools import islice
 from typing import Final, Protocol
 
-from etcdpy.state.mvcc.compaction_hash import (
-    CompactionHash,
-    CompactionHashes,
-    CompactionHashJob,
-    page_digest,
-    record_digest,
-)
+from etcdpy.proto.wire.integers import read_u32
+from etcdpy.state.mvcc.compaction_hash import CompactionHash, CompactionHashes, CompactionHashJob, page_digest
 from etcdpy.state.mvcc.errors import FINDINGS_MAX, CorruptStore, Finding
+from etcdpy.state.mvcc.hash import record_digest
 from etcdpy.state.mvcc.key_index import (
     TOMBSTONE_BYTES,
     Row,
@@ -122,6 +118,8 @@ class Compaction:
         self._end = encode_main(revision + 1)
         self._position: bytes | None = b""  # start of the next window in LINKS
         self._rows_max = 1
+        self._is_put = bytearray()  # for each link of the window, whether a put has its revision
+        self._expects_tombstone = False
         self._digests: list[bytes] = []  # digests of the records removed in the current step
         self._steps = self._run()
 
@@ -170,6 +168,8 @@ class Compaction:
 
     def _read_tail_if_large(self) -> Iterator[bool]:
         """If per-record digests may not fit, compute one digest per page of records since `previous`."""
+        if 2 * (self._backend.entries(_LINKS) + self._backend.pending_operations) <= self._hashes.digests_max:
+            return
         links = 0
         position: bytes | None = b""
         while position is not None:
@@ -194,10 +194,12 @@ class Compaction:
     def _remove_window(self) -> Iterator[bool]:
         """Process the next window of links: remove the records they point to, then the links."""
         start = self._position
-        runs: list[bytes] = []
+        runs: list[Iterator[bytes]] = []
+        self._is_put = bytearray()
         while self._position is not None and len(runs) < min(self._rows_max, WINDOW_RUNS_MAX):
             yield from self._fetch_links(self._position)
             links, self._position = self._backend.page(_LINKS, self._position, self._end, self._rows_max)
+            needs_digests = self._hashes.has_digests(self.revision)
             replaced: list[bytes] = []
             for place, (revision, link) in enumerate(links):
                 if not place % FETCHED_LINKS and self._backend.is_cold:
@@ -206,27 +208,31 @@ class Compaction:
                 if self.unfetched is not None or self._budget.spend():
                     yield True
                 entry = split_link(link)[0]
-                if self._is_replaced(entry, revision):
-                    replaced.append(replaced_record(entry))
+                record = replaced_record(entry)
+                old = self._read(record) if needs_digests else self._peek(record)
+                if self._is_replaced(entry, revision, record, old):
+                    replaced.append(record_digest(record, old or b"") if needs_digests else _padded(record))
                     self._values.discard(entry)
-            runs.append(_pack_sorted(replaced))
+            runs.append(_sorted_run(replaced))
             yield True
         yield from self._remove_unlinked_records()
-        records = iter(merge(*[_unpack(run) for run in runs]))
+        records = iter(merge(*runs))
         while batch := list(islice(records, self._rows_max)):
             yield from self._remove_replaced(batch)
             yield True
+        is_put = iter(self._is_put)
         while start is not None:
-            start = yield from self._remove_links(start, self._position or self._end)
+            start = yield from self._remove_links(start, self._position or self._end, is_put)
             yield True
 
-    def _is_replaced(self, entry: bytes, revision: bytes) -> bool:
-        """Check the link from `revision` to `entry`. Return whether the entry's record is to be removed."""
-        record = replaced_record(entry)
-        new = self._peek(revision) or self._peek(revision + TOMBSTONE_MARK)
-        key = record_key(new or b"")
+    def _is_replaced(self, entry: bytes, revision: bytes, record: bytes, old: bytes | None) -> bool:
+        """Check the link from `revision` to `entry`. Return whether the entry's record is to be removed.
+
+        Args:
+            record, old: the key of that record, and its data if it exists.
+        """
+        key = record_key(self._peek_revision(revision))
         if len(record) >= REVISION_BYTES and record < revision:
-            old = self._peek(record)
             if old is None and (self._is_resumed or is_tombstone(record)):
                 return True  # removed already, except for the checksum of a record that was lost
             if key and key == record_key(old or b"") and describes(entry, record, old or b""):
@@ -241,6 +247,18 @@ class Compaction:
         if key and not self._is_damaged(revision) and not self._is_damaged(revision + TOMBSTONE_MARK):
             self._unlinked[key] = revision
         return False
+
+    def _peek_revision(self, revision: bytes) -> bytes:
+        """Return the put or the tombstone of the next link, or b"". Note which of them it is."""
+        # Deletions come in series, so the kind of the previous link saves most failed lookups.
+        is_deletion = self._expects_tombstone
+        data = self._peek(revision + TOMBSTONE_MARK if is_deletion else revision)
+        if not data:
+            is_deletion = not is_deletion
+            data = self._peek(revision + TOMBSTONE_MARK if is_deletion else revision)
+        self._expects_tombstone = is_deletion
+        self._is_put.append(1 if data and not is_deletion else 0)
+        return data or b""
 
     def _remove_unlinked_records(self) -> Iterator[bool]:
         """Search all records for those that the damaged links should have led to, and remove them.
@@ -260,29 +278,35 @@ class Compaction:
             yield True
         self._unlinked = {}
 
-    def _remove_replaced(self, records: list[bytes]) -> Iterator[bool]:
-        """Remove a batch of replaced records.
+    def _remove_replaced(self, items: list[bytes]) -> Iterator[bool]:
+        """Remove a batch of replaced records, each given by its digest or its padded key.
 
         They are fetched even if nothing reads them here: the flush does, and all writes would wait for it.
         """
-        for place, record in enumerate(records):
+        for place, item in enumerate(items):
             if not place % FETCHED_LINKS and self._backend.is_cold:
-                removed = records[place : place + FETCHED_LINKS]
+                removed = [_unpadded(later) for later in items[place : place + FETCHED_LINKS]]
                 self._put_off(partial(fetch_records, removed, FETCHED_BYTES_MAX))
             is_at_limit = place > 0 and not place % self._rows_max  # which may fall during a batch
             if self.unfetched is not None or is_at_limit or self._budget.spend():
                 yield True
-            needs_digests = self._hashes.has_digests(self.revision)
-            # Skip the read if no digest is needed and the record cannot have been removed already.
-            if not (needs_digests or self._is_resumed or is_tombstone(record)):
-                self._remove(record)
-            elif (data := self._read(record)) is not None:
-                if needs_digests:
-                    self._digests.append(record_digest(record, data))
+            record = _unpadded(item)
+            may_be_gone = self._is_resumed or is_tombstone(record)
+            if not may_be_gone or self._read(record) is not None:
+                # An earlier hash counts both records and digests, so no digest may precede its removal.
+                if len(item) > TOMBSTONE_BYTES:
+                    self._digests.append(item)
+                    self._budget.bytes_left -= read_u32(item, TOMBSTONE_BYTES)  # its flush reads it
                 self._remove(record)
 
-    def _remove_links(self, start: bytes, end: bytes) -> Generator[bool, None, bytes | None]:
-        """Remove a page of links and their tombstones. Return where to continue, or None when done."""
+    def _remove_links(
+        self, start: bytes, end: bytes, is_put: Iterator[int]
+    ) -> Generator[bool, None, bytes | None]:
+        """Remove a page of links and their tombstones. Return where to continue, or None when done.
+
+        Args:
+            is_put: for each link, whether it belongs to a put, and so has no tombstone.
+        """
         yield from self._fetch_links(start)
         backend = self._backend
         links, position = backend.page(_LINKS, start, end, self._rows_max)
@@ -293,7 +317,8 @@ class Compaction:
             if self.unfetched is not None or self._budget.spend():
                 yield True
             backend.delete(_LINKS, revision)
-            if revision < kept_tombstones:
+            # After damage, this pass may not see the same links as the first one.
+            if not (self._has_hash and next(is_put, 0)) and revision < kept_tombstones:
                 record = revision + TOMBSTONE_MARK
                 if (data := self._read(record)) is not None:
                     self._remove_tombstone(record, data)
@@ -373,7 +398,7 @@ class Compaction:
     def _report(self, finding: Finding) -> None:
         self._has_hash = False
         self._hashes.drop_digests(self.revision)
-        if len(self._findings) < FINDINGS_MAX:
+        if len(self._findings) < FINDINGS_MAX and finding not in self._findings[-1:]:
             self._findings.append(finding)
 
 
@@ -549,14 +574,27 @@ def _fetch_tombstones(links: list[Row], view: Reader) -> Iterator[None]:
         yield None
 
 
-def _pack_sorted(records: list[bytes]) -> bytes:
-    """Sort and concatenate record keys, padding those without a tombstone mark with a zero byte."""
-    return b"".join(sorted([record.ljust(TOMBSTONE_BYTES, b"\x00") for record in records]))
+def _padded(record: bytes) -> bytes:
+    """Return a record's key as a digest has it: with a zero byte if it has no tombstone mark."""
+    return record.ljust(TOMBSTONE_BYTES, b"\x00")
 
 
-def _unpack(run: bytes) -> Iterator[bytes]:
-    for start in range(0, len(run), TOMBSTONE_BYTES):
-        yield run[start : start + (TOMBSTONE_BYTES if run[start + REVISION_BYTES] else REVISION_BYTES)]
+def _unpadded(item: bytes) -> bytes:
+    """Return the key of the record, given its digest or its padded key."""
+    return item[: TOMBSTONE_BYTES if item[REVISION_BYTES] else REVISION_BYTES]
+
+
+def _sorted_run(items: list[bytes]) -> Iterator[bytes]:
+    """Sort items of equal length. They wait in one string, which takes a third of the memory of a list."""
+    items.sort()
+    return _split(b"".join(items), len(items[0]) if items else 1)
+
+
+def _split(run: bytes, size: int) -> Iterator[bytes]:
+    start = 0
+    while start < len(run):
+        yield run[start : start + size]
+        start += size
 
 
 def stored_revision(backend: Layers, name: bytes) -> int:

@@ -18,14 +18,13 @@ from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterator
 from heapq import merge
-from struct import Struct
 from typing import TYPE_CHECKING, Final
 
 from google_crc32c import extend
 
 from etcdpy.foundation.memory import scale_to_memory
 from etcdpy.state.mvcc.errors import Compacted
-from etcdpy.state.mvcc.hash import STEP_ROWS, HashKV, hash_bucket_name, joined
+from etcdpy.state.mvcc.hash import DIGEST, STEP_ROWS, HashKV, hash_bucket_name, joined
 from etcdpy.state.mvcc.key_index import Row
 from etcdpy.state.mvcc.record_pages import PAGE_BYTES, record_pages
 from etcdpy.state.mvcc.records import REVISION_BYTES, encode_main, main_of
@@ -41,9 +40,7 @@ DIGESTS_MAX: Final = scale_to_memory(50_000, 500_000)
 # bounds the number of runs to merge.
 RUN_DIGESTS_MIN: Final = 64
 
-# Digest layout: record key (zero-padded if it has no tombstone mark), record length, record CRC.
-_DIGEST: Final = Struct(">18sII")
-_DIGEST_BYTES: Final = _DIGEST.size
+_DIGEST_BYTES: Final = DIGEST.size
 
 
 class CompactionHash:
@@ -198,7 +195,7 @@ class CompactionHashJob:
         step_digests = 0
         step_bytes = 0
         while self._digest and self._digest < end:
-            record, length, crc = _DIGEST.unpack(self._digest)
+            record, length, crc = DIGEST.unpack(self._digest)
             place = bisect_left(rows, (record,), added)
             if place > added:
                 self._value = extend(self._value, joined(rows[added:place]))
@@ -213,11 +210,6 @@ class CompactionHashJob:
                 step_bytes = 0
                 yield True
         self._value = extend(self._value, joined(rows[added:]))
-
-
-def record_digest(record: bytes, data: bytes) -> bytes:
-    """Return a record's digest: its key, length and CRC. Digests sort in record order."""
-    return _DIGEST.pack(record, len(record) + len(data), extend(0, record + data))
 
 
 def page_digest(rows: list[Row]) -> tuple[int, int]:

@@ -10,6 +10,7 @@ A hash reads all stored records. It runs in steps, and the event loop serves req
 
 from collections.abc import Iterator
 from itertools import chain
+from struct import Struct
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeVar
 
 from google_crc32c import extend
@@ -37,6 +38,11 @@ STEP_ROWS: Final = 512
 STORAGE_VERSION: Final = b"storageVersion"
 _NOT_HASHED: Final = frozenset({CONSISTENT_INDEX, TERM, STORAGE_VERSION})
 
+# The digest of a record (see `compaction_hash`): its key, zero-padded if it has no tombstone mark, its length
+# and its CRC.
+DIGEST: Final = Struct(">18sII")
+_pack_digest: Final = DIGEST.pack
+
 
 class HashKV(NamedTuple):
     """The hash of the records up to `revision`, with the store's compacted revision at the time."""
@@ -50,6 +56,11 @@ def hash_bucket_name(bucket: Bucket) -> int:
     """Return the CRC of a bucket's name, which seeds the hash of its records."""
     value: int = extend(0, NAMES[bucket])
     return value
+
+
+def record_digest(record: bytes, data: bytes) -> bytes:
+    """Return what a hash needs of a removed record. Digests sort in record order."""
+    return _pack_digest(record, len(record) + len(data), extend(0, record + data))
 
 
 def joined(rows: list[Row]) -> bytes:

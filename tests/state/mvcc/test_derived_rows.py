@@ -6,7 +6,8 @@ import pytest
 from google_crc32c import extend
 
 from etcdpy.state.mvcc import CorruptStore, Store
-from etcdpy.state.mvcc.compaction_hash import RUN_DIGESTS_MIN, CompactionHash, CompactionHashes, record_digest
+from etcdpy.state.mvcc.compaction_hash import RUN_DIGESTS_MIN, CompactionHash, CompactionHashes
+from etcdpy.state.mvcc.hash import record_digest
 from etcdpy.state.mvcc.key_index import depth_of, describes, split_link
 from etcdpy.state.mvcc.record_import import import_records
 from etcdpy.state.mvcc.records import encode_revision, main_of

@@ -170,8 +170,8 @@ def test_a_compaction_reads_only_what_it_has_just_fetched(disk, store, is_cold):
         if store.compactor.unfetched is not None:
             store.backend.flush_sync()
             fetched, fetches = fetch(store, store.compactor.unfetched).take(), fetches + 1
-    # Three passes over two pages of links, each page in two batches, and one scan of records.
-    assert fetches == (3 * (2 + 4) + 1) * is_cold
+    # Two passes over two pages of links, three over their four batches of records, and one scan of records.
+    assert fetches == (2 * 2 + 3 * 4 + 1) * is_cold
     assert store.compactor.unfetched is None
     assert len(list(store.backend.items(KEY))) == store.counts.total
 
