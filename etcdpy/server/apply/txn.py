@@ -25,7 +25,8 @@ from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import TxnResponse
 from etcdpy.proto.wire.fast_requests import single_key
 from etcdpy.proto.wire.kv_requests import DecodedDelete, DecodedPut, DecodedRange, DecodedTxn, nested_txns
-from etcdpy.proto.wire.responses import encode_operation_header, encode_single
+from etcdpy.proto.wire.protobuf import encode_varint
+from etcdpy.proto.wire.responses import PART_BYTES_MIN, encode_operation_header, encode_single
 from etcdpy.server.apply.compares import RangeCompares, key_compare_holds
 from etcdpy.server.apply.large_txn_response import LargeTxnResponse, OpenRange
 from etcdpy.server.apply.steps import Steps, run_to_end
@@ -46,6 +47,8 @@ if TYPE_CHECKING:
 
 # Maximum total bytes that a Txn's ranges may read while the Txn is being applied.
 RESPONSE_BYTES_MAX: Final = 1 << 20
+_PREV_KVS: Final = b"\x1a"  # DeleteRangeResponse.prev_kvs = 3
+_JOINED_FIELDS_MAX: Final = 256
 
 
 def apply_put(writer: WriteTxn, lessor: Lessor, put: DecodedPut) -> bytes | None:
@@ -130,14 +133,21 @@ def delete_steps(
 ) -> Steps[None]:
     """Execute a DeleteRange and fill its response. Previous key-values are read only if `needs_response`."""
     deleted = 0
+    fields: list[bytes] = []  # parsing several at once is twice as fast
     for key, kv in writer.deleting(request.key, request.range_end, request.prev_kv and needs_response):
         if key:
             deleted += 1
             if lessor.lease_by_key:
                 lessor.move_key(key, 0)
             if kv:
-                response.prev_kvs.add().MergeFromString(kv)
+                fields.append(_PREV_KVS + encode_varint(len(kv)))
+                fields.append(kv)
+                if len(fields) >= _JOINED_FIELDS_MAX or len(kv) >= PART_BYTES_MIN:
+                    response.MergeFromString(b"".join(fields))
+                    fields = []
         yield 1
+    if fields:
+        response.MergeFromString(b"".join(fields))
     response.deleted = deleted
 
 
@@ -301,7 +311,7 @@ class _Execution:
                 levels.append((iter(operation.branch(nested.succeeded)), nested))
             elif isinstance(operation, DecodedRange):
                 if self._needs_response:
-                    yield self._try_range(operation.message, operation_response)
+                    yield self._try_range(operation, operation_response)
             elif isinstance(operation, DecodedPut):
                 self._put(operation, operation_response.response_put)
             else:
@@ -327,10 +337,12 @@ class _Execution:
         yield from delete_steps(writer, lessor, request, response, self._needs_response)
         response.header.revision = writer.revision
 
-    def _try_range(self, request: RangeRequest, operation: ResponseOp) -> int:
+    def _try_range(self, read: DecodedRange, operation: ResponseOp) -> int:
         """Like `_range`. In a Txn that writes, damage fails the response, but not the entry."""
+        request = read.message
         try:
-            single = single_key(request.SerializeToString()) if self._bytes_left > 0 else None
+            may_be_get = self._bytes_left > 0 and not read.range_end
+            single = single_key(request.SerializeToString()) if may_be_get else None
             if single is None:
                 return self._range(request, operation)
             self._get(single[0], operation)

@@ -219,15 +219,15 @@ class DamageGuard(Guard):
     def check_write(self, values: list[KeyRange], keys: list[KeyRange], done: Checked) -> None:
         state = self._member.state
         store = state.store
-        steps: Iterator[int] = (
-            rows for key_range in _without_overlaps(values) for rows in store.check_values(*key_range)
-        )
+        valued = list(_without_overlaps(values))
+        steps = chain.from_iterable(store.check_values(*key_range) for key_range in valued)
         if not state.damage.is_found:
             keys = [(key, range_end) for key, range_end in keys if range_end]
         # A scan notices a damaged row at the borders of each page, and during the apply that would halt the
         # member. So read all pages now, and the first one of each range, which may begin inside another.
         first_pages = (PIECE_ROWS_MIN + store.count_rows(key, end, 1) for key, end in keys if end)
-        all_rows = (1 for key_range in _without_overlaps(keys) for _ in store.index_rows(*key_range))
+        unread = sorted(set(_without_overlaps(keys)).difference(valued))
+        all_rows = (1 for key_range in unread for _ in store.index_rows(*key_range))
         self._check_some(store, chain(steps, first_pages, all_rows), done)
 
     def check_revoke(self, lease_id: int, done: Checked) -> None:

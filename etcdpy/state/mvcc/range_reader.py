@@ -30,7 +30,7 @@ from etcdpy.state.mvcc.key_index import (
 from etcdpy.state.mvcc.range_count import RangeCount
 from etcdpy.state.mvcc.ranking import Ranking, has_filters, is_key_order
 from etcdpy.state.mvcc.records import encode_main
-from etcdpy.state.mvcc.values import CACHE_BYTES, STEP_BYTES, Values, check_ascending, check_within
+from etcdpy.state.mvcc.values import CACHED_BYTES_MAX, STEP_BYTES, Values, check_ascending, check_within
 from etcdpy.storage.backend import READ_ERRORS
 from etcdpy.storage.backend.fetching import Lookups, Queue
 from etcdpy.storage.backend.lookups import fetch_records
@@ -45,8 +45,6 @@ if TYPE_CHECKING:
 
 # Maximum rows per step, unless the store's `rows_max` is lower.
 STEP_ROWS_MAX: Final = 1024
-# Maximum bytes that one read adds to the value cache, so that it does not evict everything else.
-_CACHED_BYTES_MAX: Final = CACHE_BYTES // 4
 # So few records are read directly, because a fetch may have to wait for those of other clients.
 _DIRECT_RECORDS_MAX: Final = 4
 _VALUE: Final[int] = RangeRequest.VALUE
@@ -207,7 +205,7 @@ class RangeReader:
         else:
             values = self._values
             added = self._values.added_bytes
-            kvs = values.read_many(entries, bytes_max, kept=self._cached_bytes < _CACHED_BYTES_MAX)
+            kvs = values.read_many(entries, bytes_max, kept=self._cached_bytes < CACHED_BYTES_MAX)
             self._cached_bytes += values.added_bytes - added
             if self._ranking is None:
                 check_ascending(kvs, self._start, self._end)

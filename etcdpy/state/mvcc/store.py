@@ -42,7 +42,7 @@ from etcdpy.state.mvcc.range_reader import RangeReader, RangeResult
 from etcdpy.state.mvcc.record_pages import record_pages
 from etcdpy.state.mvcc.records import DELETE, PUT, REVISION_BYTES, Event, encode_main, is_tombstone, main_of
 from etcdpy.state.mvcc.txn import WriteTxn
-from etcdpy.state.mvcc.values import Values, check_key
+from etcdpy.state.mvcc.values import CACHE_ENTRY_BYTES, CACHED_BYTES_MAX, Values, check_key
 from etcdpy.storage.backend import Backend, BackendCorrupt, BackendError, Bucket
 from etcdpy.storage.backend.reader import PIECE_ROWS_MIN
 
@@ -200,18 +200,25 @@ class Store:
                 break
         return rows
 
-    def read_value(self, key: bytes, entry: bytes) -> bytes:
-        """Return the KeyValue of a key's live index entry."""
-        return check_key(self._values.read_many([entry], kept=False)[0], key)
+    def deleted_value(self, key: bytes, entry: bytes) -> bytes:
+        """Return the KeyValue of the live index entry that a delete replaces."""
+        return check_key(self._values.take(entry), key)
 
     def check_values(self, key: bytes, range_end: bytes) -> Iterator[int]:
-        """Read the current values of a range, so that damage raises. Yield the cost of each key in rows."""
-        for row_key, _ in self.index_rows(key, range_end) if range_end else [(key, b"")]:
+        """Read the current values of a range, so that damage raises. Yield the cost of each key in rows.
+
+        The first values stay in the cache, because the write that follows the check reads them again.
+        """
+        compact_revision = self.compact_revision
+        cached_bytes = 0
+        for row_key, paged in self.index_rows(key, range_end) if range_end else [(key, b"")]:
             # The caller pauses between keys. Meanwhile a write and a compaction may have removed the record
-            # that the paged entry names, which would look like damage. So read the entry again.
-            entry = live_entry(self.backend, row_key)
+            # that the paged entry names, which would look like damage. The entry is then read again.
+            is_usable = len(paged) > TOMBSTONE_BYTES and self.compact_revision == compact_revision
+            entry = paged if is_usable else live_entry(self.backend, row_key)
             if entry is not None:
-                kv = check_key(self._values.read_many([entry], kept=not range_end)[0], row_key)
+                kv = check_key(self._values.read(entry, cached_bytes < CACHED_BYTES_MAX), row_key)
+                cached_bytes += len(kv) + CACHE_ENTRY_BYTES
                 yield 1 + (len(kv) >> 12)
             elif range_end:
                 yield 1

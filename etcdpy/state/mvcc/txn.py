@@ -242,7 +242,7 @@ class WriteTxn:
 
     def _value_for_response(self, key: bytes, entry: bytes) -> bytes:
         try:
-            return self._store.read_value(key, entry)
+            return self._store.deleted_value(key, entry)
         except READ_ERRORS as error:
             self.fail_response(error)
             return b""

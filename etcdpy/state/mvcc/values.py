@@ -19,6 +19,8 @@ _KEY: Final = Bucket.KEY.value
 
 # Size of the cache of recently read values. A cache hit takes 0.05 µs, and a database lookup takes 0.5 µs.
 CACHE_BYTES: Final = scale_to_memory(4 << 20, 64 << 20)
+# Maximum bytes that one request adds to the cache, so that it does not evict everything else.
+CACHED_BYTES_MAX: Final = CACHE_BYTES // 4
 # Memory overhead per cached value: two objects and a dict slot.
 CACHE_ENTRY_BYTES: Final = 200
 # Maximum bytes of key-values read per step. Copying them takes about a millisecond.
@@ -68,10 +70,18 @@ class Values:
         self.added_bytes = 0
         """Total bytes ever added to the cache."""
 
-    def read(self, entry: bytes) -> bytes:
-        """Return the KeyValue of a live index entry."""
+    def read(self, entry: bytes, kept: bool = True) -> bytes:
+        """Return the KeyValue of a live index entry, and cache it if `kept`."""
         data = self._cache.get(entry)
-        return self._load(entry, True) if data is None else data
+        return self._load(entry, kept) if data is None else data
+
+    def take(self, entry: bytes) -> bytes:
+        """Like `read`, for a key that is being deleted. Its value leaves the cache."""
+        data = self._cache.get(entry)
+        if data is None:
+            return self._load(entry, False)
+        self.discard(entry)
+        return data
 
     def read_many(
         self, entries: list[bytes], bytes_max: int = STEP_BYTES, *, kept: bool = True

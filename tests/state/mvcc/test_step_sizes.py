@@ -152,10 +152,9 @@ def test_a_count_scans_the_index_if_many_records_are_newer(
 
 
 def test_a_long_read_or_a_sort_does_not_fill_the_value_cache(disk: Disk, store: Store, monkeypatch) -> None:
-    monkeypatch.setattr("etcdpy.state.mvcc.range_reader._CACHED_BYTES_MAX", 5000)
+    monkeypatch.setattr("etcdpy.state.mvcc.range_reader.CACHED_BYTES_MAX", 5000)
     disk.put_all(KEYS[:12], bytes(1000))
     store.open_range(RangeRequest(key=b"0", range_end=b"1", sort_target="VALUE", keys_only=True)).read_all()
-    list(store.check_values(b"0", b"1"))
     store.rows_max = 1
     for lookups in (12, 7, 2):
         store.backend.take()

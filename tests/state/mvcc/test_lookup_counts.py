@@ -1,0 +1,71 @@
+"""Short ranges, compactions and deletes read no more than they need."""
+
+import pytest
+
+from etcdpy.state.mvcc import Store
+from etcdpy.storage.backend import reader
+from tests.state.mvcc.spying import INDEX, KEY, Spy
+
+pytestmark = pytest.mark.patches
+
+KEYS = [b"%04d" % number for number in range(500)]
+
+
+@pytest.fixture
+def store(disk):
+    disk.store = Store(Spy(disk.backend))
+    disk.put_all(KEYS)
+    disk.backend.flush_sync()
+    return disk.store
+
+
+def lookups(store, bucket):
+    return sum(found == bucket for found, _ in store.backend.lookups)
+
+
+@pytest.mark.parametrize("fields", [{"count_only": True}, {"keys_only": True}, {}])
+def test_a_short_range_reads_one_row_beyond_its_end(disk, store, monkeypatch, fields):
+    sizes = []
+
+    def read_rows(*arguments, read=reader._read_rows):
+        rows = read(*arguments)
+        sizes.append(len(rows))
+        return rows
+
+    monkeypatch.setattr(reader, "_read_rows", read_rows)
+    assert Store(disk.backend).range(KEYS[10], KEYS[13], **fields).count == 3
+    assert sizes[-1:] == [4]
+
+
+def test_the_count_of_a_short_range_is_not_cached(store):
+    assert store.range(KEYS[10], KEYS[13], count_only=True).count == 3
+    assert store.counts.spans.next_span(KEYS[10], None) == (None, None)
+
+
+@pytest.mark.parametrize("deletes", [False, True])
+def test_a_compaction_reads_each_end_of_a_link_once(disk, store, deletes):
+    """A tombstone is read again for its own removal, after one miss for the first of the series."""
+    if deletes:
+        disk.delete(b"0", b"1")
+    else:
+        disk.put_all(KEYS)
+    disk.put(b"last")
+    store.backend.take()
+    disk.compact(store.revision)
+    assert lookups(store, KEY) == (3 * len(KEYS) + 1 if deletes else 2 * len(KEYS))
+
+
+def test_a_delete_returns_the_values_that_its_check_has_read(store):
+    store.backend.take()
+    list(store.check_values(b"0", b"1"))
+    deleted = list(store.begin().deleting(b"0", b"1", True))
+    assert [key for key, kv in deleted if key in kv] == KEYS
+    assert (lookups(store, KEY), lookups(store, INDEX)) == (len(KEYS), 0)
+
+
+def test_a_check_of_values_does_not_fill_the_cache(store, monkeypatch):
+    monkeypatch.setattr("etcdpy.state.mvcc.store.CACHED_BYTES_MAX", 500)
+    list(store.check_values(b"0", b"1"))
+    store.backend.take()
+    store.range(b"0", b"1")
+    assert lookups(store, KEY) == len(KEYS) - 3
