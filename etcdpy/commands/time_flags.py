@@ -7,10 +7,12 @@ import time
 from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup.catalog import time_text
+from etcdpy.operations.backup.errors import NotRestorableError
 from etcdpy.operations.backup.moments import parse_age, parse_time
 
 if TYPE_CHECKING:
     from etcdpy.commands.commandline.parser import Options
+    from etcdpy.operations.backup.decision import Choice
 
 
 def read_time(options: Options, name: str) -> int:
@@ -23,3 +25,18 @@ def read_time(options: Options, name: str) -> int:
         return parse_time(options.text(name))
     sys.stderr.write(f"--{name} means {time_text(time_ns)}, by this machine's clock.\n")
     return time_ns
+
+
+def certain_revision(choice: Choice, flag: str) -> int:
+    """Return the chosen revision. Raise NotRestorableError if the time may mean another one.
+
+    Args:
+        flag: the command's flag that takes a revision instead of a time.
+    """
+    if choice.has_late_writes or choice.is_clock_wrong:
+        doubts = "; ".join(choice.time_warnings())
+        raise NotRestorableError(
+            f"that time leads to revision {choice.revision}, but {doubts}. "
+            f"To use it anyway, pass --{flag}={choice.revision} instead of the time"
+        )
+    return choice.revision

@@ -299,7 +299,7 @@ def test_a_second_run_adds_dependents_that_were_made_while_the_crd_was_terminati
     own = scene.remove(WIDGET)
     scene.remove(STATEFUL_SET, CLAIM, newer, CRD)
     scene.store(CRD.but(life=2))
-    output = scene.kube("undelete wd/db -n shop --yes")
+    output = scene.kube("undelete wd/db -n shop --yes", code=1)
     assert (f"a second time with --deleted-at={own} " in output, "Now start" in output) == (True, False)
     assert "Now start" in scene.kube(f"undelete wd/db -n shop --yes --deleted-at={own}")
     assert scene.has(WIDGET, STATEFUL_SET, CLAIM, newer)

@@ -13,7 +13,7 @@ from etcdpy.commands.ctl.client import CommandClient
 from etcdpy.commands.ctl.connection_log import write_causes
 from etcdpy.commands.ctl.main import main
 from etcdpy.operations.backup.archive import Archive
-from etcdpy.operations.backup.catalog import Catalog
+from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
 from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.waiting import eventually
@@ -41,6 +41,8 @@ class Scene:
         monkeypatch.setenv("GRPC_VERBOSITY", "NONE")
         for module in (writer, streams):
             monkeypatch.setattr(module, "RETRY_SECONDS", 0.01)
+        # A member that the machine pauses for a second archives approximate times, which `--to-time` refuses.
+        monkeypatch.setattr(TimelineCatalog, "_has_late_writes", lambda *_: False)
         call = CommandClient.try_call
 
         def intercept(caller, rpc, request, **options):

@@ -211,13 +211,14 @@ def test_revisions_are_above_those_of_a_timeline_that_has_no_files_yet(url):
     assert backup_json("restore", url, "--data-dir=data")["new_revision"] == 4 * BILLION
 
 
-def test_a_time_at_which_no_member_archived_gets_a_warning(recording, points, tmp_path):
+def test_a_time_at_which_no_member_archived_is_refused(recording, points, tmp_path):
     late = replace(points["leases"], mark=points["leases"].mark._replace(is_approximate=True))
     url = replace(recording, points=points | {"leases": late}).write(tmp_path / "archive", until="many")
     flag = f"--time={time_text(late.mark.time_ns - 10**9)}"
-    result = backup_json("export", url, "file", flag)
-    assert result["revision"] == points["keys"].mark.revision
-    assert "may lack writes from before that time" in result["warnings"][0]
+    for command in (("export", url, "file"), ("restore", url, "--data-dir=data")):
+        error = refused(*command, flag)
+        assert "may lack writes from before that time" in error
+        assert f"pass --revision={points['keys'].mark.revision} " in error
     assert "# Warning: this revision may lack" in run_utl("backup", "restore", url, THREE, flag).output
     asked = run_utl("backup", "restore", url, THREE, "--time=2100-01-01T00:00Z", "-wjson")
     assert "ends before that time" in json.loads(asked.output)["warnings"][0]

@@ -10,7 +10,7 @@ import pytest
 from etcdpy.client import Client, rpcs
 from etcdpy.commands.ctl.rollback import archive
 from etcdpy.operations.backup.archive import Archive
-from etcdpy.operations.backup.catalog import Catalog
+from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
 from etcdpy.operations.backup.directory_store import TEMPORARY_MARK
 from etcdpy.operations.backup.encryption import generate_identity
 from etcdpy.operations.backup.store import open_store
@@ -220,3 +220,13 @@ def test_rollback_and_history_do_not_scan_an_intact_archive(start, candidate, tm
     for target in (f"--to-rev={first}", "--to-time=0s"):
         scene.run(*scene.command(target, f"--from-backup={url}", "--dry-run"))
     scene.run(f"--endpoints={scene.endpoint}", *PATIENT, "history", "/app/a", f"--from-backup={url}")
+
+
+def test_a_time_that_may_mean_another_revision_is_refused(start, candidate, tmp_path, monkeypatch):
+    url = (tmp_path / "archive").as_uri()
+    scene = start(Server(candidate, tmp_path, (*QUICK, OFTEN, f"--backup-url={url}")))
+    wait_until_archived(url, 1)
+    wait_until_archived(url, revision := scene.put(a="1"))
+    monkeypatch.setattr(TimelineCatalog, "is_time_uncertain", lambda *_: True)
+    scene.run(*scene.command("--to-time=0s", f"--from-backup={url}", "--yes"), code=1)
+    assert f"pass --to-rev={revision} instead" in scene.errors

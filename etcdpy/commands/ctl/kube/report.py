@@ -79,6 +79,8 @@ class UndeleteReport(PlanReport):
                 f"{'' if len(failures) == 1 else 'such as '}{failures[0].subject.place}: {failures[0].text}"
             )
             return CommandError(f"left out {count_text(len(failures), 'object')}, {printable(first)}")
+        if self._past.needs_second_run and self._decision.create:
+            return CommandError("some dependents need the second run that the warning describes")
         return None
 
     def result_lines(self, revisions: Collection[int]) -> Iterator[str]:

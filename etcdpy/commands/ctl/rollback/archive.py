@@ -16,7 +16,7 @@ from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.changes.history import net_events
 from etcdpy.commands.ctl.rollback.evidence import SAMPLE_KEYS, OtherHistory, check_keys, check_position
 from etcdpy.commands.ctl.rollback.request import Target
-from etcdpy.commands.time_flags import read_time
+from etcdpy.commands.time_flags import certain_revision, read_time
 from etcdpy.foundation.systems.features import HAS_UNIX_FEATURES, needs_unix
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog, time_text
@@ -69,7 +69,7 @@ def open_archive(history: History, options: Options, revision: int) -> Iterator[
         lineage = _find_moment(history, archive, options.text("timeline").strip(), moment, current)
         timeline = lineage.own
         with refusing_other_history(timeline):
-            target = choose_files(lineage.timeline_at(moment), moment).revision
+            target = certain_revision(choose_files(lineage.timeline_at(moment), moment), "to-rev")
             is_confirmed = _check_end(history, timeline, target)
             with closing(ArchivedKeys(history, lineage, moment)) as archived:
                 replay = archived.replay

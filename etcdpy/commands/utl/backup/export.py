@@ -10,12 +10,14 @@ from typing import TYPE_CHECKING
 from etcdpy.api.v2.extension import store_of
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.progress import Progress, file_progress
+from etcdpy.commands.time_flags import certain_revision
 from etcdpy.commands.utl.backup.flags import open_catalog, read_moment, read_timeline_id, write_result
 from etcdpy.commands.utl.backup.outcome import bump_to, contents_of, describe_replay, safe_revision
 from etcdpy.foundation.fsync import sync_file, sync_name
 from etcdpy.foundation.private_files import open_private
 from etcdpy.foundation.systems.files import UNSUPPORTED
 from etcdpy.foundation.systems.shells import SHELL
+from etcdpy.operations.backup.moments import choose_files
 from etcdpy.operations.backup.replay import replayed
 from etcdpy.storage import bolt
 
@@ -33,6 +35,8 @@ def export(arguments: Sequence[str], options: Options) -> None:
     _require_absent(target)
     catalog = open_catalog(arguments[0], options)
     timeline = catalog.choose_timeline(read_timeline_id(options))
+    if moment.time_ns is not None:
+        certain_revision(choose_files(timeline, moment), "revision")
     with replayed(timeline, moment, parent=target.parent, progress=Progress) as replay:
         has_v2 = any(directory.children for directory in store_of(replay.state).directories)
         left_out = ["a snapshot cannot hold the keys of the v2 API; `backup restore` keeps them"]

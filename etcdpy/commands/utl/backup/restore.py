@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.time_flags import certain_revision
 from etcdpy.commands.utl.backup.flags import open_catalog, read_moment, read_timeline_id, write_result
 from etcdpy.commands.utl.backup.outcome import describe_replay, recipients_of, safe_revision
 from etcdpy.commands.utl.data_directory import create_data_directory
@@ -59,7 +60,8 @@ def restore(arguments: Sequence[str], options: Options) -> None:
         catalog = open_catalog(url, options)
         timeline = catalog.choose_timeline(read_timeline_id(options))
         if moment.index is None or moment.revision is not None:  # fail before a long replay
-            _new_revision(catalog, options, choose_files(timeline, moment).revision, [timeline])
+            chosen = certain_revision(choose_files(timeline, moment), "revision")
+            _new_revision(catalog, options, chosen, [timeline])
         with replayed(timeline, moment, parent=staging.data_dir, progress=Progress) as replay:
             revision = _new_revision(catalog, options, replay.revision, [timeline])
             cluster = _new_cluster(options, replay, revision, is_alone=is_alone)

@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import IO, TYPE_CHECKING
 
 from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.time_flags import certain_revision
 from etcdpy.commands.utl.backup.flags import read_moment, read_timeline_id
 from etcdpy.commands.utl.backup.outcome import describe_replay
 from etcdpy.commands.utl.backup.restore import backup_notes
@@ -135,7 +136,9 @@ class ArchiveSource(Source):
     def check_moment(self) -> None:
         """Raise BackupError unless the archive has the requested moment, and a key opens its base."""
         if self._moment != Moment():
-            base = choose_files(self._timeline, self._moment).base
+            choice = choose_files(self._timeline, self._moment)
+            certain_revision(choice, "revision")
+            base = choice.base
             if base.recipients:
                 self._timeline.archive.identities.check(base.name, base.recipients)
 
