@@ -138,6 +138,8 @@ class CommandClient:
         """Call a unary RPC like `call`, but raise the client library's EtcdError."""
         from etcdpy.client.sync_async import run_sync
 
+        if endpoint is not None:
+            self._check_tls(endpoint)
         limit = None if no_timeout else (self.command_timeout if timeout is None else timeout)
         return run_sync(self.caller.call(rpc, request, timeout=limit, endpoint=endpoint))
 
@@ -151,17 +153,23 @@ class CommandClient:
 
     def for_endpoint(self, endpoint: str) -> CommandClient:
         """Return a new authenticated client that connects to this endpoint only."""
-        from etcdpy.client.settings import needs_tls
-
-        has_secret = self.settings.password or self.settings.token
-        is_advertised = endpoint not in self.settings.endpoints
-        if has_secret and is_advertised and needs_tls(self.settings) and endpoint.startswith("http://"):
-            text = f"{printable(endpoint)} has no TLS; to log in there all the same, name it in --endpoints"
-            raise CommandError(text, EXIT_BAD_CONNECTION)
+        with command_errors(EXIT_BAD_CONNECTION):
+            self._check_tls(endpoint)
         settings = replace(self.settings, endpoints=(endpoint,))
         client = CommandClient(self.options, settings, self.printer)
         client.authenticate()
         return client
+
+    def _check_tls(self, endpoint: str) -> None:
+        """Raise an EtcdError if a login that TLS protects would go to a member's advertised plain URL."""
+        from etcdpy.client.errors import Code, FailedPrecondition
+        from etcdpy.client.settings import needs_tls
+
+        settings = self.settings
+        is_advertised_plain = endpoint.startswith("http://") and endpoint not in settings.endpoints
+        if is_advertised_plain and (settings.password or settings.token) and needs_tls(settings):
+            text = f"{endpoint} has no TLS; to log in there all the same, name it in --endpoints"
+            raise FailedPrecondition(text, Code.FAILED_PRECONDITION)
 
     def close(self) -> None:
         self.caller.is_closed = True

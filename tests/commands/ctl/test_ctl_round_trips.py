@@ -161,6 +161,8 @@ def test_a_login_over_tls_is_not_sent_to_an_advertised_plain_url():
     connection = open_client(parse(ROOT, arguments).options, authenticate=False)
     with pytest.raises(CommandError, match="has no TLS"):
         connection.for_endpoint("http://127.0.0.1:1")
+    with pytest.raises(CommandError, match="has no TLS"):
+        connection.call(rpcs.STATUS, pb.StatusRequest(), endpoint="http://127.0.0.1:1")
     connection.close()
 
 
