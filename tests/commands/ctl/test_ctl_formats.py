@@ -55,7 +55,7 @@ def test_files_as_people_save_them(form, text):
 @each_sample
 def test_the_error_for_another_format_names_the_flag(form, text):
     for other in {"dump", "env", "etcdctl", "consul"} - {form}:
-        with pytest.raises(FileError, match=f"was read with --format={other}"):
+        with pytest.raises(FileError, match=f"read with --format={other}"):
             parse_key_file(text.encode(), other)
 
 

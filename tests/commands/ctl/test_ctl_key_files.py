@@ -228,7 +228,7 @@ def test_a_value_is_the_text_that_was_typed():
         (JSON_HEAD + '"a" "secret"}}', "4: invalid JSON: expected a colon"),
         (JSON_HEAD + '"a": secret}}', "4: invalid JSON: expected a value"),
         (JSON_HEAD + '"a": "secret"}\n\n', "4: .*the file ends"),
-        (JSON_HEAD + '"a": "secret', "4: invalid JSON: unterminated string\n"),
+        (JSON_HEAD + '"a": "secret', "4: invalid JSON: unterminated string .read with"),
         (JSON_HEAD + "// note\n}}", "4: .*no comments"),
         (JSON_HEAD + "}}\n{}", "5: text follows"),
         (JSON_HEAD + '"a": 1,\n"a": 2}}', "5: duplicate key"),

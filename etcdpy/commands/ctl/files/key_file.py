@@ -102,7 +102,7 @@ def parse_key_file(data: bytes, format_name: str = "dump", syntax: str = "", doc
             return _FLAT_PARSERS[format_name](text, progress.advance_to)
     except FileError as error:
         flags = f"--format={format_name}{f' --syntax={syntax}' if syntax else ''}"
-        raise FileError(None, f"{error}\nThe file was read with {flags}; --help lists the others.") from None
+        raise FileError(None, f"{error} (read with {flags})") from None
 
 
 def _read_bytes(path: str) -> bytes:

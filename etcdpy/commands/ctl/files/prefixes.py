@@ -21,7 +21,7 @@ _CHECK_PREFIX: Final = "check that no variable in the prefix is unset"
 
 def warn_about_open_end(prefix: bytes) -> None:
     """Write a warning unless the prefix is empty or ends with a separator, such as `/` or `:`."""
-    if prefix.decode("utf-8", "replace")[-1:].isalnum():
+    if ends_inside_word(prefix):
         label = key_label(prefix)
         warn(f"the prefix {label} does not end with /, so it also covers keys such as {label}2/name")
 
@@ -63,6 +63,6 @@ def _find_odd_name(file: KeyFile, prefix: bytes) -> str | None:
     folder = prefix.strip(b"/") + b"/"
     if all(name.startswith(folder) for name in file.values):
         return f"all names repeat the prefix, {result(first)}"
-    if not file.prefix and prefix[-1:].isalnum() and first[:1].isalnum():
+    if not file.prefix and ends_inside_word(prefix) and first[:1].isalnum():
         return f"no / is added after the prefix, {result(first)}"
     return None
