@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_PERMISSION_DENIED, DeadlineExceeded, EtcdError, Unavailable
+from etcdpy.client.settings import BadEndpoint
 from etcdpy.commands.commandline.errors import EXIT_ERROR, CommandError
 from etcdpy.commands.ctl import responses
 from etcdpy.commands.ctl.alarm import GET_ALARMS
@@ -48,6 +49,8 @@ def find_silence(client: CommandClient, endpoint: str) -> str:
         client.try_call(rpcs.STATUS, pb.StatusRequest(), timeout=timeout, endpoint=endpoint)
     except EtcdError as error:
         return go_error_text(error) if isinstance(error, DeadlineExceeded | Unavailable) else ""
+    except BadEndpoint as error:
+        return str(error)
     return ""
 
 

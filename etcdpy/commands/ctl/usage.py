@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -10,7 +12,7 @@ from etcdpy.client.errors import Unimplemented
 from etcdpy.client.sync_async import iterate_sync
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, value_errors
 from etcdpy.commands.commandline.progress import Progress
-from etcdpy.commands.ctl.client import command_errors, open_quiet_client
+from etcdpy.commands.ctl.client import CommandClient, command_errors, open_quiet_client
 from etcdpy.commands.ctl.endpoint import find_silence
 from etcdpy.commands.ctl.printed_commands import ctl_command
 from etcdpy.commands.ctl.printer import Output, write
@@ -27,7 +29,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.client import CommandClient
 
 # Defined here because the gRPC proxy forwards every RPC in `rpcs`. A forwarded scan would reveal keys outside
 # the proxy's namespace.
@@ -70,7 +71,10 @@ def _is_at_advertised_url(client: CommandClient, member_id: int) -> bool:
     """Behind Docker's published ports or a port forwarding, a member advertises an internal name."""
     members = client.call(rpcs.MEMBER_LIST, pb.MemberListRequest()).members
     urls = [url for member in members if member_id == member.ID for url in member.clientURLs]
-    return not any(find_silence(client, printable(url)) for url in urls)
+    # An advertised URL may be less protected than the given endpoints, so it gets no login.
+    settings = replace(client.settings, user=None, password=None, token=None)
+    with closing(CommandClient(client.options, settings, client.printer)) as anonymous:
+        return not any(find_silence(anonymous, printable(url)) for url in urls)
 
 
 def _parse_request(arguments: Sequence[str], options: Options) -> UsageRequest:
