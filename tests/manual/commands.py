@@ -1,7 +1,7 @@
 """Stands in for the programs in a page's script: `python commands.py PROGRAM ARGUMENT...`.
 
 A server goes to the background, and a client first waits for the servers that were started since the last
-one. Both get the test's ports instead of etcd's defaults. `ready` only waits; `stop NAME...` ends servers.
+one. `ready` only waits; `stop NAME...` ends servers.
 
 `$SERVERS` is a directory with the files NAME.log, NAME.pid and NAME.starting. A server holds a lock on its
 log, so that its end is seen although it is nobody's child.
@@ -21,7 +21,7 @@ from pathlib import Path
 
 SERVERS = Path(os.environ["SERVERS"])
 PROGRAMS = json.loads(os.environ["PROGRAMS"])
-CLIENT_URL, PEER_URL = os.environ["DEFAULT_URLS"].split()
+LOCAL_URL, M1_URL = "http://127.0.0.1:2379", "http://10.0.0.1:2379"
 PROXIES = ("gateway", "grpc-proxy")
 READY = re.compile(r"ready to (serve|proxy) client requests|started gRPC proxy")
 SECONDS_MAX = 60
@@ -37,8 +37,12 @@ def main(program: str, *arguments: str) -> None:
             os.kill(int((SERVERS / f"{name}.pid").read_text()), signal.SIGTERM)
             wait_for(name, lambda name: not is_running(name))
     elif program != "ready":
-        needs_endpoint = program.endswith("ctl") and setting("endpoints", arguments, "ETCDCTL_") is None
-        endpoint = [f"--endpoints={CLIENT_URL}"] if needs_endpoint else []
+        # A test comment talks to m1 by default. The page's own commands must name their endpoint.
+        is_for_m1 = (
+            program.endswith("ctl") and "IN_TEST_COMMENT" in os.environ and (SERVERS / "m1.log").exists()
+        )
+        needs_endpoint = is_for_m1 and setting("endpoints", arguments, "ETCDCTL_") is None
+        endpoint = [f"--endpoints={M1_URL}"] if needs_endpoint else []
         os.execv(PROGRAMS[program], [PROGRAMS[program], *endpoint, *arguments])
 
 
@@ -46,15 +50,12 @@ def run_server(program: str, arguments: list[str]) -> None:
     name = setting("name", arguments) or "default"
     if arguments and arguments[0] in PROXIES:
         name = arguments[0]
-        if setting("listen-addr", arguments) is None or setting("endpoints", arguments) is None:
-            sys.exit("a proxy needs --listen-addr and --endpoints")
     elif path := setting("config-file", arguments):
         text = Path(path).read_text()
-        if "listen-client-urls" not in text or "listen-peer-urls" not in text:
-            sys.exit(f"{path} needs listen-client-urls and listen-peer-urls")
         name = found[1] if (found := re.search(r"(?m)^name: *['\"]?([\w-]+)", text)) else name
-    else:
-        arguments += default_urls(name, arguments)
+    elif "IN_TEST_COMMENT" in os.environ and setting("listen-client-urls", arguments) is None:
+        # It stands in for the reader's cluster, whose endpoint is either of these.
+        arguments += [f"--listen-client-urls={LOCAL_URL},{M1_URL}", f"--advertise-client-urls={M1_URL}"]
     command = [PROGRAMS[program], *arguments]
     if {"--version", "--help", "--check-config"} & set(arguments):
         os.execv(command[0], command)
@@ -65,18 +66,6 @@ def run_server(program: str, arguments: list[str]) -> None:
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
     (SERVERS / f"{name}.pid").write_text(str(process.pid))
     (SERVERS / f"{name}.starting").touch()
-
-
-def default_urls(name: str, arguments: list[str]) -> list[str]:
-    """Return flags for the URLs that the page leaves at their defaults."""
-    flags = {}
-    if setting("listen-client-urls", arguments) is None:
-        flags |= {"listen-client-urls": CLIENT_URL, "advertise-client-urls": CLIENT_URL}
-    if setting("listen-peer-urls", arguments) is None:
-        flags |= {"listen-peer-urls": PEER_URL, "initial-advertise-peer-urls": PEER_URL}
-        if setting("join", arguments) is None:
-            flags["initial-cluster"] = f"{name}={PEER_URL}"
-    return [f"--{flag}={value}" for flag, value in flags.items() if setting(flag, arguments) is None]
 
 
 def setting(flag: str, arguments, prefix: str = "ETCD_") -> str | None:

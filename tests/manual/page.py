@@ -98,6 +98,8 @@ def _block(language: str, code: str, directive: str, argument: str) -> str:
             return f'{{\n{code}}} >"$OUTPUT" 2>&1 || exit\nshow_output'
         case "exit code":
             return f"block() {{\n{code}}}\nexits_with {int(argument)} block"
+        case "repeat" if argument:
+            return f"block() {{\n{code}}}\nchecked() {{ attempt block; {argument}; }}\neventually checked"
         case "repeat":
             return f"block() {{\n{code}}}\neventually block"
         case "not run":

@@ -63,6 +63,17 @@ printed() {
     grep -qF -- "$1" "$OUTPUT.last"
 }
 
+# finds_only CODE...: the last block has run doctor, which has no other findings than these.
+finds_only() {
+    grep -qE '^(HEALTHY|WARNING):' "$OUTPUT.last" &&
+        ! grep -oP '^(WARNING|FAILING) \K[a-z-]+(?=:)' "$OUTPUT.last" | grep -qvxF "$(printf '%s\n' "$@")"
+}
+
+# finds_only_open_ports: the same for a cluster without TLS.
+finds_only_open_ports() {
+    finds_only open-client-port open-peer-port
+}
+
 # exits_with CODE COMMAND...
 exits_with() {
     attempt "${@:2}"
@@ -83,10 +94,12 @@ eventually() {
 # note_files and created_none_of ,NAME,NAME, surround each test comment. The reader would lack a file that it creates.
 note_files() {
     noted_files=$(printf '/%s/' *)
+    export IN_TEST_COMMENT=yes
 }
 
 created_none_of() {
     local name
+    unset IN_TEST_COMMENT
     for name in *; do
         if [[ $1 == *",$name,"* && $noted_files != *"/$name/"* ]]; then
             echo "only a test comment provides $name: show the reader how to create it"
@@ -97,10 +110,12 @@ created_none_of() {
 
 # Not part of a condition, because `set -e` has no effect there.
 attempt() {
+    local output=$OUTPUT.$BASHPID # attempts can be nested
     set +e
-    (set -e; "$@") >"$OUTPUT" 2>&1
+    (set -e; "$@") >"$output" 2>&1
     status=$?
     set -e
+    mv "$output" "$OUTPUT"
     show_output
 }
 

@@ -1,4 +1,8 @@
-"""Runs the script of a page in a directory of its own, on loopback and on free ports."""
+"""Runs the script of a page in a directory and a network namespace of its own.
+
+The members get the addresses that the page shows. Loopback addresses would hide what doctor and the members
+say only about ports that other machines can reach.
+"""
 
 from __future__ import annotations
 
@@ -12,16 +16,38 @@ import subprocess
 import sys
 from pathlib import Path
 
-from etcdpy.testing.ports import free_ports, keep_reserved
 from tests.manual.page import ROOT
 from tests.support.false_alarms import DISAGREEMENT, false_alarms
-from tests.support.groups import installed_program
+from tests.support.groups import installed_program, needs
 from tests.support.programs import clean_environment, reference_program
 
 HERE = Path(__file__).parent
 INSTALLED = Path(sys.executable).parent
-PORT = re.compile(r"(?<=[\w\]}]:)\d{4,5}\b")
 SECONDS_MAX = 240
+# On this interface, all addresses of the subnet are local. Every connection to them comes from 10.0.0.1.
+NETWORK = "ip link set lo up && ip address add 10.0.0.1/24 dev lo"
+# Only root may create a network namespace, and a user namespace makes anyone root inside it.
+AS_ROOT = () if os.name == "posix" and os.geteuid() == 0 else ("--user", "--map-root-user")
+IN_NAMESPACE = (
+    "unshare",
+    *AS_ROOT,
+    "--net",
+    "sh",
+    "-c",
+    f'PATH=$PATH:/usr/sbin:/sbin && {NETWORK} && exec "$@"',
+    "sh",
+)
+
+
+def _find_obstacle() -> str:
+    try:
+        done = subprocess.run([*IN_NAMESPACE, "true"], capture_output=True, text=True, check=False)
+    except OSError as error:
+        return f"the pages need unshare: {error}"
+    return f"the pages need a network namespace: {done.stderr.strip()}" if done.returncode else ""
+
+
+NEEDS_NAMESPACE = needs(_find_obstacle)
 
 
 class ScriptFailed(Exception):
@@ -31,25 +57,19 @@ class ScriptFailed(Exception):
 def run(script: str, directory: Path) -> None:
     """Run a script, and end all processes that it has started. Raises ScriptFailed."""
     text = f"{(HERE / 'prelude.sh').read_text()}\n{script}\nready\n"
-    shown = sorted(set(PORT.findall(text)))
-    ports = dict(zip(shown, free_ports(len(shown)), strict=True))
-    text = PORT.sub(lambda port: str(ports[port[0]]), text).replace("10.0.0.", "127.0.0.")
     for name in ("bin", "servers", "work"):
         (directory / name).mkdir()
     (directory / "script").write_text(text)
     environment = clean_environment(
         PATH=os.pathsep.join([str(directory / "bin"), str(INSTALLED), os.environ["PATH"]]),
         PROGRAMS=json.dumps(_install_programs(script, directory / "bin")),
-        DEFAULT_URLS=f"http://127.0.0.1:{ports['2379']} http://127.0.0.1:{ports['2380']}",
         SERVERS=str(directory / "servers"),
         OUTPUT=str(directory / "output"),
         REPOSITORY=str(ROOT),
         no_proxy="*",
     )
-    with keep_reserved(list(ports.values())):
-        code = _run_bash(directory, environment)
-    if code != 0:
-        files = [directory / "log", *directory.glob("output"), *sorted(directory.glob("servers/*.log"))]
+    if _run_bash(directory, environment) != 0:
+        files = [directory / "log", *directory.glob("output*"), *sorted(directory.glob("servers/*.log"))]
         raise ScriptFailed("\n".join(f"--- {file.name}\n{_tail(file)}" for file in files))
     if "lose_a_put" in script:  # the members are meant to differ
         return
@@ -76,7 +96,7 @@ def _run_bash(directory: Path, environment: dict[str, str]) -> int | None:
     with (
         (directory / "log").open("w") as log,
         subprocess.Popen(
-            [installed_program("bash"), directory / "script"],
+            [*IN_NAMESPACE, installed_program("bash"), directory / "script"],
             cwd=directory / "work",
             env=environment,
             stdin=subprocess.DEVNULL,

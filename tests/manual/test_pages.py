@@ -23,7 +23,7 @@ def test_page_for_nodes_follows_the_rules(name):
     script_of((ROOT / f"docs/operate/{name}.md").read_text())
 
 
-@pytest.mark.external
+@shell.NEEDS_NAMESPACE
 @pytest.mark.cluster
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=[pytest.mark.slow] * (SLOW in text)) for name, text in TEXTS.items()]
@@ -33,7 +33,7 @@ def test_commands_work(name, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.external
+@shell.NEEDS_NAMESPACE
 @pytest.mark.cluster
 def test_disaster_recovery_works_twice_in_a_row(tmp_path):
     page = TEXTS["disaster-recovery"]
@@ -42,7 +42,7 @@ def test_disaster_recovery_works_twice_in_a_row(tmp_path):
     shell.run(script_of(first + second), tmp_path)
 
 
-@pytest.mark.external
+@shell.NEEDS_NAMESPACE
 @pytest.mark.parametrize(
     ("commands", "name"),
     [("for name in m1; do touch $name.pem; done", "m1.pem"), ("mkdir settings", "settings")],
@@ -87,7 +87,7 @@ def test_page_that_breaks_a_rule_is_refused(page, complaint):
         script_of(page)
 
 
-@pytest.mark.external
+@shell.NEEDS_NAMESPACE
 @pytest.mark.parametrize(
     "page",
     [
@@ -96,6 +96,7 @@ def test_page_that_breaks_a_rule_is_refused(page, complaint):
         "<!-- exit code: 1 -->\n```sh\ntrue\n```",
         "```sh\necho one\n```\n<!-- test: printed two -->\n",
         "```sh\netcdpy --no-such-flag\n```",
+        "```sh\nprintf 'WARNING: x\\nWARNING quota: y\\n'\n```\n<!-- test: finds_only_open_ports -->\n",
     ],
 )
 def test_failure_is_noticed(page, tmp_path):
