@@ -16,7 +16,6 @@ if TYPE_CHECKING:
 CHART = DEPLOY / "helm/etcdpy"
 IMAGE = "--set=image.repository=etcdpy"
 ALL_VALUES = f"--values={DEPLOY.parent}/tests/deploy/all_values.yaml"
-RECOVER, RESTORE = "--api-versions=etcdpy/recover", "--api-versions=etcdpy/restore"
 
 
 class HelmFailed(Exception):

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from etcdpy.config.flags import FLAGS
-from tests.deploy.chart import CHART, IMAGE, RECOVER, RESTORE, helm
+from tests.deploy.chart import CHART, IMAGE, helm
 from tests.deploy.manifests import DEPLOY
 
 if TYPE_CHECKING:
@@ -28,19 +28,6 @@ CERTIFICATES_HEADER = """\
 # Without cert-manager, create the Secrets `etcd-member` and `etcd-client` yourself, each with `tls.crt`,
 # `tls.key` and `ca.crt`, for the names and usages below.
 """
-RECOVER_HEADER = """\
-# Recovers the cluster of ../kubernetes/etcd.yaml from the data in its claims and from its continuous backup.
-# Prefer recover.py, which also works if no node can mount all claims. For this Job, scale the StatefulSet
-# to 0, and delete the claims that it does not list before you scale up.
-#
-# List each claim that exists under `volumeMounts` and `volumes`. The one with the lowest number gets the new
-# member. Each keeps its old data as data/member.before-TIME.
-"""
-RESTORE_HEADER = """\
-# Restores the member etcd-0 of ../kubernetes/etcd.yaml from its continuous backup. The other pods join it.
-# Prefer recover.py, which deletes no data. For this Job, scale the StatefulSet to 0, and delete the other
-# pods' claims before you scale up.
-"""
 
 
 def chart_files() -> dict[Path, str]:
@@ -57,14 +44,12 @@ def plain_manifests() -> dict[Path, str]:
     return {
         DEPLOY / "kubernetes/etcd.yaml": _manifest(CLUSTER_HEADER, cluster),
         DEPLOY / "kubernetes/certificates.yaml": _manifest(CERTIFICATES_HEADER, ["certificates"]),
-        DEPLOY / "restore/recover.yaml": _manifest(RECOVER_HEADER, ["job"], RECOVER),
-        DEPLOY / "restore/job.yaml": _manifest(RESTORE_HEADER, ["job"], RESTORE),
     }
 
 
-def _manifest(header: str, templates: list[str], *flags: str) -> str:
+def _manifest(header: str, templates: list[str]) -> str:
     shown = [f"--show-only=templates/{name}.yaml" for name in templates]
-    text = helm("template", "etcd", CHART, "--namespace=etcd", *PLAIN, *shown, *flags)
+    text = helm("template", "etcd", CHART, "--namespace=etcd", *PLAIN, *shown)
     # The versions of Helm differ in their empty lines.
     lines = [f"{line}\n" for line in text.splitlines() if line and not line.startswith("# Source:")]
     return f"{header}#\n{ORIGIN.format('deploy/helm/etcdpy')}{''.join(lines[1:])}"

@@ -57,14 +57,12 @@ class Pod:
         self.name = name
         self.address = address
         self.data = directory / name
-        # The directory stands for /claims, where a Job takes each name that begins like a pod's for a claim.
         self._log = directory / f"log-of-{name}"
         self._prefix = (*WITH_HOSTS, str(directory / "hosts"))
         self._replacements = {
             "0.0.0.0": address,
             "/var/lib/etcd": str(self.data),
             "file:///backup": (directory / "backup").as_uri(),
-            "/claims": str(directory),
             "/etc/etcd": f"{directory}/pki",
         }
         self._path = f"{directory / 'bin'}:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -115,18 +113,19 @@ class Pod:
         self._process.terminate()
         self.wait()
 
-    def run_job(self, container: Any, **variables: str) -> subprocess.CompletedProcess[str]:
-        """Run another container with the volumes of this pod."""
-        self.data.mkdir(exist_ok=True)
-        for name, value in environment(container, self.name).items():
-            variables[name] = self._with_own_paths(value)
+    def recover(self, pods: list[Pod], *flags: str, **variables: str) -> subprocess.CompletedProcess[str]:
+        """Build a new cluster on this pod's volume. recover.py does that with one Job for each volume."""
+        directories = [pod.data / "data" for pod in pods]
+        for directory in directories:
+            directory.parent.mkdir(exist_ok=True)
         command = [
-            self._with_own_paths(expand(part, variables)) for part in container["command"] + container["args"]
+            *(str(ETCDPYUTL), "recover-cluster", *map(str, directories), f"--data-dir={self.data / 'data'}"),
+            *(f"--name={self.name}", f"--initial-advertise-peer-urls={self.peer_url}"),
+            *("--new-disk", "--without-login", "--timeout=1s", "--resume-command=the script", *flags),
         ]
-        job_environment = clean_environment(
-            PATH=f"{ETCDPYUTL.parent}:{self._environment['PATH']}", **variables
+        return subprocess.run(
+            [*self._prefix, *command], env=self._environment | variables, capture_output=True, text=True
         )
-        return subprocess.run(command, env=job_environment, capture_output=True, text=True, check=False)
 
     def _with_own_paths(self, text: str) -> str:
         for old, new in self._replacements.items():

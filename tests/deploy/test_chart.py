@@ -20,8 +20,6 @@ from tests.deploy.chart import (
     ALL_VALUES,
     CHART,
     IMAGE,
-    RECOVER,
-    RESTORE,
     HelmFailed,
     container_of,
     helm,
@@ -100,7 +98,6 @@ def test_image_is_named(image, expected):
         ("extraVolumes[0].name=data", "name is in use"),
         ("extraVolumeMounts[0].name=a,extraVolumeMounts[0].mountPath=/a", "extraVolumes does not"),
         ("extraVolumeMounts[0].name=data,extraVolumeMounts[0].mountPath=/etc/etcd/", "path is in use"),
-        ("recover.args={--dry-run}", "never part of a release"),
     ],
 )
 def test_bad_value_is_refused(values, message):
@@ -266,21 +263,6 @@ def test_parent_chart_can_have_two_clusters(tmp_path):
     (tmp_path / "values.yaml").write_text(yaml.safe_dump({"global": {"x": 1}, "a": values, "b": values}))
     rendered = parse_objects(helm("template", "etcd", tmp_path))
     assert {name for kind, name in rendered if kind == "StatefulSet"} == {"etcd-a", "etcd-b"}
-
-
-@pytest.mark.parametrize(("claims", "numbers"), [([], range(5)), ([0, 4], [0, 4])])
-def test_job_is_rendered_alone_with_the_claims(claims, numbers):
-    rendered = render(RECOVER, ALL_VALUES, replicaCount=5, recover={"claims": claims})
-    assert list(rendered) == [("Job", "etcd-recover")]
-    volumes = {one["name"]: one.get("persistentVolumeClaim") for one in pod_of(rendered, "Job")["volumes"]}
-    mounts = {one["mountPath"]: volumes[one["name"]] for one in container_of(rendered, "Job")["volumeMounts"]}
-    expected = {f"/claims/etcd-{number}": {"claimName": f"data-etcd-{number}"} for number in numbers}
-    assert mounts == {**expected, "/backup": {"claimName": "archive"}, "/etc/etcd": None}
-
-
-def test_restore_warns_of_the_claims_that_it_leaves():
-    script = container_of(render(RESTORE), "Job")["command"][2]
-    assert "second cluster" in script.splitlines()[-1]
 
 
 def test_policy_without_clients_admits_only_members():

@@ -1,4 +1,4 @@
-"""The chart's pods and Jobs as processes, with its own certificates and etcd's etcdctl."""
+"""The chart's pods as processes, with its own certificates and etcd's etcdctl."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ import pytest
 from etcdpy.client import Client, Tls
 from etcdpy.client.errors import EtcdError
 from etcdpy.testing.cluster import Cluster
-from tests.deploy.chart import CHART, RECOVER, RESTORE, container_of, only, render
+from tests.deploy.chart import CHART, container_of, only, render
 from tests.deploy.pods import NEEDS_MOUNTS, NO_POD, prepared_pods, write_hosts, write_secret
 from tests.operations.backup import drill
 from tests.support.programs import reference_kind, reference_program
@@ -76,11 +76,8 @@ class Release:
     def changed(self, **values):
         return container_of(render(**self._values, **values))
 
-    def job(self, kind, *arguments):
-        return container_of(render(kind, **self._values, recover={"args": arguments}), "Job")
-
-    def run(self, job):
-        done = self.pods[0].run_job(job)
+    def recover(self, *flags):
+        done = self.pods[0].recover(self.pods, *flags)
         assert done.returncode == 0, done.stdout + done.stderr
 
     @contextlib.contextmanager
@@ -137,8 +134,7 @@ def test_no_write_is_lost_with_a_volume_an_upgrade_or_the_quorum(install, tmp_pa
             release.start([pod])
     release.check()
 
-    job = release.job(RECOVER, "--timeout=1s")
-    assert "stop the member first" in pods[0].run_job(job).stderr
+    assert "stop the member first" in pods[0].recover(pods, "--recover").stderr
 
     lost = pods[: count // 2 + 1]
     offsets = {pod: len(pod.log()) for pod in lost}
@@ -151,11 +147,8 @@ def test_no_write_is_lost_with_a_volume_an_upgrade_or_the_quorum(install, tmp_pa
     assert not any((pod.data / "data/member/wal").exists() for pod in lost)
 
     release.stop()
-    release.run(job)
+    release.recover("--recover")
     assert len(list(tmp_path.glob("*/data/member.before-*/wal"))) == count - len(lost)
-    files = set(tmp_path.rglob("*"))
-    assert "has already succeeded" in pods[0].run_job(job).stdout
-    assert set(tmp_path.rglob("*")) == files
     with release.writing():
         release.start(pods)
     release.check()
@@ -192,45 +185,42 @@ def test_snapshot_of_etcd_moves_keys_and_users(install, tmp_path):
         first.run_beside(*etcdctl, f"--user=root:{PASSWORD}", "snapshot", "save", str(first.data / "old.db"))
     release.written.add("key")
     release.stop()
-    release.run(release.job(RECOVER, f"{first.name}/old.db", f"--choose={first.name}/old.db"))
+    release.recover(f"--snapshot={first.data / 'old.db'}")
     release.start(release.pods)
     release.check()
     assert release.etcdctl("user", "list").split() == ["app", "root"]
 
 
-@pytest.mark.parametrize("kind", [RECOVER, RESTORE])
-def test_single_member_returns_from_its_backup(install, tmp_path, kind):
+@pytest.mark.parametrize("flags", [["--recover"], []])
+def test_single_member_returns_from_its_backup(install, tmp_path, flags):
     release = install(1, backup={"url": "file:///backup", "existingClaim": "archive"})
     (pod,) = release.pods
     release.etcdctl("put", "key", "archived")
     release.written.add("key")
     drill.wait_until_archived((tmp_path / "backup").as_uri(), 2)
-    job = release.job(kind, "--timeout=1s")
-    assert pod.run_job(job).returncode == 1  # the member is running
+    assert pod.recover([pod], *flags).returncode == 1  # the member is running
     pod.lose_data()
-    release.run(job)
-    assert "has already succeeded" in pod.run_job(job).stdout
+    release.recover(*flags)
     release.start([pod])
     release.check()
 
 
-@pytest.mark.parametrize("kind", [RECOVER, RESTORE])
-def test_an_interrupted_recovery_starts_no_empty_cluster(install, tmp_path, kind):
+@pytest.mark.parametrize("flags", [["--recover"], []])
+def test_an_interrupted_recovery_starts_no_empty_cluster(install, tmp_path, flags):
     release = install(1, backup={"url": "file:///backup", "existingClaim": "archive"})
     (pod,) = release.pods
     release.etcdctl("put", "key", "value")
     release.written.add("key")
     drill.wait_until_archived((tmp_path / "backup").as_uri(), 2)
     release.stop()
-    job = release.job(kind, "--timeout=1s")
-    # The Job is killed when it has moved the old data away.
+    # The recovery is killed when it has moved the old data away.
     (tmp_path / "sitecustomize.py").write_text(KILLER)
-    assert pod.run_job(job, PYTHONPATH=str(tmp_path)).returncode
+    assert pod.recover([pod], *flags, PYTHONPATH=str(tmp_path)).returncode
 
     pod.start()
-    assert "its Job, again" in pod.wait()
+    assert "run: the script" in pod.wait()
 
-    release.run(job)
+    release.recover(*flags)
     assert len(list(pod.data.glob("data/member.before-*/wal"))) == 1
     release.start([pod])
     release.check()

@@ -9,7 +9,7 @@ import subprocess
 import pytest
 
 from deploy.restore.recover import make_job
-from tests.deploy.chart import ALL_VALUES, CHART, IMAGE, RECOVER, RESTORE, HelmFailed, helm, only, render
+from tests.deploy.chart import ALL_VALUES, CHART, IMAGE, HelmFailed, helm, only, render
 from tests.deploy.control_plane import call, path_with_programs, running_control_plane
 from tests.support.waiting import eventually
 
@@ -118,13 +118,11 @@ def test_only_a_running_cluster_shrinks(space):
     space.apply("replicaCount=1,confirmedMembers=1")
 
 
-@pytest.mark.parametrize("kind", [RECOVER, RESTORE])
-def test_upgrade_is_refused_during_a_recovery(space, kind):
+def test_upgrade_is_refused_during_a_recovery(space):
     space.apply()
-    space.kubectl("scale", "statefulset", "etcd", "--replicas=0")
-    space.kubectl("create", "-f", "-", stdin=json.dumps(only(render(kind, namespace=space.name), "Job")))
+    space.kubectl("create", "configmap", "etcd-recovery", "--from-literal=phase=set-aside")
     space.refuses("", "during a recovery")
-    space.kubectl("scale", "statefulset", "etcd", "--replicas=3")
+    space.kubectl("delete", "configmap", "etcd-recovery")
     space.apply()
 
 
@@ -134,7 +132,7 @@ def test_harmful_upgrades_are_refused_and_their_remedies_work(space):
     space.refuses("fullnameOverride=other", "would start an empty cluster")
     space.refuses("tls.existingSecret=other", "cannot change tls")
     with pytest.raises(HelmFailed, match="unknown flag"):
-        space.apply("", RECOVER)
+        space.apply("", "--api-versions=etcdpy/plain")
 
     space.kubectl("delete", "secret", "etcd-ca")
     space.refuses("", "etcd-ca is missing")
@@ -169,6 +167,3 @@ def test_optional_parts_and_jobs_are_accepted(space):
     members = only(render(ALL_VALUES, release="a" * 53), "StatefulSet")
     step = make_job(members, f"{members['metadata']['name']}-0", {"step": "set-aside", "words": []})
     space.kubectl("create", "-f", "-", stdin=json.dumps(step))
-    for job in (RECOVER, RESTORE):
-        rendered = render(job, ALL_VALUES, release="a" * 53, namespace=space.name)
-        space.kubectl("create", "-f", "-", stdin="\n".join(map(json.dumps, rendered.values())))

@@ -10,7 +10,7 @@ import pytest
 
 from etcdpy.client import Client, Tls
 from etcdpy.operations.backup.encryption import generate_identity
-from tests.deploy.manifests import DEPLOY, objects
+from tests.deploy.manifests import DEPLOY
 from tests.deploy.pods import CONTAINER, NEEDS_MOUNTS, NO_POD, PODS, Pod, prepared_pods, write_hosts
 from tests.operations.backup import drill
 from tests.support.application import Application
@@ -72,14 +72,11 @@ def client_tls(directory: Path) -> Tls:
     )
 
 
-def run_recovery_job(pods: list[Pod], *arguments: str, **secret: str) -> subprocess.CompletedProcess[str]:
-    """Stop the pods, and run the job with all their claims."""
-    job = objects(DEPLOY / "restore/recover.yaml")["Job", "etcd-recover"]["spec"]["template"]["spec"]
-    (container,) = job["containers"]
-    container["args"] += arguments
+def recover(pods: list[Pod], *flags: str, **secret: str) -> subprocess.CompletedProcess[str]:
+    """Stop the pods, and build a new cluster on the volume of the first."""
     for pod in pods:
         pod.stop()
-    return pods[0].run_job(container, **secret)
+    return pods[0].recover(pods, *flags, **secret)
 
 
 def test_cluster_is_created_and_changed_as_documented(pods: list[Pod], client: Client) -> None:
@@ -187,7 +184,7 @@ def test_cluster_is_recovered_from_a_fourth_pod(
 def test_five_pods_with_authentication_are_recovered_from_two_survivors(
     pods: list[Pod], client: Client, tmp_path: Path
 ) -> None:
-    """After the Job, a further pod is added with the commands of deploy/README.md."""
+    """After the recovery, a further pod is added with the commands of deploy/README.md."""
     first, _, third, fourth, fifth = pods
     page = (DEPLOY / "README.md").read_text().partition("## Add or remove a pod")[2]
     add, promotion, _ = re.findall(r"kubectl -n etcd exec \S+ -- ([^&\n]*)", page)
@@ -211,7 +208,7 @@ def test_five_pods_with_authentication_are_recovered_from_two_survivors(
     with Application(f"https://{fifth.address}:2379,https://{third.address}:2379", **login) as application:
         for pod in (first, third, fourth):
             pod.lose_data()
-        done = run_recovery_job(pods)
+        done = recover(pods, "--recover")
         assert done.returncode == 0, done.stderr
         write_hosts(tmp_path, pods, first.address)
         for pod in pods[:4]:
@@ -235,22 +232,16 @@ def test_cluster_is_restored_from_its_archive(
 ) -> None:
     private, public = generate_identity()
     secret = {"ETCD_BACKUP_URL": (tmp_path / "archive").as_uri(), "ETCD_BACKUP_RECIPIENT": public}
-    job = objects(DEPLOY / "restore/job.yaml")["Job", "etcd-restore"]["spec"]["template"]["spec"]
-    (container,) = job["containers"]
-    assert container["envFrom"][0]["secretRef"]["name"] == CONTAINER["envFrom"][0]["secretRef"]["name"]
     for pod in pods[:3]:
         pod.stop()
         pod.start(**secret)
         pod.wait_ready()
     eventually(lambda: bool(client.put("greeting", "archived")))
     drill.wait_until_archived(secret["ETCD_BACKUP_URL"], client.get("greeting").header.revision)
-    for pod in pods[:3]:
-        pod.stop()
 
-    assert "--identity" in pods[0].run_job(container, **secret).stderr
-    assert [path.name for path in pods[0].data.iterdir()] == ["data"]
-    (tmp_path / "pki/key.txt").write_text(private)
-    done = pods[0].run_job(container, **secret)
+    assert "--identity" in recover(pods, **secret).stderr
+    (tmp_path / "key.txt").write_text(private)
+    done = recover(pods, f"--identity={tmp_path / 'key.txt'}", **secret)
     assert done.returncode == 0, done.stderr
     assert len(list(pods[0].data.glob("data/member.before-*/wal"))) == 1
 
@@ -260,9 +251,7 @@ def test_cluster_is_restored_from_its_archive(
 
     eventually(lambda: bool(client.put("greeting", "archived again")))
     drill.wait_until_archived(secret["ETCD_BACKUP_URL"], client.get("greeting").header.revision)
-    for pod in pods[:3]:
-        pod.stop()
-    done = pods[0].run_job(container, **secret)
+    done = recover(pods, f"--identity={tmp_path / 'key.txt'}", **secret)
     assert done.returncode == 0, done.stderr
     join_restored_pod(pods, secret)
     assert client.get("greeting").value == b"archived again"
@@ -270,20 +259,15 @@ def test_cluster_is_restored_from_its_archive(
 
 
 @pytest.mark.slow
-def test_job_recovers_the_newest_claim(
+def test_the_newest_claim_is_recovered(
     pods: list[Pod], client: Client, application: Application, tmp_path: Path
 ) -> None:
     pods[0].stop()
     missed = application.write()
     pods[1].lose_data()
-    assert "fails on purpose" in run_recovery_job(pods, "--dry-run=true").stdout
-    assert len(list(tmp_path.glob("etcd-*/*"))) == 2
-    (pods[2].data / "data").rename(pods[2].data / "data.moving-1")  # as the Job of 0.7.0 may leave it
-    assert "stopped halfway" in run_recovery_job(pods).stderr
-    (pods[2].data / "data.moving-1").rename(pods[2].data / "data")
-    done = run_recovery_job(pods)
-    assert done.returncode == 0, done.stderr
-    assert run_recovery_job(pods).returncode == 0  # applied twice
+    for _ in range(2):  # a repetition keeps the result
+        done = recover(pods, "--recover")
+        assert done.returncode == 0, done.stderr
     assert len(list(tmp_path.glob("etcd-*/data/member.before-*/wal"))) == 3
     for pod in pods[:3]:
         pod.start(ETCDCTL_COMMAND_TIMEOUT="1s")
@@ -293,8 +277,6 @@ def test_job_recovers_the_newest_claim(
 
 
 def join_restored_pod(pods: list[Pod], secret: dict[str, str]) -> None:
-    for pod in pods[1:3]:
-        pod.lose_data()
     for pod in pods[:3]:
         pod.start(ETCDCTL_COMMAND_TIMEOUT="1s", **secret)
     for pod in pods[:3]:

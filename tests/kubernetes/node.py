@@ -160,6 +160,10 @@ class Node(contextlib.ExitStack):
             answer: is typed on a terminal. Without one, there is no terminal.
             interrupt_if: a condition at which the commands get SIGINT.
         """
+        (self.root / "deploy/kubeadm").mkdir(parents=True, exist_ok=True)
+        (self.root / "deploy/kubeadm/tools.sh").write_text(
+            self.moved((DEPLOY / "kubeadm/tools.sh").read_text())
+        )
         script = self.moved(CTR + blocks("Get the tools", KUBEADM_PAGE)[0] + commands)
         assert "10.0.0." not in script
         with contextlib.ExitStack() as stack:

@@ -19,7 +19,7 @@ pytestmark = [
 PAGE = "deploy/helm/README.md"
 _, INSTALL = blocks(PAGE, "Install")
 PUT, FETCH, LOG_IN = blocks(PAGE, "Connect")
-FUNCTIONS, UPGRADE, ROLL = blocks(PAGE, "Upgrade")
+(UPGRADE,) = blocks(PAGE, "Upgrade")
 DOCTOR, RECOVER = blocks(PAGE, "Disaster recovery")
 GO_BACK = f"{RECOVER.strip()} --go-back"
 ARCHIVE = f"{KUBECTL} exec etcd-0 -- etcdctl --user=root:secret backup now"
@@ -62,13 +62,11 @@ def test_upgrade_from_the_previous_release_loses_no_write_and_lets_clients_conne
     secrets = node.paste(kept)
     pods = node.pod_uids()
     with node.writing():
-        notes = node.paste(f"TAG={etcdpy.__version__}\n{FUNCTIONS}{UPGRADE}")
-        assert node.pod_uids() == pods
-        node.paste(FUNCTIONS + ROLL)
+        notes = node.paste(f"TAG={etcdpy.__version__}\n{UPGRADE}")
     assert node.pod_uids().isdisjoint(pods)
     assert node.paste(kept) == secrets
     assert "ignores global.storageClass. It uses persistence.storageClass" in notes
-    assert node.paste("".join(re.findall(r"  kubectl .*\n", notes))).count(", started, ") == 3
+    assert node.paste("".join(dict.fromkeys(re.findall(r"  kubectl .*\n", notes)))).count(", started, ") == 3
     node.paste(f"{KUBECTL} exec etcd-0 -- etcdctl --user=root:secret snapshot save /tmp/snapshot.db")
     node.paste(ETCDCTL.replace("etcd-client.etcd.svc", "etcd.etcd.svc.cluster.local") + " get greeting")
     check_restricted_user(node)
@@ -137,7 +135,7 @@ def test_release_is_resized_renewed_and_deleted(node):
     node.paste(PUT)
     assert node.paste(f"{KUBECTL} exec etcd-0 -- cat /a/password") == "secret"
     with node.writing():
-        node.paste(f"NEW=3\n{FUNCTIONS}{resize}")
+        node.paste(f"NEW=3\n{resize}")
         served = (
             "openssl s_client -connect etcd-2.etcd.etcd.svc:2379 2>/dev/null | openssl x509 -noout -serial"
         )
@@ -146,15 +144,13 @@ def test_release_is_resized_renewed_and_deleted(node):
         node.paste(*blocks(PAGE, "Renew certificates"))
         node.repeat(f"{served} | grep -vf serial")
         assert node.pod_uids() == pods
-        node.paste(FUNCTIONS + ROLL)
         members = node.paste(f"{ETCDCTL} member list")
         assert members.count(", false\n") == 3
         for pod in ("etcd-2", "etcd-1"):
             (member,) = re.findall(rf"(\w+), started, {pod},", members)
             node.repeat(f"{KUBECTL} exec etcd-0 -- etcdctl member remove {member}")
             node.paste(f"{KUBECTL} wait --for=condition=Ready=false pod/{pod} --timeout=5m")
-        node.paste(f"NEW=1\n{FUNCTIONS}{resize}")
-        node.paste(FUNCTIONS + ROLL)
+        node.paste(f"NEW=1\n{resize}")
     node.paste(*blocks(PAGE, "Uninstall"))
     assert "etcd" not in node.paste(f"{KUBECTL} get pvc,secret,configmap -o name")
 
@@ -193,7 +189,7 @@ def lose_all_volumes_and_go_back(node, writer):
     node.repeat(ARCHIVE)
     node.lose_volumes(0, 1, 2)
     node.repeat(NO_POD_IS_READY)
-    node.repeat(f"{KUBECTL} logs -l app=etcd | grep 'etcdpyutl recover'")
+    node.repeat(f"{KUBECTL} logs -l app=etcd | grep 'recover.py -n etcd etcd'")
     node.paste(RECOVER)
     writer.kept_until[archived["cluster_id"]] = archived["revision"]
     writer.check()
@@ -244,7 +240,9 @@ def test_snapshot_of_etcd_is_moved_in_despite_interruptions(node):
     for line in ("Stopping", "etcd-1:", *moving, "Starting"):
         kill_at(node, move.strip(), line)
         if line in moving:
-            assert "during a recovery" in node.paste(f"{FUNCTIONS}upgrade", 1)
+            assert "during a recovery" in node.paste(
+                "helm upgrade etcd deploy/helm/etcdpy -n etcd --reset-then-reuse-values", 1
+            )
     node.paste(move)
     header = read_header(node)
     assert "already finished" in node.paste(move, 1)

@@ -19,15 +19,14 @@ def with_registry(block):
 
 
 def test_member_goes_back_to_etcd_and_is_converted(node):
-    tools, save, convert, check = blocks(PAGE, "Replace etcd in a running cluster")
+    save, convert, check = blocks(PAGE, "Replace etcd in a running cluster")
     export, check_export = blocks(PAGE, "Go back to etcd")
-    tools = with_registry(tools) + "ETCD_IMAGE=localhost:5000/etcd:3.6\n"
+    tools = with_registry(*blocks(PAGE, "Get the tools")) + "ETCD_IMAGE=localhost:5000/etcd:3.6\n"
     node.paste(
         tools + r"printf 'FROM python:3.11-slim\nCOPY . /usr/local/bin' | "
         "docker build -qt $ETCD_IMAGE -f- /files/etcd && docker push -q $ETCD_IMAGE"
     )
-    back = convert.strip().rpartition("\n")[0] + "\n" + export
-    for name, change, is_done in (("first", back, check_export), ("second", convert, check)):
+    for name, change, is_done in (("first", export, check_export), ("second", convert, check)):
         node.repeat(f"{MARK} {name}")
         node.repeat(tools + save)
         node.paste(tools + is_done, 1)

@@ -22,8 +22,7 @@ helm template etcd deploy/helm/etcdpy -n etcd --show-only=templates/secrets.yaml
 
 
 def test_manifest_is_rolled_out_over_that_of_a_release(node):
-    hold, change = blocks("deploy/README.md", "Roll out a change")
-    roll = blocks("deploy/helm/README.md", "Upgrade")[-1]
+    (roll,) = blocks("deploy/README.md", "Roll out a change")
     node.paste(PREPARE)
     node.paste(f"kubectl apply -f {node.check_out(PREVIOUS_RELEASE)}/deploy/kubernetes/etcd.yaml && {STATUS}")
     node.paste(blocks("deploy/README.md", "Add or remove a pod")[0])
@@ -31,24 +30,19 @@ def test_manifest_is_rolled_out_over_that_of_a_release(node):
         node.paste(f"kubectl cordon node1 && {KUBECTL} delete pod etcd-0")
         try:
             pods = node.pod_uids()
-            assert "etcd-0 is not ready" in node.paste(hold + change + roll, 1)
+            assert "etcd-0 is not ready" in node.paste(roll, 1)
             assert node.pod_uids() >= pods
         finally:
             node.paste("kubectl uncordon node1")
         node.repeat(f"{ETCDCTL} endpoint health --cluster")
-        node.paste(hold + roll)
+        node.paste(roll)
     assert node.pod_uids().isdisjoint(pods)
 
 
-def test_released_job_and_the_script_recover_the_cluster(node):
+def test_the_script_recovers_the_cluster(node):
     node.paste(PREPARE)
     node.paste(f"kubectl apply -f deploy/kubernetes/etcd.yaml && {STATUS}")
     stop = f"{KUBECTL} scale statefulset etcd --replicas=0 && "
     stop += f"{KUBECTL} wait --for=delete pod -l app=etcd --timeout=5m"
     with node.writing():
-        node.paste(f"{stop} && kubectl apply -f deploy/restore/recover.yaml")
-        node.paste(f"{KUBECTL} wait --for=condition=complete job/etcd-recover --timeout=5m")
-        node.paste(
-            f"{KUBECTL} delete job etcd-recover && {KUBECTL} scale statefulset etcd --replicas=3 && {STATUS}"
-        )
         node.paste(f"{stop} && python3 deploy/restore/recover.py -n etcd etcd")

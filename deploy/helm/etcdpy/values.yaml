@@ -131,11 +131,3 @@ podMonitor:
 prometheusRule:
   enabled: false
   labels: {}
-
-# Only for the Jobs, which `helm template --api-versions=etcdpy/recover` or `etcdpy/restore` renders. Prefer
-# deploy/restore/recover.py, which needs no node that can mount all claims, and leaves no old member behind.
-recover:
-  # Further arguments of the command, such as --dry-run.
-  args: []
-  # The numbers of the pods whose claims a recovery takes. By default, all.
-  claims: []

@@ -55,9 +55,6 @@
   {{- end }}
   {{- $paths = append $paths (clean .mountPath) }}
 {{- end }}
-{{- if and (or $v.recover.args $v.recover.claims) (not (include "etcdpy.job" .)) }}
-  {{- fail "a recovery is never part of a release: run deploy/restore/recover.py" }}
-{{- end }}
 {{- end }}
 
 {{- define "etcdpy.checkSettings" -}}
@@ -150,19 +147,12 @@ That shows nothing while the cluster is down, so the pods that stay must be read
 {{- end }}
 {{- end }}
 
-{{/* A release would start the pods while a Job moves their data, or before the claims that it left are deleted. */}}
+{{/* A release would start the pods while a Job moves their data. */}}
 {{- define "etcdpy.checkRecovery" -}}
 {{- $name := include "etcdpy.name" . }}
 {{- $phase := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-recovery" $name) | dig "data" "phase" "" }}
 {{- if eq $phase "set-aside" }}
   {{- fail (printf "an upgrade would start the pods during a recovery. Run deploy/restore/recover.py again to finish it. If you have deleted all claims, delete the ConfigMap %s-recovery too" $name) }}
-{{- end }}
-{{- if not (lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 1) }}
-  {{- range list "recover" "restore" }}
-    {{- if lookup "batch/v1" "Job" $.Release.Namespace (printf "%s-%s" $name .) }}
-      {{- fail (printf "an upgrade would start the pods during a recovery. Finish its steps, which delete the Job %s-%s" $name .) }}
-    {{- end }}
-  {{- end }}
 {{- end }}
 {{- end }}
 

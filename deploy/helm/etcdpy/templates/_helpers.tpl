@@ -1,19 +1,13 @@
 {{/*
-Three renderings are no release: the two Jobs, and the plain manifests of deploy/. `--api-versions` selects them,
-because only `helm template` has that flag. A value could be stored in a release, where a Job would run again.
+The plain manifests of deploy/ are no release. `--api-versions` selects them, because only `helm template` has that
+flag. A value could be stored in a release.
 */}}
-{{- define "etcdpy.job" -}}
-{{- if .Capabilities.APIVersions.Has "etcdpy/recover" }}recover
-{{- else if .Capabilities.APIVersions.Has "etcdpy/restore" }}restore
-{{- end }}
-{{- end }}
-
 {{- define "etcdpy.isPlain" -}}
 {{- if .Capabilities.APIVersions.Has "etcdpy/plain" }}true{{ end }}
 {{- end }}
 
 {{- define "etcdpy.isRelease" -}}
-{{- if not (or (include "etcdpy.job" .) (include "etcdpy.isPlain" .)) }}true{{ end }}
+{{- if not (include "etcdpy.isPlain" .) }}true{{ end }}
 {{- end }}
 
 {{/* An API server answers with a list object even if the namespace is empty or missing. */}}

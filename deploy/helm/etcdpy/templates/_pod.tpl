@@ -1,4 +1,4 @@
-{{/* What the pods of the StatefulSet and of the Jobs have in common. */}}
+{{/* Parts of the StatefulSet's pods. */}}
 
 {{- define "etcdpy.podSettings" -}}
 automountServiceAccountToken: false
@@ -41,8 +41,7 @@ securityContext:
 {{- define "etcdpy.backupSecret" -}}
 - secretRef:
     name: {{ .Values.backup.existingSecret | default (printf "%s-backup" (include "etcdpy.name" .)) | toYaml }}
-    {{- $needsUrl := and (eq (include "etcdpy.job" .) "restore") (not .Values.backup.url) }}
-    {{- if not (or .Values.backup.existingSecret $needsUrl) }}
+    {{- if not .Values.backup.existingSecret }}
     optional: true
     {{- end }}
 {{- end }}

@@ -1,4 +1,4 @@
-{{- if and (not (include "etcdpy.job" .)) .Values.tls.certManager.enabled }}
+{{- if .Values.tls.certManager.enabled }}
 {{- $name := include "etcdpy.name" . }}
 {{- $isPlain := include "etcdpy.isPlain" . }}
 {{- $selfSigned := empty $isPlain | ternary (printf "%s-self-signed" $name) "self-signed" }}

@@ -1,4 +1,3 @@
-{{- if not (include "etcdpy.job" .) }}
 # Allows only one eviction at a time, so that draining nodes keeps the quorum.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -8,4 +7,3 @@ spec:
   selector:
     matchLabels:
       {{ include "etcdpy.selector" . }}
-{{- end }}

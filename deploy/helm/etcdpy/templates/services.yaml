@@ -1,4 +1,3 @@
-{{- if not (include "etcdpy.job" .) }}
 apiVersion: v1
 kind: Service
 {{ include "etcdpy.metadata" (list . "-client") }}
@@ -32,4 +31,3 @@ spec:
     port: 2380
   - name: metrics
     port: 2381
-{{- end }}

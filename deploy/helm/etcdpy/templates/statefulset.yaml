@@ -1,4 +1,3 @@
-{{- if not (include "etcdpy.job" .) }}
 {{- $name := include "etcdpy.name" . }}
 {{- $domain := include "etcdpy.domain" . }}
 {{- $isRelease := include "etcdpy.isRelease" . }}
@@ -305,4 +304,3 @@ spec:
       name: data
     spec:
       {{- include "etcdpy.claimSpec" . | nindent 6 }}
-{{- end }}

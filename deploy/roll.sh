@@ -1,0 +1,70 @@
+#!/bin/sh
+# Changes etcdpy's StatefulSet, and restarts one pod at a time, each only while all others are ready:
+#
+#   sh deploy/roll.sh NAMESPACE STATEFULSET [FLAG...]       for the chart: flags of `helm upgrade`
+#   sh deploy/roll.sh NAMESPACE STATEFULSET [ARGUMENT...]   for the plain manifests: a command of kubectl
+#
+# Kubernetes alone would stop a pod while another one is down. So `partition` first pins all pods to their
+# current version, and then releases one after the other. If the script stops, it can be run again.
+set -eu
+
+fail() {
+    echo "$0: $*" >&2
+    exit 1
+}
+
+[ $# -ge 2 ] || fail "it needs the namespace and the name of the StatefulSet"
+namespace=$1
+name=$2
+shift 2
+
+kube() {
+    kubectl -n "$namespace" "$@"
+}
+
+read_field() {
+    kube get statefulset "$name" -o "jsonpath={$1}"
+}
+
+# set_partition NUMBER [FLAG...]
+set_partition() {
+    number=$1
+    shift
+    if [ -n "$release" ]; then
+        # The last --set wins, so no flag can release the pods.
+        helm upgrade "$release" "$(dirname "$0")/helm/etcdpy" -n "$namespace" --reset-then-reuse-values \
+            "$@" --set partition="$number"
+    else
+        kube patch statefulset "$name" -p '{"spec":{"updateStrategy":{"rollingUpdate":{"partition":'"$number"'}}}}'
+    fi
+}
+
+# The pod is asked by its name in DNS, because its peers cannot reach it before that name resolves.
+is_ready() {
+    kube exec "$1" -- timeout 30 bash -c \
+        'exec 3<>"/dev/tcp/$0/2381" && printf "GET /readyz HTTP/1.0\r\n\r\n" >&3 && grep -q "^HTTP/1.. 200" <&3' \
+        "$1.$name.$namespace.svc"
+}
+
+release=$(read_field '.metadata.annotations.meta\.helm\.sh/release-name')
+old_count=$(read_field .spec.replicas)
+[ "$old_count" -gt 0 ] || fail "the StatefulSet has no pods, so nothing was changed"
+if [ -n "$release" ]; then
+    set_partition "$old_count" "$@"
+else
+    set_partition "$old_count"
+    [ $# -eq 0 ] || kube "$@"
+fi
+
+count=$(read_field .spec.replicas)
+[ "$count" = "$old_count" ] || kube rollout status statefulset "$name" --timeout=10m
+for pod in $(seq $((count - 1)) -1 0); do
+    for other in $(seq 0 $((count - 1))); do
+        [ "$other" = "$pod" ] || is_ready "$name-$other" ||
+            fail "$name-$other is not ready, so no further pod was stopped. Repair it, and run this again"
+    done
+    set_partition "$pod"
+    kube rollout status statefulset "$name" --timeout=10m
+    # Peers and clients may cache the pod's old address for so long.
+    sleep 30
+done
