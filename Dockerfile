@@ -13,15 +13,20 @@ COPY pins.txt /
 ENV PIP_CONSTRAINT=/pins.txt PIP_BUILD_CONSTRAINT=/pins.txt
 RUN python -m venv --without-pip /opt/etcdpy \
     && pip --python /opt/etcdpy/bin/python install --no-cache-dir --requirement /requirements.txt
+# `--build-arg ETCDPY_PURE=1` skips the compilation, which takes minutes. The members are then slower.
+ARG ETCDPY_PURE
+# uvloop has 12 MB of debug symbols. `strip` comes with the compiler, which a pure build does not need.
+RUN [ "${ETCDPY_PURE:-0}" != 0 ] \
+    || { strip --strip-unneeded /opt/etcdpy/lib/python3*/site-packages/uvloop/*.so && /opt/etcdpy/bin/python -c 'import uvloop'; }
 
 # This stage has the compiler for the modules that mypyc translates to C.
 FROM dependencies AS build
 WORKDIR /src
 COPY pyproject.toml setup.py README.md LICENSE ./
 COPY etcdpy ./etcdpy
-# `--build-arg ETCDPY_PURE=1` skips the compilation, which takes minutes. The members are then slower.
 ARG ETCDPY_PURE
-RUN ETCDPY_PURE=${ETCDPY_PURE:-0} pip --python /opt/etcdpy/bin/python install --no-cache-dir --no-deps --root /package .
+RUN ETCDPY_PURE=${ETCDPY_PURE:-0} pip --python /opt/etcdpy/bin/python install --no-cache-dir --no-deps --root /package . \
+    && find /package -name '*.so' -exec strip --strip-unneeded {} +
 
 FROM python:3.11-slim
 LABEL org.opencontainers.image.title="etcdpy" \
