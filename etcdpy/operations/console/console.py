@@ -19,7 +19,9 @@ from etcdpy.net.http1.responses import JSON, error_response, method_not_allowed,
 from etcdpy.operations.console.activity import INTERVAL_S, Activity
 from etcdpy.operations.console.findings import Findings
 from etcdpy.operations.console.member_calls import MemberCalls
+from etcdpy.operations.console.member_tokens import MemberTokens
 from etcdpy.operations.console.pages import find_page
+from etcdpy.operations.console.password_check import check_password
 from etcdpy.operations.console.usage import scan_usage
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.kv_requests import DecodedRange
@@ -68,6 +70,7 @@ class Console:
         self._findings = Findings(config, member, families)
         self._member = member
         self._member_calls = MemberCalls(config, member)
+        self._member_tokens = MemberTokens(member)
         self._pages = WebPages(config)
         self._serves_other_machines = config.enable_console
         self._backpressure = UNLIMITED
@@ -137,14 +140,19 @@ class Console:
         if name.startswith(_MEMBERS):
             # The target member checks permissions. Require a login here too, so that anonymous callers cannot
             # learn which members exist or are up.
-            self._require_login(call)
+            token = self._require_login(call)
             member_id, _, method = name.removeprefix(_MEMBERS).partition("/")
-            return await self._member_calls.forward(member_id, method, body, token_of(call))
+            return await self._forward(member_id, method, body, token)
         if name == "activity":
             self._require_login(call)
             response: dict[str, object] = {"samples": list(self._activity.samples)}
         elif name == "findings":  # like status and metrics, doctor's report is open to every user
-            response = await self._findings.report(self._require_login(call))
+            response = await self._findings.report(self._member_tokens.for_others(self._require_login(call)))
+        elif name == "session":
+            self._check_session(call)
+            response = {}
+        elif name == "password":
+            response = await check_password(self._member, call, body)
         elif name == "versions":
             key, before = _parse_versions_request(body)
             self._log_as(call, "/etcdserverpb.KV/Range", RangeRequest(key=key).SerializeToString())
@@ -155,6 +163,20 @@ class Console:
         else:
             raise RpcError(Code.NOT_FOUND, "Not Found")
         return Response(200, json.dumps(response), JSON)
+
+    async def _forward(self, member_id: str, method: str, body: bytes, token: str | None) -> Response:
+        """Forward a call to another member. If that rejects the token, try once more with a new one."""
+        for is_last in (False, True):
+            try:
+                sent = self._member_tokens.for_others(token)
+                return await self._member_calls.forward(member_id, method, body, sent)
+            except RpcError as error:
+                if error.code is not Code.UNAUTHENTICATED:
+                    raise
+            if not is_last:
+                await self._member_tokens.renew(token)
+        # UNAUTHENTICATED would end the page's session, which is valid on this member.
+        raise RpcError(Code.FAILED_PRECONDITION, "this member does not accept the token of your session")
 
     def _log_as(self, call: Call, path: str, data: bytes) -> None:
         """Let the logs record a call that reads keys as the RPC that is most like it."""
@@ -168,6 +190,12 @@ class Console:
             return None
         user_info(self._member, call)
         return token_of(call)
+
+    def _check_session(self, call: Call) -> None:
+        """Require a logged-in user, without the use of a simple token that would extend its lifetime."""
+        token = token_of(call)
+        if token is None or self._member.state.auth.session_of(token) is None:
+            self._require_login(call)
 
     def _list_versions(self, call: Call, key: bytes, before: int) -> dict[str, object]:
         """Return one page of a key's versions, newest first. Pass `next` as `before` to get the next page.

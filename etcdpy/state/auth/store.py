@@ -182,6 +182,15 @@ class AuthStore:
             raise NoPasswordUser
         return user.password
 
+    def stored_password(self, username: str) -> bytes | None:
+        """Return a user's password hash, or None if the user has the option `no_password`.
+
+        Raises:
+            UserNotFound: there is no such user.
+        """
+        user = self._user(username)
+        return None if user.options.no_password else user.password
+
     def password_bytes(self, username: str) -> int:
         """Return the length of a user's password hash, or 0 if there is none."""
         user = self._users.get(username)
