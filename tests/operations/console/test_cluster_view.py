@@ -112,12 +112,18 @@ def test_compaction_and_defragmentation(page: Page, etcd_client: Client) -> None
     assert etcd_client.get("key", revision=4).value == b"c"
     with pytest.raises(CompactedError):
         etcd_client.get("key", revision=3)
+    page.get_by_role("button", name="Compact the history").click()
+    revision.fill("4")
+    page.get_by_role("button", name="Compact", exact=True).click()
+    expect(page.get_by_text("The history was already compacted up to revision 4")).to_be_visible()
 
-    assert "KiB are in use" in confirm(page, "Defragment", "Defragment")
-    expect(page.get_by_text(" before, ")).to_contain_text("KiB after.")
+    assert "kB are in use" in confirm(page, "Defragment", "Defragment")
+    expect(page.get_by_text(" before, ")).to_contain_text("kB after.")
 
 
 def test_charts_have_a_description(page: Page) -> None:
+    page.route("**/console/activity", lambda route: route.fulfill(json={"samples": []}))
+    page.clock.fast_forward(3000)
     expect(page.get_by_text("The charts appear when the member has run for 10 seconds.")).to_be_visible()
     latency = {"mean_latency_ms": None, "p99_latency_ms": None, "size_bytes": 2048, "in_use_bytes": 1024}
     samples = [

@@ -109,6 +109,12 @@ def test_searched_text_may_contain_any_byte(console: Page, etcd_client: Client) 
     expect(value(console)).to_have_text("grün")
 
 
+def test_text_is_found_in_a_binary_value(console: Page, etcd_client: Client) -> None:
+    etcd_client.put("record", b"\xff\x08" + "Müller".encode())
+    open_key(console, "&search=m%C3%BCller&values=on")
+    expect(console.get_by_role("option", name="record")).to_be_visible()
+
+
 def protobuf(number: int, *parts: bytes) -> bytes:
     data = b"".join(parts)
     assert len(data) < 128
@@ -286,6 +292,14 @@ def test_nothing_can_be_changed_before_edit_mode(console: Page, etcd_client: Cli
     expect(changes.first).to_be_visible()
 
 
+def test_edit_mode_is_off_after_going_back(console: Page, etcd: Etcd) -> None:
+    start_editing(console)
+    console.goto(f"{etcd.url}/version")
+    console.go_back()
+    expect(console.get_by_text("The store is empty.")).to_be_visible()
+    expect(console.get_by_role("switch", name="Edit")).not_to_be_checked()
+
+
 def test_edit_fails_if_the_key_has_changed(console: Page, etcd_client: Client) -> None:
     etcd_client.put("k", "first")
     open_key(console, "k")
@@ -302,7 +316,7 @@ def test_edit_fails_if_the_key_has_changed(console: Page, etcd_client: Client) -
     )
     assert etcd_client.get("k").value == b"theirs"
     expect(dialog.get_by_role("region", name="Difference")).to_contain_text("theirs")
-    dialog.get_by_role("button", name="Save").click()
+    dialog.get_by_role("button", name="Overwrite").click()
     expect(value(console)).to_have_text("mine")
     assert etcd_client.get("k").value == b"mine"
 
@@ -377,7 +391,7 @@ def test_new_key_gets_a_lease_with_its_ttl(console: Page, etcd_client: Client) -
     console.get_by_role("button", name="Save").click()
     expect(console.get_by_text("The key has changed meanwhile.")).to_be_visible()
     assert not etcd_client.leases()
-    console.get_by_role("button", name="Save").click()
+    console.get_by_role("button", name="Overwrite").click()
     expect(value(console)).to_have_text("ours")
     (saved,) = etcd_client.get("flag").kvs
     assert etcd_client.time_to_live(saved.lease).granted_ttl == 600

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
     from playwright.sync_api import Page
 
     from etcdpy.client import Client
+    from etcdpy.testing.servers import Etcd
 
 
 def test_a_lease_shows_its_keys_and_is_revoked(console: Page, etcd_client: Client) -> None:
@@ -54,3 +55,17 @@ def test_only_the_leases_in_view_are_read(console: Page, etcd_client: Client) ->
     expect(console.get_by_text("100 leases")).to_be_visible()
     expect(console.get_by_text("…")).to_have_count(3 * 10)  # the rows drawn below those in view
     assert len(reads) < 50
+
+
+def test_a_lease_is_opened_by_its_hex_name(console: Page, etcd: Etcd, etcd_client: Client) -> None:
+    etcd_client.put("/session", "", lease=etcd_client.lease(500, id=0x7AB))
+    for name, text in (("7ab", "/session"), ("xyz", "This is no lease ID."), ("7ac", "has expired")):
+        console.goto(f"{etcd.url}/console/#/leases?id={name}")
+        expect(console.get_by_label("Selected lease")).to_contain_text(text)
+
+
+def test_a_short_lease_that_lives_never_shows_zero(console: Page, etcd_client: Client) -> None:
+    etcd_client.lease(500)
+    console.route("**/timetolive", lambda route: route.fulfill(json={"grantedTTL": "2"}))
+    console.get_by_role("link", name="Leases").click()
+    expect(console.get_by_role("gridcell").nth(2)).to_have_text("< 1 s")

@@ -22,7 +22,7 @@ import etcdpy.operations.console
 from etcdpy.api.rpc.http.gateway_routes import ROUTES
 from etcdpy.client import rpcs
 from etcdpy.proto import rpc_pb2 as pb
-from tests.support.console import enable_auth, read_token, sign_in
+from tests.support.console import PASSWORD, enable_auth, read_token, sign_in
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -57,7 +57,6 @@ RIGHTS = {
     "cluster/member/list": USERS,
     "findings": USERS,
     "kv/compaction": PERMITTED,
-    "kv/deleterange": PERMITTED,
     "kv/range": PERMITTED,
     "kv/txn": PERMITTED,
     "lease/grant": USERS,
@@ -69,6 +68,8 @@ RIGHTS = {
     "maintenance/snapshot": PERMITTED,
     "maintenance/status": USERS,
     "maintenance/transfer-leadership": PERMITTED,
+    "password": PERMITTED,
+    "session": USERS,
     "usage": PERMITTED,
     "versions": PERMITTED,
     "watch": PERMITTED,
@@ -93,13 +94,20 @@ class Replay:
         self._address = address
         self._alice = alice
         page.route(CALLS, self._handle)
+        page.on(
+            "websocket", lambda socket: socket.on("framesent", lambda text: self._check(socket.url, text))
+        )
 
     def _handle(self, route: Route) -> None:
-        path = route.request.url.partition(self._address)[2]
-        body = route.request.post_data or ""
+        self._check(route.request.url, route.request.post_data or "")
+        route.continue_()
+
+    def _check(self, url: str, body: str) -> None:
+        path = url.partition(self._address)[2]
         method = re.sub("^/(v3|console(/members/[0-9]+)?)/", "", path)
         if "auth/disable" in self.methods:  # the page reloads its lists, which everybody may read now
-            route.continue_()
+            return
+        if method == "lease/timetolive" and "lease/revoke" in self.methods:  # the keys may be gone
             return
         self.methods.add(method)
         right = RIGHTS.get(method, "nobody, because it is not in the table")
@@ -111,7 +119,6 @@ class Replay:
             self.failures.append(
                 f"{path} {body} is for {right}, but is allowed {allowed} (without token, to alice)"
             )
-        route.continue_()
 
     def _is_allowed(self, path: str, body: str, token: str) -> bool:
         connection = http.client.HTTPConnection(self._address, timeout=60)
@@ -216,7 +223,7 @@ def use_users(page: Page) -> None:
     # The page only offers to enable authentication while it believes that it is disabled.
     page.route("**/v3/auth/status", lambda route: route.fulfill(json={}))
     submit("Delete user", "Delete", {})
-    submit("Enable authentication", "Enable", {})
+    submit("Enable authentication", "Enable", {"Password of root": PASSWORD})
     page.unroute("**/v3/auth/status")
     page.get_by_role("link", name="writer").click()
     submit("Delete role", "Delete", {})

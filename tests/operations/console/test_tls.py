@@ -62,6 +62,11 @@ def test_client_certificate(url: str, authority: Authority, new_page: Callable[.
     expect(page.get_by_label("Value", exact=True)).to_have_text("value of a")
     protocols = page.evaluate("performance.getEntriesByType('resource').map((one) => one.nextHopProtocol)")
     assert set(protocols) == {"h2"}
+    page.goto(f"{url}/console/#/watch?prefix=/allowed/&revision=1")
+    expect(page.get_by_role("row")).to_contain_text("value of a")
+    page.get_by_role("button", name="Sign out alice").click()
+    expect(page.get_by_role("dialog", name="Sign in")).to_be_visible()
+    assert "value of a" not in page.content()
 
 
 class TlsCluster(Cluster):

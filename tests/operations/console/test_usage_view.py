@@ -16,6 +16,8 @@ def test_prefixes_are_opened_down_to_a_key(console, etcd_client):
     expect(leases.get_by_role("cell").nth(4)).to_have_text("3")
     live, history = (leases.locator(part).bounding_box()["width"] for part in (".live", ".old"))
     assert round(history / live) == 2
+    keys = console.get_by_role("link", name="Show these keys")
+    expect(keys).to_have_attribute("href", "#/keys?prefix=/registry/")
 
     console.get_by_role("link", name="All keys").click()
     expect(prefixes.get_by_role("row", name="Other keys")).to_be_visible()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+import shutil
 from typing import TYPE_CHECKING
 
 import pytest
@@ -26,6 +28,8 @@ def test_events_are_visible_on_a_narrow_screen_after_a_key(etcd: Etcd, new_page:
 
 
 def test_events_appear_while_they_happen(console: Page, etcd_client: Client) -> None:
+    sockets = []
+    console.on("websocket", lambda socket: sockets.append(socket))
     console.get_by_role("navigation").get_by_role("link", name="Watch").click()
     console.get_by_label("Prefix").fill("/a/")
     console.get_by_role("button", name="Watch").click()
@@ -52,8 +56,8 @@ def test_events_appear_while_they_happen(console: Page, etcd_client: Client) -> 
     console.evaluate("addEventListener('hashchange', () => console.log('changed'))")
     with console.expect_console_message(lambda message: message.text == "changed"):
         console.mouse.down()
-    # A browser allows few connections, so the watch ends with the view.
-    with console.expect_event("requestfailed", lambda request: request.url.endswith("/v3/watch")):
+    # The watch ends with the view.
+    with sockets[-1].expect_event("close"):
         console.mouse.up()
     expect(console.get_by_role("heading", name="/a/2")).to_be_visible()
 
@@ -83,3 +87,39 @@ def test_a_watch_needs_the_right_to_read(console: Page, etcd: Etcd, etcd_client:
     console.get_by_label("Prefix").fill("/allowed/")
     console.get_by_role("button", name="Watch").click()
     expect(console.get_by_text("Watching from revision 2.")).to_be_visible()
+
+
+def test_whole_values_are_searched_and_old_events_have_no_time(
+    console: Page, etcd: Etcd, etcd_client: Client
+) -> None:
+    etcd_client.put("old", b"\xff" * 1000 + "Müller".encode())
+    console.goto(f"{etcd.url}/console/#/watch?revision=1")
+    rows = console.get_by_role("grid").get_by_role("row")
+    expect(rows).to_have_count(1)
+    etcd_client.put("new", "Meier")
+    expect(rows.locator(".time")).to_have_text([re.compile(r"\d\d:\d\d:\d\d"), "earlier"])
+    console.get_by_label("Contains").fill("MÜLLER")
+    expect(rows.locator(".name")).to_have_text(["old"])
+
+
+def test_a_watch_follows_a_store_that_starts_empty(console: Page, etcd: Etcd, etcd_client: Client) -> None:
+    for _ in range(5):
+        etcd_client.put("key", "before")
+    console.goto(f"{etcd.url}/console/#/watch")
+    expect(console.get_by_text("Watching from revision 7.")).to_be_visible()
+    etcd.stop()
+    shutil.rmtree(etcd.data_dir)
+    etcd.start()
+    etcd_client.put("key", "afterwards")
+    expect(console.get_by_text("The store was replaced after revision 6.")).to_be_visible()
+    expect(console.get_by_role("grid").get_by_role("row")).to_contain_text("afterwards")
+
+
+def test_watches_in_seven_tabs_leave_connections_free(console: Page, etcd: Etcd, etcd_client: Client) -> None:
+    for _ in range(7):
+        tab = console.context.new_page()
+        tab.goto(f"{etcd.url}/console/#/watch")
+        expect(tab.get_by_text("Watching from revision")).to_be_visible()
+    etcd_client.put("key", "")
+    console.reload()
+    expect(console.get_by_role("treeitem", name="key")).to_be_visible()

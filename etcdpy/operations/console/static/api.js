@@ -1,78 +1,74 @@
-// Calls the member's JSON gateway with the permissions of the signed-in user.
-//
-// The token is kept in memory only: it is gone when the page is reloaded.
+// Calls the member's JSON gateway with the permissions of the current session.
 
 import {prefixEnd} from "./bytes.js";
-
-const DEADLINE_EXCEEDED = 4;
-const PERMISSION_DENIED = 7;
-const UNAVAILABLE = 14;
-const UNAUTHENTICATED = 16;
-// These errors have other codes, but also need a sign-in: the token is missing, or was signed before users changed.
-const SIGN_IN_MESSAGES = ["etcdserver: user name is empty", "etcdserver: revision of auth store is old"];
+import {CallError, DEADLINE_EXCEEDED, UNAUTHENTICATED, UNAVAILABLE, UnknownResult, isAborted, sentences} from "./errors.js";
+import {currentSession, renewSession} from "./session.js";
 
 /** Browsers allow 6 connections per server. Views that read in bulk must leave some free for other calls. */
 export const READS_MAX = 4;
+/** The timeout of calls whose duration grows with the data. */
+export const NO_TIMEOUT = 0;
 
-let token = null;
-let requestSignIn = () => Promise.resolve(false);
-
-/** An error response, with etcd's message. */
-class CallError extends Error {
-  constructor(code, message) {
-    super(message);
-    this.name = "CallError";
-    this.code = code;
-  }
-
-  get needsSignIn() {
-    return this.code === UNAUTHENTICATED || SIGN_IN_MESSAGES.includes(this.message);
-  }
-
-  get isPermissionDenied() {
-    return this.code === PERMISSION_DENIED;
-  }
-}
-
-/** Return whether an error is transient: the member is restarting, or the cluster has no leader. */
-export function isTemporary(error) {
-  return error instanceof TypeError || [DEADLINE_EXCEEDED, UNAVAILABLE].includes(error.code);
-}
-
-/** Set the function that prompts for a name and password. It resolves to whether the user signed in. */
-export function onSignInNeeded(handler) {
-  requestSignIn = handler;
-}
+// A working member gives up on a request after 7 s, and says why.
+const TIMEOUT_MS = 30_000;
+const NO_RESPONSE = "The member does not respond.";
+// With this header, a member without a leader refuses at once. Otherwise it would time out with an unknown result.
+const NEEDS_LEADER = {"Grpc-Metadata-Hasleader": "true"};
+// A request that is refused in this way is repeated for longer than an election takes.
+const LEADER_ATTEMPTS = 8;
+const LEADER_PAUSE_MS = 500;
 
 /**
- * Call a method of the gateway, for example `kv/range`, and return its response.
+ * Call a method of the gateway that changes nothing, for example `kv/range`, and return its response.
  *
- * `timeoutMs` requires `signal`. Time that the user spends signing in does not count towards the timeout.
+ * Time that the user spends signing in does not count towards the timeout.
  */
-export async function call(method, request = {}, signal = undefined, timeoutMs = 0) {
-  return post(`/v3/${method}`, request, {signal, timeoutMs}, (response) => response.json());
+export function call(method, request = {}, signal = undefined, timeoutMs = TIMEOUT_MS) {
+  // Even the reads of users and roles go through the Raft log.
+  const headers = method.startsWith("auth/") ? NEEDS_LEADER : {};
+  return post(`/v3/${method}`, request, {signal, timeoutMs, headers});
 }
 
-/** Call a gateway method on another member. `durationMs` is the round-trip time between the two members. */
-export async function callMember(memberId, method, request = {}, signal = undefined, timeoutMs = 0) {
-  return post(`members/${memberId}/${method}`, request, {signal, timeoutMs}, async (response) => ({
+/** Like `call`, on another member. `durationMs` is the round-trip time between the two members. */
+export function callMember(memberId, method, request = {}, signal = undefined, timeoutMs = TIMEOUT_MS) {
+  const read = async (response) => ({
     response: await response.json(),
     durationMs: Number(response.headers.get("Server-Timing").split("dur=")[1]),
-  }));
+  });
+  return post(`members/${memberId}/${method}`, request, {signal, timeoutMs, read});
 }
 
 /** Call a method of the console's own server-side API. */
-export async function callConsole(method, request = {}, signal = undefined, timeoutMs = 0) {
-  return post(method, request, {signal, timeoutMs}, (response) => response.json());
+export function callConsole(method, request = {}, signal = undefined, timeoutMs = TIMEOUT_MS) {
+  return post(method, request, {signal, timeoutMs});
+}
+
+/**
+ * Call a method that changes something, on the serving member or on `memberId`, and return its response.
+ *
+ * Throws a CallError only if nothing has changed. Otherwise it throws an UnknownResult.
+ */
+export async function change(method, request = {}, {memberId = null, timeoutMs = TIMEOUT_MS, needsLeader = true} = {}) {
+  const path = memberId === null ? `/v3/${method}` : `members/${memberId}/${method}`;
+  try {
+    return await post(path, request, {timeoutMs, headers: needsLeader ? NEEDS_LEADER : {}});
+  } catch (error) {
+    if (error.isRefusal) {
+      error.message = sentences(error.message, "Nothing was changed.");
+      throw error;
+    }
+    throw new UnknownResult(isAborted(error) ? "The session has ended before the response." : error.message);
+  }
 }
 
 /** Call a method of the gateway that returns a stream, and yield its messages. */
 export async function* stream(method, request, signal) {
   // Read the first message as part of the call, because it may say that the user has to sign in.
-  const {first, messages} = await post(`/v3/${method}`, request, {signal}, async (response) => {
+  const read = async (response) => {
     const messages = readMessages(response.body);
     return {first: await messages.next(), messages};
-  });
+  };
+  const {first, messages} = await post(`/v3/${method}`, request, {signal, timeoutMs: NO_TIMEOUT, read});
   if (!first.done) {
     yield first.value;
     yield* messages;
@@ -90,85 +86,99 @@ async function* readMessages(body) {
       }
       const lines = (rest + value).split("\n");
       rest = lines.pop();
-      for (const line of lines) {
-        const {result, error} = JSON.parse(line);
-        if (error) {
-          throw new CallError(error.code, error.message);
-        }
-        if (result.created && result.canceled) {
-          throw watchError(result.cancel_reason);
-        }
-        yield result;
-      }
+      yield* lines.map(parseStreamMessage);
     }
   } finally {
     await reader.cancel().catch(() => {});
   }
 }
 
-/** Return the error for a rejected watch. The cancel reason contains the status code's name and the message. */
-function watchError(reason) {
-  const [, code, message] = /^rpc error: code = (\w+) desc = (.*)$/s.exec(reason) ?? [null, "", reason];
-  return new CallError({PermissionDenied: PERMISSION_DENIED, Unauthenticated: UNAUTHENTICATED}[code] ?? 0, message);
-}
-
-/** Sign in and keep the token for all later calls. Return the user's roles, or null if they cannot be read. */
-export async function signIn(name, password) {
-  const response = await send("/v3/auth/authenticate", {name, password});
-  token = (await response.json()).token;
-  try {
-    // `call` could wait for the sign-in that is in progress.
-    const {roles = []} = await (await send("/v3/auth/user/get", {name})).json();
-    return roles;
-  } catch {
-    return null;
+/** Return the result in a message of a stream, or throw its error. A WebSocket's first error is not nested. */
+export function parseStreamMessage(text) {
+  const {result, error, ...status} = JSON.parse(text);
+  if (!result) {
+    const {code, message} = error ?? status;
+    throw new CallError(code, message);
   }
+  return result;
 }
 
-/** Forget the token. */
-export function signOut() {
-  token = null;
+/** Check a password, and return a login for `startSession`. */
+export async function authenticate(name, password) {
+  const {token} = await send("/v3/auth/authenticate", {name, password}, {headers: NEEDS_LEADER});
+  const roles = await send("/v3/auth/user/get", {name}, {token}).then(({roles = []}) => roles, () => null);
+  return {name, token, roles};
 }
 
-async function post(path, request, {signal, timeoutMs = 0}, read) {
+/** Return whether the member is known to have no leader. This needs no user. */
+export function hasNoLeader() {
+  return send("/v3/auth/status", {}, {headers: NEEDS_LEADER}).then(() => false, (error) => error.hasNoLeader);
+}
+
+/** Send a request as the current user, and never as a later one. */
+async function post(path, request, options) {
+  const session = currentSession();
+  const signal = AbortSignal.any([session.signal, options.signal].filter(Boolean));
   for (;;) {
-    const usedToken = token;
-    const limited = timeoutMs ? AbortSignal.any([signal, AbortSignal.timeout(timeoutMs)]) : signal;
+    const {token} = session;
     try {
-      return await read(await send(path, request, limited));
+      return await send(path, request, {...options, token, signal});
     } catch (error) {
-      if (!(error instanceof CallError && error.needsSignIn)) {
+      if (!error.needsSignIn) {
         throw error;
       }
-      // The member has refused the call before executing it, so it may be repeated.
-      // Another call may have obtained a new token in the meantime.
-      if (token === usedToken && !(await requestSignIn())) {
-        throw new CallError(UNAUTHENTICATED, "You are not signed in.");
-      }
-      signal?.throwIfAborted();
+    }
+    // The member has refused the call before executing it, so it may be repeated.
+    // Another call may have obtained a new token in the meantime.
+    if (!session.isDeclined && !signal.aborted && token === session.token) {
+      await renewSession();
+    }
+    options.signal?.throwIfAborted();
+    if (session.isDeclined || session.signal.aborted) {
+      throw new CallError(UNAUTHENTICATED, session.isDeclined ? "You are not signed in." : "The session has ended.");
     }
   }
 }
 
-async function send(path, request, signal) {
-  const response = await fetch(path, {
-    method: "POST",
-    headers: {
-      "Content-Type": "application/json",
-      // The browser may resend the request if the connection drops. The member accepts each id only once.
-      "X-Console-Request": crypto.getRandomValues(new Uint32Array(4)).join("-"),
-      ...(token === null ? {} : {Authorization: token}),
-    },
-    body: JSON.stringify(request),
-    credentials: "same-origin", // for a client certificate; there are no cookies
-    signal,
-  }).catch((error) => {
-    throw error instanceof TypeError ? new CallError(UNAVAILABLE, "The member does not respond.") : error;
-  });
-  if (!response.ok) {
-    throw await readError(response);
+async function send(path, request, options) {
+  for (let attempt = 1; ; attempt += 1) {
+    try {
+      return await sendOnce(path, request, options);
+    } catch (error) {
+      if (!error.hasNoLeader || attempt === LEADER_ATTEMPTS) {
+        throw error;
+      }
+    }
+    await new Promise((resolve) => setTimeout(resolve, LEADER_PAUSE_MS));
   }
-  return response;
+}
+
+async function sendOnce(path, request, {token = null, signal, timeoutMs = TIMEOUT_MS, headers = {}, read = (one) => one.json()}) {
+  try {
+    const response = await fetch(path, {
+      method: "POST",
+      headers: {
+        "Content-Type": "application/json",
+        // The browser may resend the request if the connection drops. The member accepts each id only once.
+        "X-Console-Request": crypto.getRandomValues(new Uint32Array(4)).join("-"),
+        ...(token === null ? {} : {Authorization: token}),
+        ...headers,
+      },
+      body: JSON.stringify(request),
+      credentials: "same-origin", // for a client certificate; there are no cookies
+      signal: AbortSignal.any([signal, timeoutMs && AbortSignal.timeout(timeoutMs)].filter(Boolean)),
+    });
+    if (!response.ok) {
+      throw await readError(response);
+    }
+    return await read(response);
+  } catch (error) {
+    signal?.throwIfAborted();
+    if (error instanceof CallError) {
+      throw error;
+    }
+    throw new CallError(error instanceof TypeError ? UNAVAILABLE : DEADLINE_EXCEEDED, NO_RESPONSE);
+  }
 }
 
 async function readError(response) {
@@ -177,7 +187,9 @@ async function readError(response) {
     const {code, message} = JSON.parse(text);
     return new CallError(code, message);
   } catch {
-    return new CallError(0, text.trim() || `The server responded with status ${response.status}.`);
+    // A reverse proxy responds with 502 or 504 even if it has passed the request on.
+    const code = response.status >= 500 ? UNAVAILABLE : 0;
+    return new CallError(code, text.trim() || `The server responded with status ${response.status}.`);
   }
 }
 

@@ -4,9 +4,12 @@
 // strings in the same way.
 
 const decoder = new TextDecoder("utf-8", {fatal: true, ignoreBOM: true});
+const lenientDecoder = new TextDecoder("utf-8", {ignoreBOM: true});
 const encoder = new TextEncoder();
-// Control characters, invisible characters, and characters that change the text direction.
-const HIDDEN = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
+// Control characters, invisible characters, those that change the text direction, and those that look like a space.
+const HIDDEN = /(?! )[\p{Cc}\p{Cf}\p{Z}]/gu;
+// Nobody can see a space at either end of a name, and browsers show several spaces as one.
+const HIDDEN_SPACES = / {2,}|^ | $/g;
 const PIECE = 8192;
 
 /** Return a Uint8Array as a byte string. */
@@ -75,7 +78,17 @@ export function fromHex(digits) {
 
 /** Return a key as one line of text. Bytes that cannot be shown are escaped like `\x00`; `fromLabel` decodes them. */
 export function keyLabel(key) {
-  const unambiguous = key.replace(/\\(?=x[0-9A-Fa-f]{2})/g, "\\x5c");
+  return valueLabel(key).replace(HIDDEN_SPACES, (spaces) => spaces.replaceAll(" ", escapeByte));
+}
+
+/** Like `keyLabel`, for the name of a user, role or member, which is text. */
+export function nameLabel(name) {
+  return keyLabel(fromText(name));
+}
+
+/** Like `keyLabel`, but leave all spaces as they are. */
+export function valueLabel(value) {
+  const unambiguous = value.replace(/\\(?=x[0-9A-Fa-f]{2})/g, "\\x5c");
   const text = toText(unambiguous);
   if (text === null) {
     return unambiguous.replace(/[^ -~]/g, escapeByte);
@@ -90,6 +103,13 @@ export function fromLabel(label) {
 
 function escapeByte(byte) {
   return `\\x${toHex(byte)}`;
+}
+
+/** Return a function that tests whether bytes contain `wanted`. Text is found in any case, also among binary data. */
+export function containing(wanted) {
+  const text = toText(wanted)?.toLowerCase();
+  const decode = (bytes) => (/[\x80-\xff]/.test(bytes) ? lenientDecoder.decode(toArray(bytes)) : bytes);
+  return (bytes) => bytes.includes(wanted) || (text !== undefined && decode(bytes).toLowerCase().includes(text));
 }
 
 /** Return the end of the range of all keys with a prefix. */

@@ -1,71 +1,184 @@
 // Modal dialogs. The browser keeps the focus inside and closes them with Escape.
+//
+// Every change goes through `confirmChange`, which ends it in a message: done, refused, or unknown.
 
+import {fromLabel} from "./bytes.js";
 import {button, element, field} from "./dom.js";
+import {UnknownResult, isAborted, sentences} from "./errors.js";
+import {notify, warn} from "./notices.js";
+import {currentSession, sessionEvents, whenResumed} from "./session.js";
+
+// A dialog that replaces another appears under the pointer, so its buttons wait for the end of a double click.
+const DOUBLE_CLICK_MS = 500;
+const EARLIER_ATTEMPT = "An earlier attempt may have been applied.";
+
+let lastClosedAt = -Infinity;
 
 /**
- * Show a dialog with a form and return its result.
+ * Show a dialog with a form and return its result, or undefined if the user cancels.
  *
  * `submit` receives the form's fields by name. The dialog closes when it returns. If it throws, the dialog shows the
- * message and stays open. Returns undefined if the user cancels.
+ * message and stays open. `kind` is the class of the submit button: `primary`, `danger`, or `danger apart`, which is
+ * not where other dialogs have theirs. Throws an AbortError if the session ends.
  */
-export function openDialog({title, content, submitLabel, submit, cancelLabel = "Cancel", isDangerous = false, isWide = false}) {
-  return new Promise((resolve) => {
-    let result;
-    const message = element("p", {class: "error", role: "alert", hidden: true});
-    const confirm = element("button", {type: "submit", class: isDangerous ? "danger" : "primary"}, submitLabel);
-    const form = element(
-      "form",
-      {method: "dialog"},
-      element("h2", {}, title),
-      content,
-      message,
-      element("div", {class: "buttons"}, button(cancelLabel, () => dialog.close()), confirm),
-    );
-    const dialog = element("dialog", {"aria-label": title, class: isWide && "wide"}, form);
-    form.addEventListener("submit", async (event) => {
-      event.preventDefault();
-      confirm.disabled = true;
-      try {
-        result = await submit(Object.fromEntries(new FormData(form)));
-        dialog.close();
-      } catch (error) {
-        message.textContent = error.message;
-        message.hidden = false;
-      } finally {
-        confirm.disabled = false;
-      }
-    });
-    dialog.addEventListener("close", () => {
-      dialog.remove();
-      resolve(result);
-    });
-    document.body.append(dialog);
-    dialog.showModal();
-  });
+export async function openDialog(options) {
+  const {signal} = currentSession();
+  await whenResumed();
+  signal.throwIfAborted();
+  const dialog = new Dialog(options);
+  const listening = {signal: dialog.signal};
+  signal.addEventListener("abort", () => dialog.close(), listening);
+  sessionEvents.addEventListener("suspend", () => dialog.hide(), listening);
+  sessionEvents.addEventListener("resume", () => dialog.show(), listening);
+  const result = await dialog.closed;
+  signal.throwIfAborted();
+  return result;
+}
+
+/** Like `openDialog`, for the one dialog that belongs to no session. */
+export function openPrompt(options) {
+  return new Dialog(options).closed;
 }
 
 /**
- * Ask for a confirmation, then run an action. Returns whether it was run.
+ * Ask for a confirmation, then run `action(fields)`, which returns the message for its success.
  *
- * `typed` is text that the user must type in order to confirm.
+ * `typed` is a name that the user must type. `shown` is the state that the dialog describes, if the change itself
+ * cannot compare it: nothing is changed unless `reread()` still returns the same. Other options are `openDialog`'s.
+ *
+ * Returns null if the user has cancelled without an attempt. Otherwise it returns `{isDone, isUnknown}` when the last
+ * attempt has ended, even if the user has closed the dialog before.
  */
-export async function confirmAction({title, message, label, action, typed = null}) {
-  const done = await openDialog({
-    title,
+export async function confirmChange({content, action, typed = null, shown = null, reread = null, ...options}) {
+  const {signal} = currentSession();
+  let outcome = null;
+  let running = null;
+  let isClosed = false;
+
+  async function attempt(fields) {
+    outcome ??= {isDone: false, isUnknown: false};
+    try {
+      if (reread && JSON.stringify(await reread()) !== JSON.stringify(shown)) {
+        throw new Error("This has changed meanwhile. Nothing was changed. Cancel to see the current state.");
+      }
+      if (isClosed) {
+        throw new Error("Cancelled. Nothing was changed.");
+      }
+      const message = await action(fields, outcome);
+      outcome.isDone = true;
+      if (message) {
+        notify(message);
+      }
+    } catch (error) {
+      if (isAborted(error)) {
+        throw error;
+      }
+      if (outcome.isUnknown && !(error instanceof UnknownResult)) {
+        error.message = sentences(error.message, EARLIER_ATTEMPT);
+      }
+      outcome.isUnknown ||= error instanceof UnknownResult;
+      if (isClosed || signal.aborted) {
+        // The title may name a key, which the next session must not see.
+        warn(signal.aborted ? error.message : `${options.title} ${error.message}`);
+      }
+      throw error;
+    } finally {
+      running = null;
+    }
+  }
+
+  await openDialog({
+    kind: "danger",
+    ...options,
     content: [
-      element("p", {}, message),
-      typed !== null &&
-        field(`Type ${typed} to confirm`, {name: "typed", autocomplete: "off", spellcheck: "false", required: true}),
+      content,
+      typed !== null && field(`Type ${typed} to confirm`, {name: "typed", autocomplete: "off", spellcheck: "false", required: true}),
     ],
-    submitLabel: label,
-    isDangerous: true,
-    submit: async (fields) => {
-      if (typed !== null && fields.typed !== typed) {
+    submit: (fields) => {
+      if (typed !== null && fromLabel(fields.typed) !== fromLabel(typed)) {
         throw new Error("The text differs.");
       }
-      await action();
-      return true;
+      running = attempt(fields);
+      return running;
     },
   });
-  return done === true;
+  isClosed = true;
+  if (running) {
+    const waiting = warn(`${options.title} There is no response yet. The change may still be applied.`);
+    await running.catch(() => {});
+    waiting.remove();
+    signal.throwIfAborted();
+  } else if (outcome?.isUnknown && !outcome.isDone) {
+    warn(`${options.title} ${new UnknownResult("No response has come").message}`);
+  }
+  return outcome;
+}
+
+/** A dialog, which opens at once. `closed` resolves to its result, and `signal` is aborted then. */
+class Dialog {
+  #closing = new AbortController();
+  #result;
+  signal = this.#closing.signal;
+  closed = new Promise((resolve) => this.signal.addEventListener("abort", () => resolve(this.#result)));
+
+  constructor({title, content, submitLabel, submit, cancelLabel = "Cancel", kind = "primary", isWide = false}) {
+    this.message = element("p", {class: "error", role: "alert", hidden: true});
+    this.cancel = button(cancelLabel, () => this.close());
+    this.confirm = element("button", {type: "submit", class: kind}, submitLabel);
+    // The second click of a double click was aimed at whatever was here before.
+    const ignoreSecondClick = (event) => {
+      if (event.detail > 1) {
+        event.preventDefault();
+        event.stopPropagation();
+      }
+    };
+    const buttons = element("div", {class: "buttons"}, this.cancel, this.confirm);
+    buttons.addEventListener("click", ignoreSecondClick, {capture: true});
+    const onsubmit = (event) => {
+      event.preventDefault();
+      this.#submit(submit);
+    };
+    this.form = element("form", {method: "dialog", onsubmit}, element("h2", {}, title), content, this.message, buttons);
+    this.element = element("dialog", {"aria-label": title, class: isWide && "wide", onclose: () => this.close()}, this.form);
+    if (performance.now() - lastClosedAt < DOUBLE_CLICK_MS) {
+      this.cancel.disabled = this.confirm.disabled = true;
+      setTimeout(() => (this.cancel.disabled = this.confirm.disabled = false), DOUBLE_CLICK_MS);
+    }
+    document.body.append(this.element);
+    this.element.showModal();
+  }
+
+  /** Take the content off the page, but keep what was typed. */
+  hide() {
+    this.form.remove();
+    this.element.hidden = true;
+  }
+
+  show() {
+    this.element.append(this.form);
+    this.element.hidden = false;
+  }
+
+  close() {
+    if (!this.signal.aborted) {
+      this.element.close();
+      this.element.remove();
+      lastClosedAt = performance.now();
+      this.#closing.abort();
+    }
+  }
+
+  async #submit(submit) {
+    this.confirm.disabled = true;
+    this.message.hidden = true;
+    try {
+      this.#result = await submit(Object.fromEntries(new FormData(this.form)));
+      this.close();
+    } catch (error) {
+      this.message.textContent = error.message;
+      this.message.hidden = isAborted(error);
+    } finally {
+      this.confirm.disabled = false;
+    }
+  }
 }

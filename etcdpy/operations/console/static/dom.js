@@ -44,9 +44,24 @@ function append(parent, children) {
   }
 }
 
-/** Create a button. */
-export function button(label, onclick, properties = {}) {
-  return element("button", {type: "button", onclick, ...properties}, label);
+/** Create a button. A click does nothing while the action of an earlier one is pending. */
+export function button(label, action, properties = {}) {
+  return element("button", {type: "button", onclick: oneAtATime(action), ...properties}, label);
+}
+
+/** Return a function that runs `action`, unless the promise of its last run is pending. */
+export function oneAtATime(action) {
+  let isRunning = false;
+  return async (...parameters) => {
+    if (!isRunning) {
+      isRunning = true;
+      try {
+        await action(...parameters);
+      } finally {
+        isRunning = false;
+      }
+    }
+  };
 }
 
 /** Create a label with its form control. */
@@ -83,11 +98,4 @@ export function counted(number, noun) {
 /** Return whether edit mode is on. */
 export function isEditing() {
   return document.body.classList.contains("editing");
-}
-
-/** Show a short message at the bottom of the page. */
-export function notify(message) {
-  const notice = element("p", {}, message);
-  document.getElementById("notices").append(notice);
-  setTimeout(() => notice.remove(), 6000);
 }

@@ -1,7 +1,10 @@
 // Starts the console: navigation, sign-in and the switch for edit mode.
 
 import {element, replaceChildren} from "./dom.js";
+import {CallError, isAborted} from "./errors.js";
 import {link, parseLocation} from "./location.js";
+import {clearNotices, warn} from "./notices.js";
+import {sessionEvents} from "./session.js";
 import {errorView, startSignIn} from "./sign_in.js";
 
 const VIEWS = {
@@ -13,7 +16,7 @@ const VIEWS = {
   users: {title: "Users", load: () => import("./users/view.js")},
 };
 
-const container = document.getElementById("view");
+let container = document.getElementById("view");
 const navigation = document.getElementById("navigation");
 const editMode = document.getElementById("edit-mode");
 
@@ -35,7 +38,10 @@ async function showLocation() {
   current.leaving.abort();
   const opened = {name, leaving: new AbortController(), update: null};
   current = opened;
-  container.className = "";
+  // Each view gets its own element, so that an earlier view cannot show a late response.
+  const next = element("main", {id: "view", tabindex: "-1"});
+  container.replaceWith(next);
+  container = next;
   const title = view ? view.title : "Not found";
   document.title = `${title} - etcdpy`;
   document.getElementById("title").textContent = title;
@@ -66,6 +72,31 @@ function reopenView() {
   showLocation();
 }
 
+/** Show nothing of a session while its token is rejected, or after its end. */
+function followSession() {
+  sessionEvents.addEventListener("suspend", () => {
+    container.remove();
+    clearNotices();
+  });
+  sessionEvents.addEventListener("resume", () => document.querySelector("header").after(container));
+  sessionEvents.addEventListener("change", () => {
+    clearNotices();
+    reopenView();
+  });
+}
+
+/** Show the error of an action that has failed outside a dialog, for example while it prepared one. */
+function reportFailure(event) {
+  const {reason: error} = event;
+  if (!isAborted(error)) {
+    warn(error.message);
+  }
+  // Any other error is a bug, and also belongs in the browser's log.
+  if (isAborted(error) || error instanceof CallError) {
+    event.preventDefault();
+  }
+}
+
 function start() {
   for (const [name, {title}] of Object.entries(VIEWS)) {
     navigation.append(element("a", {href: link(name), "data-view": name}, title));
@@ -76,7 +107,9 @@ function start() {
     event.preventDefault();
     container.focus();
   });
-  startSignIn(reopenView);
+  startSignIn();
+  followSession();
+  window.addEventListener("unhandledrejection", reportFailure);
   window.addEventListener("hashchange", showLocation);
   showLocation();
 }

@@ -1,48 +1,34 @@
 // Signing in: the dialog for the name and password, and the button in the header.
 
-import {onSignInNeeded, signIn, signOut} from "./api.js";
-import {openDialog} from "./dialog.js";
+import {authenticate, callConsole, hasNoLeader} from "./api.js";
+import {nameLabel} from "./bytes.js";
+import {openPrompt} from "./dialog.js";
 import {button, element, field} from "./dom.js";
+import {repeat} from "./repeat.js";
+import {currentSession, sessionEvents, setPrompt, startSession} from "./session.js";
 
-// The start of an error message that needs added advice, because it does not tell the user what to do.
-const COMMON_NAME_REFUSED = "CommonName of client";
-const COMMON_NAME_ADVICE =
-  "Your browser has sent a client certificate with a common name. While authentication is enabled, the console needs a " +
-  "certificate without one.";
+const CHECK_MS = 10_000;
+const NO_QUORUM =
+  "This member has no quorum, and nobody can sign in without one. Start the members that are down, or open the " +
+  "console of another member. etcdpyctl doctor shows which members respond.";
 
 const account = document.getElementById("account");
 
-let userName = "";
-let reopenView = () => {};
-// The open dialog. All calls that need a user wait for it.
+// The open dialog. A token can be rejected while the user is already signing in as somebody else.
 let pending = null;
-// Whether the user has cancelled the dialog. If so, it opens only on request, because a view that refreshes itself
-// would otherwise keep reopening it.
-let isDeclined = false;
 
-/** Set up the button and the dialog. `reopen` reloads the view after the user changes. */
-export function startSignIn(reopen) {
-  reopenView = reopen;
-  onSignInNeeded(signInAgain);
-  account.addEventListener("click", () => {
-    if (userName) {
-      forgetUser();
-      reopenView();
-    } else {
-      changeUser();
-    }
-  });
+/** Set up the button and the dialog. */
+export function startSignIn() {
+  setPrompt(() => openSignIn(currentUser() && "You are no longer signed in."));
+  account.addEventListener("click", () => (currentUser() ? startSession() : changeUser()));
+  sessionEvents.addEventListener("change", showUser);
+  sessionEvents.addEventListener("change", keepChecking);
+  sessionEvents.addEventListener("resume", showUser);
 }
 
 /** Return the name of the signed-in user, or "" if nobody is signed in. */
 export function currentUser() {
-  return userName;
-}
-
-/** Sign out without reloading the view. */
-export function forgetUser() {
-  signOut();
-  setUser("", false);
+  return currentSession().name;
 }
 
 /**
@@ -51,12 +37,11 @@ export function forgetUser() {
  * A denied read is normal for a restricted user, so it is not shown as an error. `subject` names what was read.
  */
 export function errorView(error, retry, subject = "this") {
-  const signInLabel = userName ? "Sign in as somebody else" : "Sign in";
+  const signInLabel = currentUser() ? "Sign in as somebody else" : "Sign in";
   return element(
     "div",
     error.isPermissionDenied ? {role: "note"} : {class: "error", role: "alert"},
     element("p", {}, error.isPermissionDenied ? `Your roles do not give you access to ${subject}.` : error.message),
-    error.message.startsWith(COMMON_NAME_REFUSED) && element("p", {class: "hint"}, COMMON_NAME_ADVICE),
     element(
       "div",
       {class: "toolbar"},
@@ -66,31 +51,32 @@ export function errorView(error, retry, subject = "this") {
   );
 }
 
-/** Prompt for different credentials after a call was denied. Return whether the user signed in. */
-async function signInAgain() {
-  if (isDeclined) {
-    return false;
-  }
-  const isSignedIn = await openSignIn(userName && "You are no longer signed in.");
-  if (!isSignedIn) {
-    signOut();
-    setUser("", true);
-  }
-  return isSignedIn;
+/** Return a box that must be ticked before a form with a password is sent over the network without TLS. */
+export function plainTextConsent() {
+  const box = element("input", {type: "checkbox", required: true});
+  return !window.isSecureContext && element("label", {}, box, " Send it unencrypted: this address has no TLS");
 }
 
 async function changeUser() {
-  if (await openSignIn()) {
-    reopenView();
+  const login = await openSignIn();
+  if (login) {
+    startSession(login);
   }
 }
 
-function setUser(name, hasDeclined, roles = null) {
+/** Notice the end of a token even if the view makes no request. A rejection opens the prompt, like any other. */
+function keepChecking() {
+  const {name, signal} = currentSession();
+  if (name) {
+    repeat(() => callConsole("session").catch(() => {}), CHECK_MS, signal);
+  }
+}
+
+function showUser() {
+  const {name, roles, isDeclined} = currentSession();
   document.body.classList.toggle("restricted", roles !== null && !roles.includes("root"));
-  userName = name;
-  isDeclined = hasDeclined;
-  account.textContent = name ? `Sign out ${name}` : "Sign in";
-  account.hidden = !name && !hasDeclined;
+  account.textContent = name ? `Sign out ${nameLabel(name)}` : "Sign in";
+  account.hidden = !name && !isDeclined;
 }
 
 function openSignIn(hint = "") {
@@ -100,20 +86,19 @@ function openSignIn(hint = "") {
   return pending;
 }
 
-async function showDialog(hint) {
-  const isSignedIn = await openDialog({
+function showDialog(hint) {
+  const noQuorum = element("p", {class: "notice", role: "status", hidden: true}, NO_QUORUM);
+  hasNoLeader().then((isTrue) => (noQuorum.hidden = !isTrue));
+  return openPrompt({
     title: "Sign in",
     content: [
       hint && element("p", {class: "hint"}, hint),
-      field("User name", {name: "name", value: userName, autocomplete: "username", required: true, autofocus: true}),
+      noQuorum,
+      field("User name", {name: "name", value: currentUser(), autocomplete: "username", required: true, autofocus: true}),
       field("Password", {name: "password", type: "password", autocomplete: "current-password"}),
+      plainTextConsent(),
     ],
     submitLabel: "Sign in",
-    submit: async ({name, password}) => {
-      const roles = await signIn(name, password);
-      setUser(name, false, roles);
-      return true;
-    },
+    submit: ({name, password}) => authenticate(name, password),
   });
-  return isSignedIn === true;
 }

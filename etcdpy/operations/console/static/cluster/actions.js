@@ -1,10 +1,11 @@
 // Maintenance of the cluster. Each action is explained and confirmed first.
 
-import {call} from "../api.js";
-import {confirmAction, openDialog} from "../dialog.js";
-import {element, field, notify} from "../dom.js";
+import {NO_TIMEOUT, call, change} from "../api.js";
+import {confirmChange} from "../dialog.js";
+import {element, field} from "../dom.js";
 import {formatBytes, formatNumber} from "./units.js";
 
+const COMPACTED = "etcdserver: mvcc: required revision has been compacted";
 const ALARM_ADVICE = {
   NOSPACE:
     "First make room, otherwise the alarm returns: compact the history, then defragment each member. " +
@@ -26,13 +27,15 @@ export const MEMBER_ACTIONS = [
 
 function moveLeader({ID}, cluster) {
   const name = cluster.name(ID);
-  return confirmAction({
+  // A member that is no longer the leader refuses, so only the one that the dialog names can hand over.
+  const {leaderId} = cluster;
+  return confirmChange({
     title: `Make ${name} the leader?`,
-    message: `${cluster.name(cluster.leaderId)} hands over to ${name}. Writes may wait for a moment.`,
-    label: "Make leader",
+    content: element("p", {}, `${cluster.name(leaderId)} hands over to ${name}. Writes may wait for a moment.`),
+    submitLabel: "Make leader",
     action: async () => {
-      await cluster.callMember(cluster.leaderId, "maintenance/transfer-leadership", {targetID: ID});
-      notify(`${name} is the leader.`);
+      await cluster.changeMember(leaderId, "maintenance/transfer-leadership", {targetID: ID});
+      return `${name} is the leader.`;
     },
   });
 }
@@ -40,16 +43,21 @@ function moveLeader({ID}, cluster) {
 function defragment({ID}, cluster) {
   const name = cluster.name(ID);
   const {dbSize, dbSizeInUse = "0"} = cluster.status(ID);
-  return confirmAction({
+  return confirmChange({
     title: `Defragment ${name}?`,
-    message:
+    content: element(
+      "p",
+      {},
       `The database has ${formatBytes(dbSize)}, of which ${formatBytes(dbSizeInUse)} are in use. ${name} writes it ` +
-      "to a new file without the unused space. A member that runs etcd instead of etcdpy answers no requests meanwhile.",
-    label: "Defragment",
+        "to a new file without the unused space. A member that runs etcd instead of etcdpy answers no requests meanwhile.",
+    ),
+    submitLabel: "Defragment",
     action: async () => {
-      await cluster.callMember(ID, "maintenance/defragment");
-      const {response} = await cluster.callMember(ID, "maintenance/status");
-      notify(`${name}: ${formatBytes(dbSize)} before, ${formatBytes(response.dbSize)} after.`);
+      await cluster.changeMember(ID, "maintenance/defragment", {}, {timeoutMs: NO_TIMEOUT, needsLeader: false});
+      return cluster.callMember(ID, "maintenance/status").then(
+        ({response}) => `${name}: ${formatBytes(dbSize)} before, ${formatBytes(response.dbSize)} after.`,
+        () => "Defragmented.",
+      );
     },
   });
 }
@@ -57,7 +65,7 @@ function defragment({ID}, cluster) {
 /** Ask for a revision and compact the history up to it. */
 export async function compact() {
   const {header} = await call("maintenance/status");
-  return openDialog({
+  return confirmChange({
     title: "Compact the history?",
     content: [
       element(
@@ -69,23 +77,30 @@ export async function compact() {
       field("Up to revision", {name: "revision", type: "number", min: "1", max: header.revision, value: header.revision, required: true}),
     ],
     submitLabel: "Compact",
-    isDangerous: true,
-    submit: async ({revision}) => {
-      await call("kv/compaction", {revision, physical: true});
-      notify(`The history begins at revision ${formatNumber(revision)}.`);
+    action: async ({revision}) => {
+      try {
+        await change("kv/compaction", {revision, physical: true}, {timeoutMs: NO_TIMEOUT});
+      } catch (error) {
+        if (!error.message.startsWith(COMPACTED)) {
+          throw error;
+        }
+        return `The history was already compacted up to revision ${formatNumber(revision)}, or further.`;
+      }
+      return `The history begins at revision ${formatNumber(revision)}.`;
     },
   });
 }
 
-/** Disarm an alarm of a member. */
+/** Disarm an alarm of a member. An early NOSPACE only returns, but without CORRUPT, clients may read wrong values. */
 export function disarm({memberId, type}, cluster) {
-  return confirmAction({
+  return confirmChange({
     title: `Disarm ${type} of ${cluster.name(memberId)}?`,
-    message: ALARM_ADVICE[type] ?? "First remove the cause of the alarm.",
-    label: "Disarm",
+    content: element("p", {}, ALARM_ADVICE[type] ?? "First remove the cause of the alarm."),
+    submitLabel: "Disarm",
+    typed: type === "CORRUPT" ? type : null,
     action: async () => {
-      await call("maintenance/alarm", {action: "DEACTIVATE", memberID: memberId, alarm: type});
-      notify("Disarmed.");
+      const {alarms = []} = await change("maintenance/alarm", {action: "DEACTIVATE", memberID: memberId, alarm: type});
+      return alarms.length ? "Disarmed." : "The alarm was already disarmed.";
     },
   });
 }

@@ -1,6 +1,7 @@
 // Reads the state of all members.
 
-import {call, callMember} from "../api.js";
+import {call, callMember, change} from "../api.js";
+import {nameLabel} from "../bytes.js";
 
 const TIMEOUT_MS = 5000;
 const ALARM = /^memberID:(\d+)\s+alarm:(\w+)/;
@@ -40,8 +41,13 @@ export class Cluster {
     this.onChange();
   }
 
-  /** Call a method on any member. Returns the same result as `callMember` in api.js. */
-  async callMember(id, method, request = {}, signal = undefined, timeoutMs = 0) {
+  /** Call a method that changes something on any member. `options` are those of `change` in api.js. */
+  changeMember(id, method, request, options) {
+    return change(method, request, {...options, memberId: id === this.servingId ? null : id});
+  }
+
+  /** Call a method that changes nothing on any member. Returns the same result as `callMember` in api.js. */
+  async callMember(id, method, request = {}, signal = undefined, timeoutMs = undefined) {
     if (id !== this.servingId) {
       return callMember(id, method, request, signal, timeoutMs);
     }
@@ -59,7 +65,7 @@ export class Cluster {
 
   /** Return the name of a member, or its ID if it has not started yet. */
   name(id) {
-    return this.members.find((one) => one.ID === id)?.name || BigInt(id).toString(16);
+    return nameLabel(this.members.find((one) => one.ID === id)?.name ?? "") || BigInt(id).toString(16);
   }
 
   /** The leader's ID according to the member with the highest term, or null. */

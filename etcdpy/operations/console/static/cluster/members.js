@@ -1,6 +1,7 @@
 // The table of the members. On narrow screens each row is a card.
 
 import {button, element, refreshChildren} from "../dom.js";
+import {isTemporary} from "../errors.js";
 import {otherErrors} from "./cluster.js";
 import {formatBytes, formatNumber} from "./units.js";
 
@@ -90,7 +91,7 @@ function stateCell({ID, name, isLearner}, {status, error}) {
     return element("span", {class: "state bad"}, "Not started");
   }
   if (error) {
-    return element("span", {class: "state bad"}, "Unreachable");
+    return element("span", {class: "state bad"}, isTemporary(error) ? "Unreachable" : "Unknown");
   }
   if (!status) {
     return element("span", {class: "hint"}, "Checking…");

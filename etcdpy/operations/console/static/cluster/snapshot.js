@@ -3,8 +3,9 @@
 import {stream} from "../api.js";
 import {fromBase64} from "../bytes.js";
 import {openDialog} from "../dialog.js";
-import {element, notify} from "../dom.js";
+import {element} from "../dom.js";
 import {download} from "../keys/value.js";
+import {notify} from "../notices.js";
 import {formatBytes} from "./units.js";
 
 const PART_BYTES = 8 * 1024 * 1024;

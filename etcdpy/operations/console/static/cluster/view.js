@@ -1,7 +1,7 @@
 // The cluster view: health, members, and the recent activity of the member that serves this page.
 
 import {callConsole} from "../api.js";
-import {button, element, notify, refreshChildren, replaceChildren} from "../dom.js";
+import {button, element, refreshChildren, replaceChildren} from "../dom.js";
 import {repeat} from "../repeat.js";
 import {MEMBER_ACTIONS, compact, disarm} from "./actions.js";
 import {activityCharts} from "./charts.js";
@@ -11,7 +11,6 @@ import {downloadSnapshot} from "./snapshot.js";
 import {summary} from "./summary.js";
 
 const PAUSE_MS = 3000;
-const FINDINGS_TIMEOUT_MS = 30000;
 
 /** Show the view until the user leaves it. */
 export async function show(container, _parameters, signal) {
@@ -34,12 +33,8 @@ export async function show(container, _parameters, signal) {
 
   /** Run an action, then show its effect. */
   async function run(action, ...parameters) {
-    try {
-      await action(...parameters, cluster);
-      refreshing.now();
-    } catch (error) {
-      notify(error.message);
-    }
+    await action(...parameters, cluster);
+    refreshing.now();
   }
 
   async function refresh() {
@@ -47,7 +42,7 @@ export async function show(container, _parameters, signal) {
       await cluster.refresh();
       const charts = await activityCharts(signal);
       replaceChildren(activity, element("h2", {}, `Activity of ${cluster.name(cluster.servingId)}`), charts);
-      report = await callConsole("findings", {}, signal, FINDINGS_TIMEOUT_MS);
+      report = await callConsole("findings", {}, signal);
       showReport();
     } catch (error) {
       if (signal.aborted || error.needsSignIn) {

@@ -1,16 +1,15 @@
-// Changes keys. Each change is a transaction that fails if the key has changed since it was read.
+// Reviews and saves a value. Each change is a transaction that fails if the key has changed since it was shown.
 
-import {call, encodeBytes, prefixRange} from "../api.js";
-import {fromHex, fromLabel, fromText, keyLabel, toEditableText, toHex} from "../bytes.js";
-import {confirmAction, openDialog} from "../dialog.js";
-import {counted, element, field, labelled, notify} from "../dom.js";
+import {call, change, encodeBytes} from "../api.js";
+import {keyLabel} from "../bytes.js";
+import {confirmChange} from "../dialog.js";
+import {counted, element} from "../dom.js";
+import {leaseName} from "../leases/lease.js";
 import {comparison} from "./comparison.js";
 import {jsonFault} from "./formats.js";
-import {restoreLineEnds} from "./line_ends.js";
 import {readRange} from "./reads.js";
 
-// etcd's limit.
-const TTL_S_MAX = 9_000_000_000;
+const NO_LEASE = "0";
 
 /** Return the KeyValue of a key, with a byte string as value, or null. */
 export async function readKey(key, revision, signal) {
@@ -19,181 +18,105 @@ export async function readKey(key, revision, signal) {
 }
 
 /** Convert a KeyValue from the gateway: decode its byte strings, and fill in an omitted value or lease. */
-function decodeKeyValue({key, value = "", lease = "0", ...rest}) {
+function decodeKeyValue({key, value = "", lease = NO_LEASE, ...rest}) {
   return {...rest, key: atob(key), value: atob(value), lease};
 }
 
-/** Let the user edit a value and save it. Returns whether it was saved. */
-export async function editValue(current) {
-  const text = toEditableText(current.value);
-  const area = element("textarea", {
-    rows: "16",
-    spellcheck: "false",
-    "aria-label": text === null ? "Value as hex digits" : "Value",
-    value: text ?? toDigits(current.value),
-  });
-  const key = await editAndSave(current, {
-    title: `Edit ${keyLabel(current.key)}`,
-    content: [text === null && element("p", {class: "hint"}, "This value is not text. Edit its bytes as hex digits."), area],
-    submit: () => ({
-      key: current.key,
-      value: text === null ? fromDigits(area.value) : fromText(restoreLineEnds(text, area.value)),
-    }),
-  });
-  return key !== null;
-}
-
-/** Prompt for a new key and its value. Returns the key, or null if none was created. */
-export async function createKey(prefix) {
-  const area = element("textarea", {rows: "8", spellcheck: "false", "aria-label": "Value"});
-  return editAndSave(null, {
-    title: "New key",
-    content: [
-      field("Key", {name: "key", value: keyLabel(prefix), required: true, autocomplete: "off", spellcheck: "false"}),
-      labelled("Value", area),
-      field("TTL in seconds", {name: "ttl", type: "number", min: "1", max: TTL_S_MAX, placeholder: "never expires"}),
-    ],
-    submit: (fields) => ({key: fromLabel(fields.key), value: fromText(area.value), ttl: Number(fields.ttl)}),
-  });
-}
-
 /**
- * Show a dialog whose result is `{key, value, ttl}`, then the review. Returns the saved key, or null.
- *
- * Cancelling the review leads back to the dialog, whose fields still have what was typed.
- * Typed text is discarded only after a confirmation.
- */
-async function editAndSave(current, editor) {
-  const inputs = [...element("div", {}, editor.content).querySelectorAll("input, textarea")];
-  const initial = inputs.map((one) => one.value);
-  const isEdited = () => inputs.some((one, index) => one.value !== initial[index]);
-  const askBeforeLeaving = (event) => isEdited() && event.preventDefault();
-  window.addEventListener("beforeunload", askBeforeLeaving);
-  try {
-    for (;;) {
-      const edited = await openDialog({...editor, submitLabel: "Review", isWide: true});
-      if (edited === undefined) {
-        // Ask after the dialog has closed, because browsers do not let a page block a repeated Escape.
-        if (!isEdited() || (await confirmDiscarding())) {
-          return null;
-        }
-      } else if (await saveValue(edited.key, current, edited.value, edited.ttl)) {
-        return edited.key;
-      }
-    }
-  } finally {
-    window.removeEventListener("beforeunload", askBeforeLeaving);
-  }
-}
-
-function confirmDiscarding() {
-  return openDialog({
-    title: "Discard your changes?",
-    content: element("p", {}, "What you have typed is not saved."),
-    submitLabel: "Discard",
-    cancelLabel: "Keep editing",
-    isDangerous: true,
-    submit: () => true,
-  });
-}
-
-/**
- * Show the difference and save a value when the user confirms. Returns whether it was saved.
+ * Show all that will change, and save a value when the user confirms. Returns an outcome like `confirmChange`.
  *
  * `current` is the KeyValue that the user last saw, or null. If the key has changed in the meantime, nothing is
- * written, and the diff against its new value is shown. With `ttl`, the key gets a new lease of that many seconds.
+ * written, and another dialog offers to overwrite it. `conflict` is a reason to start with that dialog.
+ * `source` is the KeyValue from which the value comes. With `ttl`, the key gets a new lease of that many seconds.
+ * `isUnknown` says that an earlier attempt may have been applied.
  */
-export async function saveValue(key, current, value, ttl = 0) {
-  let hasChanged = false;
+export async function saveValue({key, current, value, ttl = 0, source = current, conflict = null, isUnknown = false}) {
+  let wasAttempted = false;
   for (;;) {
-    const fault = jsonFault(key, current?.value ?? "", value);
-    const saved = await openDialog({
-      title: `Save ${keyLabel(key)}?`,
-      content: [
-        hasChanged && element("p", {class: "error", role: "alert"}, "The key has changed meanwhile. Nothing was saved."),
-        fault && element("p", {class: "notice", role: "alert"}, `The new value is not valid JSON: ${fault}`),
-        comparison(current?.value ?? null, value, [current ? `Revision ${current.mod_revision}` : "No key", "New value"]),
-        ttl > 0 && element("p", {}, `The key will be deleted after ${counted(ttl, "second")}.`),
-      ],
-      submitLabel: "Save",
-      submit: () => (ttl ? putWithLease(key, current, value, ttl) : put(key, current, value)),
-      isWide: true,
+    let isSaved = false;
+    const outcome = await confirmChange({
+      ...review({key, current, value, ttl, source, conflict}),
+      action: async (_, attempts) => {
+        const {succeeded, found} = await (ttl ? putWithLease(key, current, value, ttl) : put(key, current, value));
+        isUnknown ||= attempts.isUnknown;
+        isSaved = succeeded || (found?.value === value && !ttl && found.lease === (current?.lease ?? NO_LEASE));
+        current = found;
+        return isSaved && (succeeded ? "Saved." : "The key already has this value.");
+      },
     });
-    if (saved === undefined || saved.succeeded) {
-      return saved !== undefined;
+    wasAttempted ||= outcome !== null;
+    if (isSaved || !outcome?.isDone) {
+      return wasAttempted ? {isDone: isSaved, isUnknown: isUnknown || Boolean(outcome?.isUnknown)} : null;
     }
-    const [found] = saved.responses[0].response_range.kvs ?? [];
-    current = found ? decodeKeyValue(found) : null;
-    hasChanged = true;
+    const result = isUnknown ? "Your earlier attempt may have been applied before that." : "Nothing was saved.";
+    conflict = `The key ${current ? "has changed" : "was deleted"} meanwhile. ${result}`;
   }
 }
 
-async function put(key, current, value) {
-  const encoded = encodeBytes(key);
-  const change = {key: encoded, value: encodeBytes(value), ignore_lease: current !== null};
-  return transaction(encoded, current, {request_put: change});
+/** Return the options of the dialog that shows a change. */
+function review({key, current, value, ttl, source, conflict}) {
+  const fault = jsonFault(key, current?.value ?? "", value);
+  const lease = describeLease(current, ttl, source);
+  const overwrite = current ? "Overwrite" : "Recreate";
+  return {
+    title: `${conflict ? overwrite : "Save"} ${keyLabel(key)}?`,
+    content: [
+      conflict && element("p", {class: "error", role: "alert"}, conflict),
+      fault && element("p", {class: "notice", role: "alert"}, `The new value is not valid JSON: ${fault}`),
+      comparison(current?.value ?? null, value, [current ? `Revision ${current.mod_revision}` : "No key", "New value"]),
+      lease && element("p", {class: "notice warning"}, lease),
+    ],
+    submitLabel: conflict ? overwrite : fault ? "Save anyway" : "Save",
+    kind: conflict ? "danger apart" : fault ? "danger" : "primary",
+    isWide: true,
+  };
 }
 
-/** Put a key with a new lease. After an error the key may exist, so the lease is left to expire. */
+/** Say when the saved key will expire. Return "" if no lease is involved. */
+function describeLease(current, ttl, source) {
+  const [kept, former] = [current, source].map((one) => one?.lease ?? NO_LEASE);
+  if (ttl) {
+    const replaced = kept === NO_LEASE ? "" : ` It leaves its lease ${leaseName(kept)}.`;
+    return `The key will be deleted after ${counted(ttl, "second")}.${replaced}`;
+  }
+  if (kept !== NO_LEASE) {
+    return `The key keeps the lease ${leaseName(kept)}, and will be deleted when that ends.`;
+  }
+  return former === NO_LEASE ? "" : `The key had the lease ${leaseName(former)}. It will have none, and will never expire.`;
+}
+
+function put(key, current, value) {
+  const request = {key: encodeBytes(key), value: encodeBytes(value), ignore_lease: current !== null};
+  return changeIfUnchanged(key, current, {request_put: request});
+}
+
+/** Put a key with a new lease. If the result is unknown, the key may have the lease, which is then left to expire. */
 async function putWithLease(key, current, value, ttl) {
+  const {ID: lease} = await change("lease/grant", {TTL: String(ttl)});
+  // An unused lease is harmless, so a failure to revoke it must not replace the result.
+  const revoke = () => call("lease/revoke", {ID: lease}).catch(() => {});
+  try {
+    const saved = await changeIfUnchanged(key, current, {request_put: {key: encodeBytes(key), value: encodeBytes(value), lease}});
+    if (!saved.succeeded) {
+      await revoke();
+    }
+    return saved;
+  } catch (error) {
+    if (error.isRefusal && !error.needsSignIn) {
+      await revoke();
+    }
+    throw error;
+  }
+}
+
+/** Run an operation if the key is still `current`. Otherwise `found` is its KeyValue, or null. */
+export async function changeIfUnchanged(key, current, operation) {
   const encoded = encodeBytes(key);
-  const {ID: lease} = await call("lease/grant", {TTL: String(ttl)});
-  const saved = await transaction(encoded, current, {request_put: {key: encoded, value: encodeBytes(value), lease}});
-  if (!saved.succeeded) {
-    await call("lease/revoke", {ID: lease});
-  }
-  return saved;
-}
-
-function transaction(key, current, change) {
-  return call("kv/txn", {
-    compare: [{key, target: "MOD", result: "EQUAL", mod_revision: current?.mod_revision ?? "0"}],
-    success: [change],
-    failure: [{request_range: {key}}],
+  const {succeeded = false, responses} = await change("kv/txn", {
+    compare: [{key: encoded, target: "MOD", result: "EQUAL", mod_revision: current?.mod_revision ?? "0"}],
+    success: [operation],
+    failure: [{request_range: {key: encoded}}],
   });
-}
-
-/** Delete a key after a confirmation. Returns whether it was deleted. */
-export function deleteKey(current) {
-  return confirmAction({
-    title: `Delete ${keyLabel(current.key)}?`,
-    message: "Its versions stay in the history until the next compaction.",
-    label: "Delete",
-    action: async () => {
-      const key = encodeBytes(current.key);
-      const {succeeded, responses} = await transaction(key, current, {request_delete_range: {key}});
-      if (!succeeded && responses[0].response_range.kvs) {
-        throw new Error("The key has changed meanwhile. Nothing was deleted.");
-      }
-      notify(succeeded ? "Deleted." : "The key was already deleted.");
-    },
-  });
-}
-
-/** Delete all keys under a prefix. The user must type the prefix to confirm. Returns whether they were deleted. */
-export async function deletePrefix(prefix) {
-  const range = prefixRange(prefix);
-  const {count = "0"} = await call("kv/range", {...range, count_only: true});
-  return confirmAction({
-    title: `Delete ${counted(Number(count), "key")}?`,
-    message: prefix ? `All keys that start with ${keyLabel(prefix)} will be deleted.` : "All keys will be deleted.",
-    label: "Delete",
-    typed: prefix ? keyLabel(prefix) : "all keys",
-    action: async () => {
-      const {deleted = "0"} = await call("kv/deleterange", range);
-      notify(`Deleted ${counted(Number(deleted), "key")}.`);
-    },
-  });
-}
-
-function toDigits(bytes) {
-  return Array.from(bytes, toHex).join(" ").replace(/(.{47}) /g, "$1\n");
-}
-
-function fromDigits(text) {
-  const digits = text.replace(/\s/g, "");
-  if (!/^(?:[0-9a-f]{2})*$/i.test(digits)) {
-    throw new Error("Enter two hex digits for each byte.");
-  }
-  return digits.replace(/../g, fromHex);
+  const [found] = responses[0].response_range?.kvs ?? [];
+  return {succeeded, found: found ? decodeKeyValue(found) : null};
 }

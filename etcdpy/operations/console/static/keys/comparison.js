@@ -1,38 +1,51 @@
 // Shows the difference between two values side by side.
 
-import {counted, element} from "../dom.js";
-import {compareLines} from "./diff.js";
+import {button, counted, element, replaceChildren} from "../dom.js";
+import {compareCharacters, compareLines} from "./diff.js";
 import {FORMATS, bestFormat} from "./formats.js";
 
 // Number of unchanged lines shown around each change.
 const CONTEXT_LINES = 3;
-// Rendering the full diff of large values would take the browser many seconds.
-const ROWS_MAX = 500;
-const CHARACTERS_MAX = 50_000;
-const LINE_CHARACTERS_MAX = 2000;
-// Characters that are shown before the first difference in a long line.
+// Number of unchanged characters shown around each change in a long line.
 const CONTEXT_CHARACTERS = 100;
+const LONG_LINE_CHARACTERS = 1000;
+// Rendering the full diff of large values would take the browser many seconds, so it is done only on request.
+const FIRST_LIMITS = {rows: 500, characters: 50_000, partCharacters: 5000};
+const NO_LIMITS = {rows: Infinity, characters: Infinity, partCharacters: Infinity};
 const SIGNS = {removed: "−", added: "+", changed: "±", same: ""};
 
-/** Return a table that compares two byte strings. Pass null for a missing value. */
+/** Return a table that compares two byte strings. Pass null for a missing value. If it omits a change, it says so. */
 export function comparison(before, after, titles) {
   if (before === after) {
     return element("p", {class: "empty"}, "There is no difference.");
   }
   const rows = withContext(compareLines(...toComparableText(before ?? "", after ?? "")));
-  const shown = firstRows(rows);
-  const hidden = rows.slice(shown.length).filter(({kind}) => kind !== "same" && kind !== "omitted").length;
-  return element(
-    "div",
-    {class: "comparison", tabindex: "0", role: "region", "aria-label": "Difference"},
-    element(
+  const container = element("div");
+
+  function draw(limits) {
+    const shown = firstRows(rows, limits);
+    const hidden = rows.slice(shown.length).filter(({kind}) => kind !== "same" && kind !== "omitted").length;
+    const table = element(
       "table",
       {},
       element("thead", {}, element("tr", {}, element("td"), titles.map((one) => element("th", {scope: "col"}, one)))),
-      element("tbody", {}, shown.map(comparedRow)),
-    ),
-    hidden > 0 && element("p", {class: "hint"}, `… and ${counted(hidden, "more changed line")}.`),
-  );
+      element("tbody", {}, shown),
+    );
+    replaceChildren(
+      container,
+      element("div", {class: "comparison", tabindex: "0", role: "region", "aria-label": "Difference"}, table),
+      (hidden > 0 || table.querySelector(".cut") !== null) &&
+        element(
+          "p",
+          {class: "notice warning"},
+          hidden > 0 ? `… and ${counted(hidden, "more changed line")}.` : "Some changed characters are not shown.",
+          button("Show all changes", () => draw(NO_LIMITS)),
+        ),
+    );
+  }
+
+  draw(FIRST_LIMITS);
+  return container;
 }
 
 /** Return both values in the best format that applies to both and still shows a difference. */
@@ -44,47 +57,52 @@ function toComparableText(...values) {
   return values.map(FORMATS[shared ?? "hex"].convert);
 }
 
-/** Return as many rows as can be shown at once. */
-function firstRows(rows) {
+/** Return the elements of as many rows as the limits allow. */
+function firstRows(rows, limits) {
   const shown = [];
   let characters = 0;
-  while (shown.length < Math.min(rows.length, ROWS_MAX) && characters < CHARACTERS_MAX) {
-    const row = readableRow(rows[shown.length]);
-    shown.push(row);
-    characters += row.left.length + row.right.length;
+  while (shown.length < Math.min(rows.length, limits.rows) && characters < limits.characters) {
+    shown.push(comparedRow(rows[shown.length], limits));
+    characters += shown.at(-1).textContent.length;
   }
   return shown;
 }
 
-/** Trim long lines to the part where they begin to differ, and show line endings that differ. */
-function readableRow({kind, left, right}) {
-  const lines = [left ?? "", right ?? ""];
-  let same = 0;
-  while (kind === "changed" && same < left.length && left[same] === right[same]) {
-    same += 1;
-  }
-  const isLong = lines.some((line) => line.length > LINE_CHARACTERS_MAX);
-  const start = isLong ? Math.max(0, same - CONTEXT_CHARACTERS) : 0;
-  const end = start + LINE_CHARACTERS_MAX;
-  const hasOtherEnd = kind === "changed" && left.endsWith("\r") !== right.endsWith("\r");
-  [left, right] = lines.map((whole) => {
-    const line = (hasOtherEnd ? whole : whole.replace(/\r$/, "")).replaceAll("\r", "␍");
-    return `${start ? "…" : ""}${line.slice(start, end)}${line.length > end ? "…" : ""}`;
-  });
-  return {kind, left, right};
-}
-
-function comparedRow({kind, left, right}) {
+function comparedRow(row, limits) {
+  const {kind} = row;
   if (kind === "omitted") {
     return element("tr", {class: kind}, element("td", {colspan: "3"}, "⋯"));
   }
+  const [left, right] = visibleLines(row);
+  const parts = kind === "changed" ? compareCharacters(left, right) : [{isSame: kind === "same", left, right}];
+  const isLong = Math.max(left.length, right.length) > LONG_LINE_CHARACTERS;
+  const content = (isSame, text) => {
+    if (isSame) {
+      return isLong ? abridge(text, 2 * CONTEXT_CHARACTERS, "unchanged") : text;
+    }
+    return text && element(kind === "changed" ? "mark" : "span", {}, abridge(text, limits.partCharacters, "changed"));
+  };
   return element(
     "tr",
     {class: kind},
     element("td", {"aria-label": kind === "same" ? null : kind}, SIGNS[kind]),
-    element("td", {}, left),
-    element("td", {}, right),
+    ["left", "right"].map((side) => element("td", {}, parts.map((part) => content(part.isSame, part[side])))),
   );
+}
+
+/** Return both lines of a row. A carriage return at their end is shown only if they differ in it. */
+function visibleLines({kind, left, right}) {
+  const hasOtherEnd = kind === "changed" && left.endsWith("\r") !== right.endsWith("\r");
+  return [left ?? "", right ?? ""].map((line) => (hasOtherEnd ? line : line.replace(/\r$/, "")).replaceAll("\r", "␍"));
+}
+
+/** Replace the middle of a long text with a note. `state` is "changed" or "unchanged". */
+function abridge(text, lengthMax, state) {
+  if (text.length <= lengthMax) {
+    return text;
+  }
+  const note = ` ⋯ ${counted(text.length - lengthMax, `${state} character`)} ⋯ `;
+  return [text.slice(0, lengthMax / 2), element("span", {class: state === "changed" ? "cut" : "hint"}, note), text.slice(-lengthMax / 2)];
 }
 
 /** Collapse each long run of unchanged lines into one row. */

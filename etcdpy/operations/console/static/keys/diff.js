@@ -1,7 +1,10 @@
-// Compares two texts line by line.
+// Compares two texts line by line, and two lines character by character.
 
 // Larger diffs are shown as one replaced block, because the search needs quadratic time and memory.
 const CHANGES_MAX = 1000;
+const CHARACTER_CHANGES_MAX = 100;
+const SEARCHED_CHARACTERS_MAX = 100_000;
+const CHANCE_CHARACTERS_MAX = 3;
 
 /**
  * Return the rows of a side-by-side comparison: `{kind, left, right}` with the kinds `same`, `removed`, `added` and
@@ -9,14 +12,7 @@ const CHANGES_MAX = 1000;
  */
 export function compareLines(before, after) {
   const [left, right] = [before.split("\n"), after.split("\n")];
-  let start = 0;
-  while (start < left.length && start < right.length && left[start] === right[start]) {
-    start += 1;
-  }
-  let end = 0;
-  while (end < left.length - start && end < right.length - start && left.at(-1 - end) === right.at(-1 - end)) {
-    end += 1;
-  }
+  const [start, end] = sameEnds(left, right);
   const same = (lines) => lines.map((line) => ({kind: "same", left: line, right: line}));
   return [
     ...same(left.slice(0, start)),
@@ -25,11 +21,60 @@ export function compareLines(before, after) {
   ];
 }
 
+/**
+ * Return the parts of two lines as `{isSame, left, right}`, in which equal and differing parts alternate.
+ *
+ * The start and the end are compared directly, so they are found equal even if the middle has too many changes.
+ */
+export function compareCharacters(before, after) {
+  const [left, right] = [Array.from(before), Array.from(after)];
+  const [start, end] = sameEnds(left, right);
+  const middles = [left, right].map((line) => line.slice(start, line.length - end));
+  const isSearched = middles.every(({length}) => length <= SEARCHED_CHARACTERS_MAX);
+  const changes = [
+    ["same", left.slice(0, start).join("")],
+    ...(isSearched ? edits(...middles, CHARACTER_CHANGES_MAX) : [["removed", middles[0].join("")], ["added", middles[1].join("")]]),
+    ["same", left.slice(left.length - end).join("")],
+  ];
+  const parts = joinParts(
+    changes.map(([kind, text]) => ({isSame: kind === "same", left: kind === "added" ? "" : text, right: kind === "removed" ? "" : text})),
+  );
+  // Different words share a few letters by chance. Marking around them would look like many changes.
+  const isChance = ({left: text}, index) => text.length <= CHANCE_CHARACTERS_MAX && index > 0 && index < parts.length - 1;
+  return joinParts(parts.map((part, index) => ({...part, isSame: part.isSame && !isChance(part, index)})));
+}
+
+/** Join adjacent parts that are both equal or both different. */
+function joinParts(parts) {
+  const joined = [];
+  for (const {isSame, left, right} of parts) {
+    if (joined.at(-1)?.isSame !== isSame) {
+      joined.push({isSame, left: "", right: ""});
+    }
+    joined.at(-1).left += left;
+    joined.at(-1).right += right;
+  }
+  return joined;
+}
+
+/** Return how many items are equal at the start of two lists, and how many others at their end. */
+function sameEnds(left, right) {
+  let start = 0;
+  while (start < left.length && start < right.length && left[start] === right[start]) {
+    start += 1;
+  }
+  let end = 0;
+  while (end < left.length - start && end < right.length - start && left.at(-1 - end) === right.at(-1 - end)) {
+    end += 1;
+  }
+  return [start, end];
+}
+
 /** Return the shortest list of edits, found by Myers' algorithm. */
-function edits(left, right) {
+function edits(left, right, changesMax = CHANGES_MAX) {
   const furthest = new Map([[1, 0]]);
   const steps = [];
-  for (let changes = 0; changes <= Math.min(left.length + right.length, CHANGES_MAX); changes += 1) {
+  for (let changes = 0; changes <= Math.min(left.length + right.length, changesMax); changes += 1) {
     steps.push(new Map(furthest));
     for (let diagonal = -changes; diagonal <= changes; diagonal += 2) {
       const isAdded =

@@ -3,7 +3,8 @@
 import {call, encodeBytes, prefixRange} from "../api.js";
 import {keyLabel, toText} from "../bytes.js";
 import {openDialog} from "../dialog.js";
-import {counted, element, notify} from "../dom.js";
+import {counted, element} from "../dom.js";
+import {notify} from "../notices.js";
 import {download} from "./value.js";
 
 // A value may have more than a megabyte, and a response must fit into one string.

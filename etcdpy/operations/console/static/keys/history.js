@@ -2,6 +2,7 @@
 
 import {callConsole, encodeBytes} from "../api.js";
 import {button, element, replaceChildren} from "../dom.js";
+import {isAborted} from "../errors.js";
 import {link} from "../location.js";
 import {readKey, saveValue} from "./changes.js";
 import {comparison} from "./comparison.js";
@@ -28,7 +29,7 @@ export function historyView(current, parameters, {open, onRestored, signal}) {
     }
     const old = await readKey(key, compare, signal);
     const restore = async () => {
-      if (await saveValue(key, current, old.value)) {
+      if (await saveValue({key, current, value: old.value, source: old})) {
         onRestored();
       }
     };
@@ -42,7 +43,7 @@ export function historyView(current, parameters, {open, onRestored, signal}) {
 
   for (const step of [load(), showCompared()]) {
     step.catch((error) => {
-      if (error.name !== "AbortError") {
+      if (!isAborted(error)) {
         list.append(element("li", {class: "error", role: "alert"}, error.message));
       }
     });

@@ -2,10 +2,13 @@
 
 import {keyLabel} from "../bytes.js";
 import {button, counted, element, replaceChildren} from "../dom.js";
+import {isAborted} from "../errors.js";
 import {leaseName} from "../leases/lease.js";
 import {link} from "../location.js";
 import {errorView} from "../sign_in.js";
-import {deleteKey, editValue, readKey} from "./changes.js";
+import {readKey} from "./changes.js";
+import {deleteKey} from "./deletion.js";
+import {editValue} from "./editor.js";
 import {historyView} from "./history.js";
 import {valueView} from "./value.js";
 
@@ -40,7 +43,7 @@ export async function showKey(container, parameters, {open, reloadList, signal})
       historyView(current, parameters, {open, onRestored: current ? reload : reloadWithList, signal}),
     );
   } catch (error) {
-    if (error.name !== "AbortError") {
+    if (!isAborted(error)) {
       replaceChildren(container, back, title, errorView(error, reload, "this key"));
     }
   }

@@ -1,7 +1,8 @@
 // Reads keys even if the member has no quorum. They then come from its local copy, and a notice says so.
 
-import {call, isTemporary} from "../api.js";
+import {call} from "../api.js";
 import {element} from "../dom.js";
+import {isTemporary} from "../errors.js";
 
 // Without a quorum, the member itself would give up only after seven seconds.
 const CONFIRMATION_MS_MAX = 2000;
@@ -39,12 +40,12 @@ async function read(send) {
       localNotice.hidden = true;
       return response;
     } catch (error) {
-      if (error.name !== "TimeoutError" && error.message !== LEARNER_MESSAGE && !isTemporary(error)) {
+      if (error.message !== LEARNER_MESSAGE && !isTemporary(error)) {
         throw error;
       }
     }
   }
-  const response = await send({serializable: true}, 0);
+  const response = await send({serializable: true});
   localNotice.hidden = false;
   if (performance.now() >= localUntil) {
     localUntil = performance.now() + LOCAL_MS;

@@ -2,6 +2,7 @@
 
 import {keyLabel} from "../bytes.js";
 import {button, counted, element, replaceChildren} from "../dom.js";
+import {isAborted} from "../errors.js";
 import {VirtualList} from "../virtual_list.js";
 import {searchKeys} from "./search.js";
 
@@ -44,7 +45,7 @@ export class ResultList {
         this.summary.textContent = `${this.keys.length.toLocaleString("en")} found, searched ${progress}`;
       }
     } catch (error) {
-      if (error.name !== "AbortError") {
+      if (!isAborted(error)) {
         replaceChildren(this.summary, element("span", {class: "error"}, error.message));
       }
     } finally {

@@ -1,7 +1,7 @@
 // Searches for text in keys and values, page by page.
 
 import {encodeBytes} from "../api.js";
-import {prefixEnd, toText} from "../bytes.js";
+import {containing, prefixEnd} from "../bytes.js";
 import {readRange} from "./reads.js";
 
 const PAGE_KEYS = 1000;
@@ -12,8 +12,8 @@ const PAGE_VALUES = 100;
  * `text` is a byte string. The search ignores case.
  */
 export async function* searchKeys({prefix, text, isInValues, revision, signal}) {
-  const wanted = toLowerCase(text);
-  const matches = (encoded) => toLowerCase(atob(encoded ?? "")).includes(wanted);
+  const contains = containing(text);
+  const matches = (encoded) => contains(atob(encoded ?? ""));
   const end = encodeBytes(prefixEnd(prefix));
   let [next, searched, at] = [prefix || "\0", 0, revision];
   while (next !== null) {
@@ -29,10 +29,6 @@ export async function* searchKeys({prefix, text, isInValues, revision, signal}) 
     // Pause, so that the member has half of its time left for other clients.
     await pause(performance.now() - begin);
   }
-}
-
-function toLowerCase(bytes) {
-  return (toText(bytes) ?? bytes).toLowerCase();
 }
 
 function pause(milliseconds) {

@@ -2,6 +2,7 @@
 
 import {keyLabel} from "../bytes.js";
 import {button, counted, element, isEditing, replaceChildren} from "../dom.js";
+import {isAborted} from "../errors.js";
 import {readableKeys} from "../permissions.js";
 import {errorView} from "../sign_in.js";
 import {VirtualList} from "../virtual_list.js";
@@ -67,7 +68,7 @@ export class TreeList {
         this.list.refresh();
       }
     } catch (error) {
-      if (error.name !== "AbortError") {
+      if (!isAborted(error)) {
         this.#showError(error);
       }
     }

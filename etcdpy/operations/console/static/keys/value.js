@@ -1,7 +1,8 @@
 // Shows a value in one of its formats, with buttons to copy and to download it.
 
 import {toArray} from "../bytes.js";
-import {button, element, notify, replaceChildren} from "../dom.js";
+import {button, element, replaceChildren} from "../dom.js";
+import {notify, warn} from "../notices.js";
 import {expand} from "./compression.js";
 import {FORMATS, bestFormat} from "./formats.js";
 import {withPlainLineEnds} from "./line_ends.js";
@@ -48,7 +49,7 @@ export async function valueView(bytes, name, buttons) {
       "div",
       {class: "toolbar"},
       select,
-      button("Copy", () => copy(text ?? "")),
+      button("Copy", () => (text === null ? warn("There is nothing to copy in this format.") : copy(text))),
       button("Download", () => download(bytes, name)),
       buttons,
     ),
@@ -73,8 +74,12 @@ async function copy(text) {
     const area = element("textarea", {class: "hidden", value: text});
     document.body.append(area);
     area.select();
-    document.execCommand("copy");
+    const isCopied = document.execCommand("copy");
     area.remove();
+    if (!isCopied) {
+      warn("The browser has refused to copy the value.");
+      return;
+    }
   }
   notify("Copied.");
 }

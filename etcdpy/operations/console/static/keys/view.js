@@ -1,10 +1,11 @@
 // The keys view: a tree or search results on the left, and the selected key on the right.
 
 import {fromLabel, keyLabel} from "../bytes.js";
-import {button, element, field, replaceChildren} from "../dom.js";
+import {button, element, field, oneAtATime, replaceChildren} from "../dom.js";
 import {link, navigate} from "../location.js";
-import {createKey, deletePrefix} from "./changes.js";
+import {deletePrefix} from "./deletion.js";
 import {downloadPrefix} from "./dump.js";
+import {createKey} from "./editor.js";
 import {showKey} from "./key.js";
 import {localNotice} from "./reads.js";
 import {ResultList} from "./results.js";
@@ -57,12 +58,12 @@ export function show(container, parameters, signal) {
     }
   }
 
-  async function removePrefix(prefix) {
+  const removePrefix = oneAtATime(async (prefix) => {
     if (await deletePrefix(prefix)) {
       showList();
       update(shown); // the selected key may be among the deleted ones
     }
-  }
+  });
 
   function update(next) {
     const before = shown;

@@ -1,17 +1,17 @@
 // Shows all leases. TTLs and keys are read only for the visible rows and the selected lease.
 
-import {READS_MAX, call, isTemporary} from "../api.js";
+import {READS_MAX, call} from "../api.js";
 import {counted, element, replaceChildren} from "../dom.js";
+import {isTemporary} from "../errors.js";
 import {errorView} from "../sign_in.js";
 import {VirtualList} from "../virtual_list.js";
-import {Lease, seconds} from "./lease.js";
+import {Lease, REREAD_MS, seconds} from "./lease.js";
 
 const TICK_MS = 1000;
-// Leases are re-read at this interval, because clients renew them and create new ones.
-const REREAD_MS = 5000;
 
 const EMPTY =
   "There are no leases. A lease is a time limit for keys: they are deleted if no client renews it in time.";
+const DENIED = "Some leases have keys that you may not read, so there is no list. Open a lease by its ID, or from its key.";
 
 export class LeaseList {
   /** `onSelect(id)` is called when the user selects a lease. `onRefresh()` is called every second. */
@@ -19,16 +19,18 @@ export class LeaseList {
     this.signal = signal;
     this.onRefresh = onRefresh;
     this.leases = [];
-    this.selectedId = "";
+    /** The selected lease, or null. It need not be in the list, which a user may be denied. */
+    this.selected = null;
     this.inView = [];
-    this.loadedAt = 0;
+    this.loadedAt = -Infinity;
     this.isReading = false;
+    this.hasFailed = false;
     this.summary = element("div", {class: "summary", role: "status"});
-    this.empty = element("p", {class: "empty"}, EMPTY);
+    this.empty = element("p", {class: "empty", hidden: true}, EMPTY);
     this.list = new VirtualList({
       label: "Leases",
       role: "grid",
-      render: (index) => leaseRow(this.leases[index], this.selectedId),
+      render: (index) => leaseRow(this.leases[index], this.selected),
       onActivate: (index) => onSelect(this.leases[index].id),
       onScroll: (first, last) => {
         this.inView = this.leases.slice(first, last);
@@ -46,26 +48,19 @@ export class LeaseList {
     );
   }
 
-  /** Select a lease. Pass "" to clear the selection. */
+  /** Select a lease. Pass null to clear the selection. */
   select(id) {
-    this.selectedId = id;
+    this.selected = id === null ? null : this.leases.find((one) => one.id === id) ?? new Lease(id);
     this.#refresh();
   }
 
-  /** Return the selected lease, undefined if it does not exist. */
-  get selected() {
-    return this.leases.find((one) => one.id === this.selectedId);
-  }
-
-  /** Read the ids of all leases. */
-  async load() {
-    const {leases = []} = await call("lease/leases", {}, this.signal);
-    const known = new Map(this.leases.map((one) => [one.id, one]));
-    this.leases = leases.map(({ID}) => known.get(ID) ?? new Lease(ID));
-    this.leases.sort((left, right) => (left.name < right.name ? -1 : 1));
-    this.loadedAt = performance.now();
-    this.empty.hidden = this.leases.length > 0;
-    this.summary.textContent = counted(this.leases.length, "lease");
+  /** Read the list and the selected lease again. */
+  reload() {
+    this.loadedAt = -Infinity;
+    this.hasFailed = false;
+    if (this.selected) {
+      this.selected = new Lease(this.selected.id);
+    }
     this.#refresh();
   }
 
@@ -82,48 +77,56 @@ export class LeaseList {
   }
 
   async #read() {
-    if (this.isReading) {
+    if (this.isReading || this.hasFailed) {
       return;
     }
     this.isReading = true;
     try {
-      if (isOld(this.loadedAt)) {
-        await this.load();
+      if (performance.now() - this.loadedAt > REREAD_MS) {
+        await this.#load();
       }
-      for (let due = this.#due(); due.length; due = this.#due()) {
-        await Promise.all(due.map((one) => one.read(this.signal)));
+      const due = [...new Set([this.selected, ...this.inView])].filter((one) => one?.needsRead);
+      for (let start = 0; start < due.length; start += READS_MAX) {
+        await Promise.all(due.slice(start, start + READS_MAX).map((one) => one.read(this.signal)));
         this.#refresh();
       }
-      this.isReading = false;
     } catch (error) {
       if (!this.signal.aborted) {
         this.#showError(error);
       }
+    } finally {
+      this.isReading = false;
     }
   }
 
-  #due() {
-    const shown = new Set([this.selected, ...this.inView]);
-    return [...shown].filter((one) => one && isOld(one.readAt)).slice(0, READS_MAX);
+  /** Read the ids of all leases. A user may list them only with the permission to read the keys of all of them. */
+  async #load() {
+    this.loadedAt = performance.now();
+    const {leases = [], isDenied = false} = await call("lease/leases", {}, this.signal).catch((error) => {
+      if (!error.isPermissionDenied) {
+        throw error;
+      }
+      return {isDenied: true};
+    });
+    const known = new Map([...this.leases, this.selected].map((one) => [one?.id, one]));
+    this.leases = leases.map(({ID}) => known.get(ID) ?? new Lease(ID));
+    this.leases.sort((left, right) => (left.name < right.name ? -1 : 1));
+    this.empty.hidden = this.leases.length > 0 || isDenied;
+    this.summary.textContent = isDenied ? DENIED : counted(this.leases.length, "lease");
+    this.#refresh();
   }
 
   /** Transient errors need no action, because the next tick retries. */
   #showError(error) {
-    this.isReading = !isTemporary(error);
-    const retry = () => {
-      this.isReading = false;
-      this.#read();
-    };
-    replaceChildren(this.summary, this.isReading ? errorView(error, retry) : `Trying again: ${error.message}`);
+    this.loadedAt = -Infinity;
+    this.hasFailed = !isTemporary(error);
+    replaceChildren(this.summary, this.hasFailed ? errorView(error, () => this.reload()) : `Trying again: ${error.message}`);
   }
 }
 
-function isOld(readAt) {
-  return readAt === null || performance.now() - readAt > REREAD_MS;
-}
-
-function leaseRow(lease, selectedId) {
-  const values = lease.readAt === null ? ["…", "…", "…"] : [seconds(lease.granted), seconds(lease.remaining), lease.keys.length];
+function leaseRow(lease, selected) {
+  const isKnown = lease.readAt !== null && !lease.denial;
+  const values = isKnown ? [seconds(lease.granted), lease.remaining, lease.keys.length] : ["…", "…", "…"];
   const cells = [lease.name, ...values].map((one) => element("span", {role: "gridcell"}, one.toLocaleString("en")));
-  return element("div", {class: "row cells lease", role: "row", "aria-selected": String(lease.id === selectedId)}, cells);
+  return element("div", {class: "row cells lease", role: "row", "aria-selected": String(lease.id === selected?.id)}, cells);
 }

@@ -1,49 +1,51 @@
 // The leases view: the list on the left, and the selected lease on the right.
 
-import {call} from "../api.js";
 import {keyLabel} from "../bytes.js";
-import {confirmAction, openDialog} from "../dialog.js";
-import {button, counted, element, field, notify, replaceChildren} from "../dom.js";
+import {button, element, field, replaceChildren} from "../dom.js";
 import {link, navigate} from "../location.js";
-import {Lease, leaseName, seconds} from "./lease.js";
+import {errorView} from "../sign_in.js";
+import {grantLease, revokeLease} from "./changes.js";
+import {parseLeaseName, parseLeaseParameter, seconds} from "./lease.js";
 import {LeaseList} from "./list.js";
 
 const KEYS_SHOWN_MAX = 1000;
+const NO_ID = "This is no lease ID. An ID has up to 16 hex digits, such as 694d77aa9e38260f.";
 
-/** Show the view. Its parameter `id` is the selected lease, as a decimal string. */
-export async function show(container, parameters, signal) {
+/** Show the view. Its parameter `id` is the selected lease. */
+export function show(container, parameters, signal) {
   const detail = element("section", {class: "detail", "aria-label": "Selected lease"});
   const remaining = element("dd");
+  let selectedText = "";
   let drawn = null;
 
   const leases = new LeaseList({signal, onSelect: (id) => navigate("leases", {id}), onRefresh: drawDetail});
+  const reload = () => leases.reload();
 
   /** Replace the elements only if more than the remaining time has changed, because one may have the focus. */
   function drawDetail() {
     const lease = leases.selected;
-    remaining.textContent = lease ? seconds(lease.remaining) : "";
-    const content = JSON.stringify([leases.selectedId, lease && [lease.granted, lease.keys]]);
+    remaining.textContent = lease?.remaining;
+    const content = JSON.stringify([selectedText, lease && [lease.readAt === null, lease.granted, lease.keys, lease.denial]]);
     if (content !== drawn) {
       drawn = content;
-      replaceChildren(detail, leaseDetail(leases.selectedId, lease, remaining, () => leases.load()));
+      replaceChildren(
+        detail,
+        selectedText && button("Back to the leases", () => navigate("leases"), {class: "back"}),
+        lease
+          ? [element("h1", {}, `Lease ${lease.name}`), leaseDetail(lease, remaining, reload)]
+          : element("p", {class: "empty"}, selectedText ? NO_ID : "Select a lease to see its keys."),
+      );
     }
   }
 
   function update({id = ""}) {
+    selectedText = id;
     container.classList.toggle("has-detail", Boolean(id));
-    leases.select(id);
+    leases.select(parseLeaseParameter(id));
   }
 
-  await leases.load();
-  const grant = button("New lease", async () => {
-    const id = await grantLease();
-    if (id !== undefined) {
-      await leases.load();
-      navigate("leases", {id});
-    }
-  });
   container.append(
-    element("div", {class: "toolbar edit-only"}, grant),
+    element("div", {class: "toolbar"}, openForm(), button("New lease", async () => (await grantLease()) && reload(), {class: "edit-only"})),
     element("div", {class: "panes"}, element("section", {class: "list", "aria-label": "Leases"}, leases.element), detail),
   );
   update(parameters);
@@ -51,25 +53,35 @@ export async function show(container, parameters, signal) {
   return update;
 }
 
-function leaseDetail(id, lease, remaining, onRevoked) {
-  if (!id) {
-    return element("p", {class: "empty"}, "Select a lease to see its keys.");
-  }
-  const heading = [
-    button("Back to the leases", () => navigate("leases"), {class: "back"}),
-    element("h1", {}, `Lease ${leaseName(id)}`),
-  ];
-  if (!lease) {
-    return [heading, element("p", {class: "empty"}, "This lease has expired or was revoked.")];
-  }
+/** Return a form that opens a lease by its name. Users who may not list all leases can still open their own. */
+function openForm() {
+  const onsubmit = (event) => {
+    event.preventDefault();
+    navigate("leases", {id: parseLeaseName(new FormData(event.target).get("name")) ?? "invalid"});
+  };
+  return element(
+    "form",
+    {class: "toolbar", onsubmit},
+    field("Lease ID", {name: "name", required: true, spellcheck: "false", autocomplete: "off"}),
+    element("button", {type: "submit"}, "Open"),
+  );
+}
+
+function leaseDetail(lease, remaining, reload) {
   if (lease.readAt === null) {
-    return [heading, element("p", {class: "empty"}, "Loading…")];
+    return element("p", {class: "empty"}, "Loading…");
+  }
+  if (lease.denial) {
+    return errorView(lease.denial, reload, "all keys of this lease");
+  }
+  if (lease.hasEnded) {
+    return element("p", {class: "empty"}, "This lease has expired or was revoked.");
   }
   const pair = (name, value) => element("div", {}, element("dt", {}, name), value);
+  const revoke = async () => (await revokeLease(lease.id)) && reload();
   return [
-    heading,
     element("dl", {class: "metadata"}, pair("Granted", element("dd", {}, seconds(lease.granted))), pair("Remaining", remaining)),
-    element("div", {class: "toolbar edit-only"}, button("Revoke", () => revokeLease(id, onRevoked), {class: "danger"})),
+    element("div", {class: "toolbar edit-only"}, button("Revoke", revoke, {class: "danger"})),
     element("h2", {}, "Keys"),
     keyLinks(lease),
   ];
@@ -87,28 +99,4 @@ function keyLinks({name, keys}) {
     ),
     keys.length > KEYS_SHOWN_MAX && element("p", {class: "hint"}, `The first ${KEYS_SHOWN_MAX} of ${keys.length} keys.`),
   ];
-}
-
-async function grantLease() {
-  return openDialog({
-    title: "New lease",
-    content: field("Seconds until it expires", {name: "ttl", type: "number", min: "1", value: "60", required: true}),
-    submitLabel: "Create",
-    submit: async ({ttl}) => (await call("lease/grant", {TTL: ttl})).ID,
-  });
-}
-
-async function revokeLease(id, onRevoked) {
-  const lease = new Lease(id);
-  await lease.read();
-  const revoked = await confirmAction({
-    title: `Revoke lease ${lease.name}?`,
-    message: `This deletes ${counted(lease.keys.length, "key")}.`,
-    label: "Revoke",
-    action: () => call("lease/revoke", {ID: id}),
-  });
-  if (revoked) {
-    notify("Revoked.");
-    onRevoked();
-  }
 }

@@ -1,6 +1,6 @@
 // The usage view: the database size, how to free space, and the prefixes and keys under the selected prefix.
 
-import {callConsole, encodeBytes} from "../api.js";
+import {NO_TIMEOUT, callConsole, encodeBytes} from "../api.js";
 import {fromLabel, keyLabel} from "../bytes.js";
 import {element, field, replaceChildren} from "../dom.js";
 import {link, navigate} from "../location.js";
@@ -18,7 +18,7 @@ export async function show(container, parameters, signal) {
   const waiting = element("p", {class: "empty", role: "status"}, "Scanning the keys…");
   container.append(waiting);
   const request = {prefix: encodeBytes(prefix), separator: encodeBytes(separator), depth: 1};
-  const report = await callConsole("usage", {...request, prefixes_max: PREFIXES_MAX, keys_max: KEYS_MAX}, signal);
+  const report = await callConsole("usage", {...request, prefixes_max: PREFIXES_MAX, keys_max: KEYS_MAX}, signal, NO_TIMEOUT);
   signal.throwIfAborted();
   replaceChildren(
     container,
@@ -62,5 +62,6 @@ function scanForm(prefix, separator) {
     field("Prefix", {name: "prefix", value: keyLabel(prefix)}),
     field("Separator", {name: "separator", value: keyLabel(separator), size: "4", required: true}),
     element("button", {type: "submit"}, "Scan"),
+    element("a", {class: "button", href: link("keys", {prefix, separator: separator === "/" ? "" : separator})}, "Show these keys"),
   );
 }

@@ -1,15 +1,24 @@
-// Changes users, roles and authentication. Each function returns whether the change was made.
+// Changes users, roles and authentication. Each function returns the outcome of `confirmChange`.
+//
+// etcd has no transactions for accounts. A dialog therefore reads what it describes when it opens, and once more
+// right before the change.
 
-import {call, encodeBytes, signIn} from "../api.js";
-import {confirmAction, openDialog} from "../dialog.js";
-import {element, field, labelled, notify} from "../dom.js";
+import {authenticate, call, callConsole, change, encodeBytes} from "../api.js";
+import {nameLabel} from "../bytes.js";
+import {confirmChange} from "../dialog.js";
+import {element, field, labelled} from "../dom.js";
 import {navigate} from "../location.js";
-import {describeKeys} from "../permissions.js";
-import {currentUser, forgetUser} from "../sign_in.js";
+import {notify} from "../notices.js";
+import {ACCESS_LABELS, describeKeys, describePermission, readRole, readUser} from "../permissions.js";
+import {currentSession, startSession} from "../session.js";
+import {plainTextConsent} from "../sign_in.js";
 import {openRole, openUser} from "./links.js";
-import {readPermission, permissionFields} from "./permission_fields.js";
+import {permissionFields, readPermission} from "./permission_fields.js";
 
-export async function addUser() {
+const ROOT = "root";
+const NAME_FIELD = {name: "name", required: true, autocomplete: "off", spellcheck: "false"};
+
+export function addUser() {
   const passwords = passwordFields();
   const withoutPassword = element("input", {
     type: "checkbox",
@@ -19,50 +28,67 @@ export async function addUser() {
       }
     },
   });
-  const label = "No password: for programs with a client certificate";
-  return openDialog({
+  return confirmChange({
     title: "Add user",
     content: [
-      field("User name", {name: "name", required: true, autocomplete: "off", spellcheck: "false"}),
+      field("User name", NAME_FIELD),
       passwords,
-      element("label", {}, withoutPassword, ` ${label}`),
+      element("label", {}, withoutPassword, " No password: for programs with a client certificate"),
     ],
     submitLabel: "Add",
-    submit: async ({name, password, repeated}) => {
+    kind: "primary",
+    action: async ({name, password, repeated}) => {
       checkPassword(password, repeated);
-      await call("auth/user/add", password === undefined ? {name, options: {no_password: true}} : {name, password});
+      await change("auth/user/add", password === undefined ? {name, options: {no_password: true}} : {name, password});
       openUser(name);
-      return true;
+      return `Added the user ${nameLabel(name)}.`;
     },
   });
 }
 
-export async function changePassword(name) {
-  return openDialog({
-    title: `Change the password of ${name}`,
-    content: passwordFields(),
+export function changePassword(name) {
+  return confirmChange({
+    title: `Change the password of ${nameLabel(name)}`,
+    content: [element("p", {}, "Programs and people that use this name are signed out."), passwordFields()],
     submitLabel: "Change",
-    submit: async ({password, repeated}) => {
+    kind: "primary",
+    action: async ({password, repeated}) => {
       checkPassword(password, repeated);
-      await call("auth/user/changepw", {name, password});
-      if (name === currentUser()) {
-        // The change has invalidated all of the user's tokens.
-        await signIn(name, password);
+      if (!(await readPassword(name)).is_allowed) {
+        // etcd would report a success, but set no password.
+        throw new Error("This user was added without a password, and cannot get one. Delete the user and add it again.");
       }
-      notify("Changed the password.");
-      return true;
+      await change("auth/user/changepw", {name, password});
+      const session = currentSession();
+      if (name === session.name) {
+        // The change has invalidated the token. If this fails, the next request prompts for the password.
+        await authenticate(name, password).then((login) => Object.assign(session, login), () => {});
+      }
+      return "Changed the password.";
     },
   });
 }
 
-export function deleteUser(name) {
-  return confirmAction({
-    title: `Delete user ${name}?`,
-    message: "Programs and people that use this name are signed out.",
-    label: "Delete",
+export async function deleteUser(name) {
+  const roles = await readUser(name);
+  return confirmChange({
+    title: `Delete user ${nameLabel(name)}?`,
+    content: element(
+      "p",
+      {},
+      roles.length > 0 && `The user has these roles: ${roles.map(nameLabel).join(", ")}. `,
+      name === currentSession().name ? "This is your own account, so you are signed out." : "Programs and people that use this name are signed out.",
+    ),
+    submitLabel: "Delete",
+    shown: roles,
+    reread: () => readUser(name),
     action: async () => {
-      await call("auth/user/delete", {name});
+      await change("auth/user/delete", {name});
       navigate("users");
+      if (name === currentSession().name) {
+        startSession();
+      }
+      return "Deleted the user.";
     },
   });
 }
@@ -70,96 +96,169 @@ export function deleteUser(name) {
 export async function grantRole(user, granted) {
   const {roles = []} = await call("auth/role/list");
   // The root role may be granted before it exists.
-  const choices = Array.from(new Set([...roles, "root"])).filter((role) => !granted.includes(role));
-  const select = element("select", {name: "role"}, choices.map((role) => element("option", {}, role)));
-  return openDialog({
-    title: `Grant a role to ${user}`,
+  const choices = Array.from(new Set([...roles, ROOT])).filter((role) => !granted.includes(role));
+  if (!choices.length) {
+    notify("The user already has every role.");
+    return null;
+  }
+  const select = element("select", {}, choices.map((role) => element("option", {value: role}, nameLabel(role))));
+  return confirmChange({
+    title: `Grant a role to ${nameLabel(user)}`,
     content: labelled("Role", select),
     submitLabel: "Grant",
-    submit: async ({role}) => {
-      await call("auth/user/grant", {user, role});
-      return true;
+    kind: "primary",
+    action: async () => {
+      const role = choices[select.selectedIndex];
+      await change("auth/user/grant", {user, role});
+      return `Granted the role ${nameLabel(role)}.`;
     },
   });
 }
 
 export function revokeRole(name, role) {
-  return confirmAction({
-    title: `Revoke role ${role}?`,
-    message: `${name} loses the permissions of this role.`,
-    label: "Revoke",
-    action: () => call("auth/user/revoke", {name, role}),
-  });
-}
-
-export async function addRole() {
-  return openDialog({
-    title: "Add role",
-    content: field("Role name", {name: "name", required: true, autocomplete: "off", spellcheck: "false"}),
-    submitLabel: "Add",
-    submit: async ({name}) => {
-      await call("auth/role/add", {name});
-      openRole(name);
-      return true;
-    },
-  });
-}
-
-export function deleteRole(role) {
-  return confirmAction({
-    title: `Delete role ${role}?`,
-    message: "All users who have it lose its permissions.",
-    label: "Delete",
+  return confirmChange({
+    title: `Revoke role ${nameLabel(role)}?`,
+    content: element("p", {}, `${nameLabel(name)} loses the permissions of this role.`),
+    submitLabel: "Revoke",
     action: async () => {
-      await call("auth/role/delete", {role});
-      navigate("users");
+      await change("auth/user/revoke", {name, role});
+      return "Revoked the role.";
     },
   });
 }
 
-export async function grantPermission(name) {
-  return openDialog({
-    title: `Grant a permission to ${name}`,
+export function addRole() {
+  return confirmChange({
+    title: "Add role",
+    content: field("Role name", NAME_FIELD),
+    submitLabel: "Add",
+    kind: "primary",
+    action: async ({name}) => {
+      await change("auth/role/add", {name});
+      openRole(name);
+      return `Added the role ${nameLabel(name)}.`;
+    },
+  });
+}
+
+export async function deleteRole(role) {
+  const permissions = await readRole(role);
+  return confirmChange({
+    title: `Delete role ${nameLabel(role)}?`,
+    content: permissions.length ? permissionList("All users who have it lose:", permissions) : element("p", {}, "It has no permissions."),
+    submitLabel: "Delete",
+    shown: permissions,
+    reread: () => readRole(role),
+    action: async () => {
+      await change("auth/role/delete", {role});
+      navigate("users");
+      return "Deleted the role.";
+    },
+  });
+}
+
+/** Grant a permission. If it would replace one that allows something else, a second dialog asks first. */
+export async function grantPermission(role) {
+  let wanted = null;
+  let replaced = null;
+  const grant = async () => {
+    const perm = {permType: wanted.access, key: encodeBytes(wanted.key), range_end: encodeBytes(wanted.rangeEnd)};
+    await change("auth/role/grant", {name: role, perm});
+    return "Granted the permission.";
+  };
+  // etcd replaces the first permission with the same start key, if it also has the same end.
+  const readReplaced = async () => {
+    const first = (await readRole(role)).find(({key}) => key === wanted.key);
+    return first?.rangeEnd === wanted.rangeEnd && ![first.access, "READWRITE"].includes(wanted.access) ? first : null;
+  };
+  const outcome = await confirmChange({
+    title: `Grant a permission to ${nameLabel(role)}`,
     content: permissionFields(),
     submitLabel: "Grant",
-    submit: async (fields) => {
-      const {access, key, rangeEnd} = readPermission(fields);
-      const perm = {permType: access, key: encodeBytes(key), range_end: encodeBytes(rangeEnd)};
-      await call("auth/role/grant", {name, perm});
-      return true;
+    kind: "primary",
+    action: async (fields) => {
+      wanted = readPermission(fields);
+      replaced = await readReplaced();
+      return replaced === null && grant();
+    },
+  });
+  if (replaced === null) {
+    return outcome;
+  }
+  return confirmChange({
+    title: "Replace permission?",
+    content: element("p", {}, "The role has ", describePermission(replaced), `. It will have ${ACCESS_LABELS[wanted.access]} instead.`),
+    submitLabel: "Replace",
+    kind: "danger apart",
+    shown: replaced,
+    reread: readReplaced,
+    action: grant,
+  });
+}
+
+export async function revokePermission(role, {key, rangeEnd}) {
+  // A role can have several permissions for one range, and they are revoked together.
+  const read = async () => (await readRole(role)).filter((one) => one.key === key && one.rangeEnd === rangeEnd);
+  const permissions = await read();
+  if (!permissions.length) {
+    notify(["The role no longer has a permission for ", describeKeys({key, rangeEnd}), "."]);
+    return {isDone: true, isUnknown: false};
+  }
+  return confirmChange({
+    title: "Revoke permission?",
+    content: permissionList(`Users with the role ${nameLabel(role)} lose:`, permissions),
+    submitLabel: "Revoke",
+    shown: permissions,
+    reread: read,
+    action: async () => {
+      await change("auth/role/revoke", {role, key: encodeBytes(key), range_end: encodeBytes(rangeEnd)});
+      return "Revoked the permission.";
     },
   });
 }
 
-export function revokePermission(role, {key, rangeEnd}) {
-  return confirmAction({
-    title: "Revoke permission?",
-    message: [`Users with the role ${role} lose access to `, describeKeys({key, rangeEnd}), "."],
-    label: "Revoke",
-    action: () => call("auth/role/revoke", {role, key: encodeBytes(key), range_end: encodeBytes(rangeEnd)}),
-  });
-}
-
+/** Enable authentication and sign in as root. Whoever does not know that password would lock everybody out. */
 export function enableAuthentication() {
-  return confirmAction({
+  return confirmChange({
     title: "Enable authentication?",
-    message: "Each request will need a user, also those of programs that use the cluster now. You will have to sign in: make sure that you know the password of root.",
-    label: "Enable",
-    action: () => call("auth/enable"),
+    content: [
+      element("p", {}, "Each request will need a user, also those of programs that use the cluster now."),
+      field("Password of root", {name: "password", type: "password", autocomplete: "current-password"}),
+      plainTextConsent(),
+    ],
+    submitLabel: "Enable",
+    action: async ({password}) => {
+      if (!(await readPassword(ROOT, {password})).matches) {
+        throw new Error("This is not the password of root. Nothing was changed.");
+      }
+      await change("auth/enable");
+      startSession(await authenticate(ROOT, password).catch(() => ({})));
+      return "Enabled authentication.";
+    },
   });
 }
 
 export function disableAuthentication() {
-  return confirmAction({
+  return confirmChange({
     title: "Disable authentication?",
-    message: "Everybody who can reach a member will be able to read and change all keys.",
-    label: "Disable",
+    content: element("p", {}, "Everybody who can reach a member will be able to read and change all keys."),
+    submitLabel: "Disable",
     typed: "disable",
     action: async () => {
-      await call("auth/disable");
-      forgetUser();
+      await change("auth/disable");
+      startSession();
+      return "Disabled authentication.";
     },
   });
+}
+
+/** Return whether the user may have a password (`is_allowed`), and whether it `matches` the given one. */
+export function readPassword(name, {password, signal} = {}) {
+  return callConsole("password", {name, password}, signal);
+}
+
+function permissionList(introduction, permissions) {
+  return [element("p", {}, introduction), element("ul", {}, permissions.map((one) => element("li", {}, describePermission(one))))];
 }
 
 function passwordFields() {
@@ -167,7 +266,8 @@ function passwordFields() {
   return [
     field("New password", {...properties, name: "password"}),
     field("Repeat the password", {...properties, name: "repeated"}),
-  ];
+    plainTextConsent(),
+  ].filter(Boolean);
 }
 
 function checkPassword(password, repeated) {

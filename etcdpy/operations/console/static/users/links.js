@@ -1,15 +1,15 @@
 // Links to user and role pages. User and role names are text, whereas view parameters are byte strings.
 
-import {fromText} from "../bytes.js";
+import {fromText, nameLabel} from "../bytes.js";
 import {element} from "../dom.js";
 import {link, navigate} from "../location.js";
 
 export function userLink(name) {
-  return element("a", {href: link("users", {user: fromText(name)})}, name);
+  return element("a", {href: link("users", {user: fromText(name)})}, nameLabel(name));
 }
 
 export function roleLink(name) {
-  return element("a", {href: link("users", {role: fromText(name)})}, name);
+  return element("a", {href: link("users", {role: fromText(name)})}, nameLabel(name));
 }
 
 export function openUser(name) {

@@ -1,10 +1,10 @@
 // Shows all users and roles, and whether authentication is enabled.
 
 import {call} from "../api.js";
-import {button, element, notify} from "../dom.js";
+import {button, element} from "../dom.js";
 import {readUser} from "../permissions.js";
 import {currentUser, errorView} from "../sign_in.js";
-import {addRole, addUser, disableAuthentication, enableAuthentication} from "./changes.js";
+import {addRole, addUser, disableAuthentication, enableAuthentication, readPassword} from "./changes.js";
 import {Tables} from "./tables.js";
 import {userPage} from "./user.js";
 
@@ -25,11 +25,13 @@ export async function overview({signal, reload}) {
   }
   const [{users = []}, {roles = []}] = lists;
   const tables = new Tables(users, roles);
-  tables.fill(signal).catch((error) => signal.aborted || notify(error.message));
+  tables.fill(signal);
+  // A change that is done opens the new page itself.
+  const run = (add) => async () => (await add())?.isDone === false && reload();
   return [
     status(isEnabled, isEnabled ? disableButton(reload) : enableControls(await missingForRoot(users, signal), reload)),
-    section("Users", button("Add user", addUser), tables.users),
-    section("Roles", button("Add role", addRole), tables.roles),
+    section("Users", button("Add user", run(addUser)), tables.users),
+    section("Roles", button("Add role", run(addRole)), tables.roles),
   ];
 }
 
@@ -38,7 +40,11 @@ async function missingForRoot(users, signal) {
   if (!users.includes(ROOT)) {
     return "Add a user root first.";
   }
-  return (await readUser(ROOT, signal)).includes(ROOT) ? "" : "Grant the role root to the user root first.";
+  if (!(await readUser(ROOT, signal)).includes(ROOT)) {
+    return "Grant the role root to the user root first.";
+  }
+  const {is_allowed: hasPassword} = await readPassword(ROOT, {signal});
+  return hasPassword ? "" : "The user root has no password, so it could not sign in. Add it again with one.";
 }
 
 function status(isEnabled, ...controls) {

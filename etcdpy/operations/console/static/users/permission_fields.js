@@ -35,6 +35,9 @@ export function permissionFields() {
 export function readPermission({access, range, first = "", end = ""}) {
   const key = fromLabel(first);
   const ends = {prefix: prefixEnd(key), key: "", range: fromLabel(end) || "\0", all: "\0"};
+  if (range === "range" && end && fromLabel(end) <= key) {
+    throw new Error("The end must come after the first key, in the order of their bytes.");
+  }
   return {access, key: key || "\0", rangeEnd: ends[range]};
 }
 

@@ -1,5 +1,6 @@
 // Shows the permissions of one role.
 
+import {nameLabel} from "../bytes.js";
 import {button, element, table} from "../dom.js";
 import {ACCESS_LABELS, describeKeys, readRole} from "../permissions.js";
 import {deleteRole, grantPermission, revokePermission} from "./changes.js";
@@ -15,14 +16,14 @@ export async function rolePage(name, {signal, reload}) {
   ]);
   return element(
     "section",
-    {"aria-label": `Role ${name}`},
-    element("h1", {}, `Role ${name}`),
+    {"aria-label": `Role ${nameLabel(name)}`},
+    element("h1", {}, `Role ${nameLabel(name)}`),
     isRoot && element("p", {class: "hint"}, "Users with this role can do everything, also change users and members."),
     element(
       "div",
       {class: "toolbar edit-only root-only"},
       !isRoot && button("Grant permission", run(() => grantPermission(name))),
-      button("Delete role", () => deleteRole(name), {class: "danger"}),
+      button("Delete role", async () => (await deleteRole(name))?.isDone === false && reload(), {class: "danger"}),
     ),
     element("h2", {}, "Permissions"),
     rows.length ? table("Permissions", ["Access", "Keys", ""], rows) : element("p", {class: "empty"}, "The role has no permissions."),

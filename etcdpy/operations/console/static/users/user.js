@@ -1,5 +1,6 @@
 // Shows the roles of one user and what they allow.
 
+import {nameLabel} from "../bytes.js";
 import {button, element, table} from "../dom.js";
 import {describePermission, readRole, readUser} from "../permissions.js";
 import {changePassword, deleteUser, grantRole, revokeRole} from "./changes.js";
@@ -13,18 +14,18 @@ export async function userPage(name, {signal, reload}) {
   const rows = roles.map((role, index) => [
     roleLink(role),
     permissions[index].map((one) => element("div", {}, describePermission(one))),
-    button("Revoke", run(() => revokeRole(name, role)), {class: "edit-only root-only", "aria-label": `Revoke role ${role}`}),
+    button("Revoke", run(() => revokeRole(name, role)), {class: "edit-only root-only", "aria-label": `Revoke role ${nameLabel(role)}`}),
   ]);
   return element(
     "section",
-    {"aria-label": `User ${name}`},
-    element("h1", {}, `User ${name}`),
+    {"aria-label": `User ${nameLabel(name)}`},
+    element("h1", {}, `User ${nameLabel(name)}`),
     element(
       "div",
       {class: "toolbar edit-only root-only"},
       button("Grant role", run(() => grantRole(name, roles))),
       button("Change password", () => changePassword(name)),
-      button("Delete user", () => deleteUser(name), {class: "danger"}),
+      button("Delete user", async () => (await deleteUser(name))?.isDone === false && reload(), {class: "danger"}),
     ),
     element("h2", {}, "Roles"),
     rows.length ? table("Roles", ["Role", "Permissions", ""], rows) : element("p", {class: "empty"}, "The user has no roles and can read no keys."),

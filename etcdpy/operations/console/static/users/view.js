@@ -2,6 +2,7 @@
 
 import {toText} from "../bytes.js";
 import {element, replaceChildren} from "../dom.js";
+import {isAborted} from "../errors.js";
 import {link} from "../location.js";
 import {errorView} from "../sign_in.js";
 import {overview} from "./overview.js";
@@ -19,7 +20,7 @@ export async function show(container, parameters, signal) {
     try {
       replaceChildren(container, await content({user, role}, options));
     } catch (error) {
-      if (error.name === "AbortError") {
+      if (isAborted(error)) {
         return;
       }
       replaceChildren(container, errorView(error, options.reload));

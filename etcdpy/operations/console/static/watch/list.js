@@ -1,11 +1,14 @@
 // Shows the latest events, newest first.
 
-import {keyLabel} from "../bytes.js";
+import {containing, keyLabel} from "../bytes.js";
 import {button, counted, element} from "../dom.js";
 import {link, navigate} from "../location.js";
 import {ROW_HEIGHT, VirtualList} from "../virtual_list.js";
+import {shorten} from "./events.js";
 
 const EVENTS_MAX = 50_000;
+// The filter searches whole values, so they are kept. Their size also limits the number of events.
+const BYTES_MAX = 64_000_000;
 const DRAW_MS = 100;
 // On narrow pages, each event has two lines.
 const NARROW = window.matchMedia("(max-width: 760px)");
@@ -20,8 +23,10 @@ export class EventList {
     this.matching = [];
     this.arrived = [];
     this.arrivedCount = 0;
+    this.arrivedBytes = 0;
     this.total = 0;
-    this.filter = "";
+    /** Tests whether bytes match, or null. */
+    this.filter = null;
     this.isPaused = false;
     this.summary = element("span");
     this.pause = button("Pause", () => this.#togglePause());
@@ -55,22 +60,23 @@ export class EventList {
   add(events) {
     for (const one of events) {
       this.arrived.push(one);
+      this.arrivedBytes += sizeOf(one);
     }
     this.arrivedCount += events.length;
-    if (this.arrived.length > 2 * EVENTS_MAX) {
-      this.arrived = this.arrived.slice(-EVENTS_MAX);
+    if (this.arrived.length > 2 * EVENTS_MAX || this.arrivedBytes > BYTES_MAX) {
+      [this.arrived, this.arrivedBytes] = [latest(this.arrived), 0];
     }
   }
 
   /** Remove all events. */
   clear() {
-    [this.events, this.arrived, this.arrivedCount, this.total] = [[], [], 0, 0];
+    [this.events, this.arrived, this.arrivedCount, this.arrivedBytes, this.total] = [[], [], 0, 0, 0];
     this.#show();
   }
 
-  /** Show only events whose key or value contains the given text, ignoring case. */
-  setFilter(text) {
-    this.filter = text.toLowerCase();
+  /** Show only events whose key or value contains a byte string, ignoring case. */
+  setFilter(wanted) {
+    this.filter = wanted ? containing(wanted) : null;
     this.#show();
   }
 
@@ -89,9 +95,9 @@ export class EventList {
       return;
     }
     const added = this.#select(this.arrived).length;
-    this.events = this.events.concat(this.arrived).slice(-EVENTS_MAX);
+    this.events = latest(this.events.concat(this.arrived));
     this.total += this.arrivedCount;
-    [this.arrived, this.arrivedCount] = [[], 0];
+    [this.arrived, this.arrivedCount, this.arrivedBytes] = [[], 0, 0];
     this.list.active += this.list.active && added;
     this.#show();
     // If scrolled to the top, show the newest events. Otherwise keep the visible rows in place.
@@ -107,8 +113,16 @@ export class EventList {
     this.#summarize();
   }
 
+  /** Return the events that match. Each one is searched once for a filter, and not at every redraw. */
   #select(events) {
-    return this.filter ? events.filter((one) => one.text.includes(this.filter)) : events;
+    const {filter} = this;
+    if (!filter) {
+      return events;
+    }
+    for (const one of events.filter(({testedWith}) => testedWith !== filter)) {
+      [one.testedWith, one.isMatch] = [filter, filter(one.key) || filter(one.value)];
+    }
+    return events.filter(({isMatch}) => isMatch);
   }
 
   #summarize() {
@@ -122,6 +136,20 @@ export class EventList {
   }
 }
 
+/** Return the end of a list of events that is within the limits. */
+function latest(events) {
+  let [start, bytes] = [events.length, 0];
+  while (start > Math.max(0, events.length - EVENTS_MAX) && bytes < BYTES_MAX) {
+    start -= 1;
+    bytes += sizeOf(events[start]);
+  }
+  return events.slice(start);
+}
+
+function sizeOf({key, value}) {
+  return key.length + value.length;
+}
+
 function eventRow({type, key, value, revision, time}) {
   const cell = (name, ...content) => element("span", {class: name, role: "gridcell"}, ...content);
   // The list has the focus, and Enter opens the key of the active row.
@@ -131,10 +159,10 @@ function eventRow({type, key, value, revision, time}) {
   return element(
     "div",
     {class: `row cells event ${type.toLowerCase()}`, role: "row"},
-    cell("time", TIME.format(time)),
+    cell("time", time ? TIME.format(time) : "earlier"),
     cell("type", type),
     cell("revision", open(revision, {revision}, `Revision ${revision}`)),
     cell("name", open(keyLabel(key))),
-    cell("content", value),
+    cell("content", shorten(value)),
   );
 }

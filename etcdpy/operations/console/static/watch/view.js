@@ -2,18 +2,22 @@
 
 import {fromLabel, keyLabel} from "../bytes.js";
 import {element, field, replaceChildren} from "../dom.js";
+import {localNotice, readRange} from "../keys/reads.js";
 import {navigate} from "../location.js";
 import {readableKeys} from "../permissions.js";
+import {repeat} from "../repeat.js";
 import {errorView} from "../sign_in.js";
-import {followEvents} from "./events.js";
+import {followEvents, probeRequest} from "./events.js";
 import {EventList} from "./list.js";
+
+const PROBE_MS = 5000;
 
 /** Show the view. Its parameters are `prefix`, `revision` (the first one) and `search`. */
 export function show(container, parameters, signal) {
   const toolbar = element("div", {class: "toolbar"});
   const state = element("div", {role: "status"});
   const list = new EventList(state, signal);
-  container.append(toolbar, list.element);
+  container.append(toolbar, localNotice, list.element);
 
   let shown = {};
   let leaving = new AbortController();
@@ -27,6 +31,10 @@ export function show(container, parameters, signal) {
     list.clear();
     state.textContent = "Connecting…";
     const {prefix = "", revision = ""} = shown;
+    // A watch stays silent if the token expires or the member loses its quorum. A read notices both.
+    // The watch itself reports all other errors.
+    const probing = new AbortController();
+    repeat(() => readRange(probeRequest(prefix), stopped).catch(() => {}), PROBE_MS, probing.signal);
     try {
       for await (const {events, message} of followEvents({prefix, revision, signal: stopped})) {
         if (events) {
@@ -36,6 +44,7 @@ export function show(container, parameters, signal) {
         }
       }
     } catch (error) {
+      probing.abort();
       if (!stopped.aborted) {
         const message = errorView(error, follow, prefix ? "all keys with this prefix" : "all keys");
         replaceChildren(state, message, error.isPermissionDenied && readableKeys("watch", stopped));
@@ -46,7 +55,7 @@ export function show(container, parameters, signal) {
   function update(next) {
     const isSame = shown.prefix === next.prefix && shown.revision === next.revision && toolbar.hasChildNodes();
     shown = next;
-    list.setFilter(keyLabel(next.search ?? ""));
+    list.setFilter(next.search ?? "");
     if (!isSame) {
       replaceChildren(toolbar, rangeForm(shown, open), filterField(shown, open, list));
       follow();
@@ -79,7 +88,7 @@ function filterField(shown, open, list) {
     type: "search",
     value: keyLabel(shown.search ?? ""),
     spellcheck: "false",
-    oninput: (event) => list.setFilter(event.target.value),
+    oninput: (event) => list.setFilter(fromLabel(event.target.value)),
     onchange: (event) => open({search: fromLabel(event.target.value)}),
   });
 }

@@ -1,0 +1,168 @@
+"""Nothing of a session outlives it, and only the serving member can end it."""
+
+import pytest
+
+from etcdpy.client import Client, prefix
+from tests.operations.console.keys_view import open_key, review_edit, start_editing, value
+from tests.support.console import PASSWORD, enable_auth, expect, sign_in
+
+pytestmark = pytest.mark.etcd("--bcrypt-cost=4")
+SECRET = "alice's secret"
+
+
+@pytest.fixture
+def root(etcd, etcd_client):
+    """A client of root. alice may read and write below `/allowed/`, and bob may do nothing."""
+    etcd_client.put("/allowed/a", SECRET)
+    etcd_client.user_add("bob", PASSWORD)
+    enable_auth(etcd_client)
+    with etcd.client(user="root", password=PASSWORD) as client:
+        client.role_grant_permission("reader", "readwrite", prefix("/allowed/"))
+        yield client
+
+
+@pytest.fixture
+def page(root, etcd, new_page):
+    """The console of alice, which shows her secret."""
+    page = without_checks(new_page())
+    page.goto(f"{etcd.url}/console/#/keys?prefix=/allowed/&key=/allowed/a")
+    sign_in(page, "alice")
+    expect(value(page)).to_have_text(SECRET)
+    return page
+
+
+def without_checks(page):
+    """Keep the page from checking its token by itself, so that the test decides which request is rejected."""
+    page.route("**/console/session", lambda route: route.fulfill(json={}))
+    return page
+
+
+def end_token(root, user="alice"):
+    """Make the member forget a user's token, as it does when the token expires."""
+    root.user_change_password(user, PASSWORD)
+
+
+def answer(page, user):
+    """Sign in as a user after the prompt has appeared, or cancel it for None."""
+    expect(page.get_by_text("You are no longer signed in.")).to_be_visible()
+    assert SECRET not in page.content()
+    if user is None:
+        page.get_by_role("dialog", name="Sign in").get_by_role("button", name="Cancel").click()
+    else:
+        sign_in(page, user)
+    label = "Sign in" if user is None else f"Sign out {user}"
+    expect(page.get_by_role("banner").get_by_role("button", name=label)).to_be_visible()
+    expect(page.get_by_role("dialog", name="Sign in")).to_have_count(0)
+
+
+@pytest.mark.parametrize("successor", [None, "bob"])
+def test_a_value_ends_with_its_session(page, root, successor):
+    end_token(root)
+    page.get_by_role("button", name="Download as JSON").click()
+    page.get_by_role("dialog").get_by_role("button", name="Download").click()
+    answer(page, successor)
+    expect(page.get_by_label("Selected key").get_by_role("button", name="Try again")).to_be_visible()
+    expect(page.locator("dialog")).to_have_count(0)
+    assert SECRET not in page.content()
+
+
+@pytest.mark.etcd("--bcrypt-cost=4", "--auth-token-ttl=15")
+def test_an_idle_page_is_cleared_when_its_token_expires(page):
+    page.unroute_all(behavior="wait")
+    answer(page, None)
+    assert SECRET not in page.content()
+
+
+@pytest.mark.parametrize("successor", ["alice", "root"])
+def test_only_its_author_continues_a_change(page, root, successor):
+    dialog = review_edit(page, "/allowed/a", "typed by alice")
+    end_token(root)
+    dialog.get_by_role("button", name="Save").click()
+    answer(page, successor)
+    if successor == "root":
+        expect(page.get_by_role("alert")).to_contain_text("The session has ended. Nothing was changed.")
+    stored = "typed by alice" if successor == "alice" else SECRET
+    expect(value(page)).to_have_text(stored)
+    expect(page.locator("dialog")).to_have_count(0)
+    assert root.get("/allowed/a").value == stored.encode()
+
+
+def test_a_watch_ends_with_its_session(page, root, etcd):
+    with page.expect_websocket() as opened:
+        page.goto(f"{etcd.url}/console/#/watch?prefix=/allowed/&revision=1")
+    expect(page.get_by_role("row")).to_contain_text(SECRET)
+    with opened.value.expect_event("close"):
+        end_token(root)
+    answer(page, "bob")
+    expect(page.get_by_role("note")).to_contain_text("do not give you access")
+    assert SECRET not in page.content()
+
+
+def test_the_list_of_users_ends_with_its_session(root, etcd, new_page):
+    root.user_add("admin", PASSWORD)
+    root.user_grant_role("admin", "root")
+    page = without_checks(new_page())
+    page.goto(f"{etcd.url}/console/#/users")
+    sign_in(page, "admin")
+    start_editing(page)
+    expect(page.get_by_role("region", name="All roles")).to_contain_text("alice")
+    page.get_by_role("button", name="Add role").click()
+    page.get_by_label("Role name").fill("new")
+    end_token(root, "admin")
+    page.get_by_role("dialog").get_by_role("button", name="Add").click()
+    answer(page, "bob")
+    expect(page.get_by_role("heading", name="User bob")).to_be_visible()
+    expect(page.get_by_role("link", name="alice")).to_have_count(0)
+    assert "new" not in root.role_list()
+
+
+def test_a_stale_jwt_ends_the_session(etcd_servers, new_page, tmp_path):
+    (tmp_path / "key").write_text("k" * 32)
+    flag = f"--auth-token=jwt,sign-method=HS256,priv-key={tmp_path / 'key'}"
+    with etcd_servers.single("--bcrypt-cost=4", flag) as etcd:
+        with etcd.client() as client:
+            client.put("/allowed/a", SECRET)
+            enable_auth(client)
+        page = new_page()
+        page.goto(f"{etcd.url}/console/#/watch?prefix=/allowed/&revision=1")
+        sign_in(page, "alice")
+        with etcd.client(user="root", password=PASSWORD) as root:
+            for number, successor in enumerate(("alice", None)):
+                expect(page.get_by_role("row")).to_contain_text(SECRET)
+                root.role_add(f"role {number}")  # any change of accounts makes all JWTs stale
+                answer(page, successor)
+        expect(page.get_by_role("alert")).to_contain_text("You are not signed in.")
+        assert SECRET not in page.content()
+        page.close()
+
+
+def test_a_member_that_has_forgotten_the_token_is_still_shown(etcd_cluster, new_page):
+    serving, (restarted, _) = etcd_cluster.leader(), etcd_cluster.followers()
+    with Client(serving.url) as client:
+        client.put("k", "v")
+        enable_auth(client)
+    page = new_page()
+    page.goto(f"{serving.url}/console/#/keys?key=k")
+    sign_in(page, "root")
+    expect(value(page)).to_have_text("v")
+    etcd_cluster.stop_member(restarted)
+    etcd_cluster.start_member(restarted)
+    page.get_by_role("link", name="Cluster").click()
+    expect(page.get_by_role("row", name=f"{restarted.name} {restarted.url}")).to_contain_text("Term")
+    expect(page.get_by_text("3 of 3 voting members work.")).to_be_visible()
+    expect(page.get_by_role("dialog")).to_have_count(0)
+
+
+def test_a_password_needs_consent_without_tls(root, etcd, new_page):
+    # The browser trusts every loopback address.
+    page = new_page()
+    page.add_init_script("Object.defineProperty(window, 'isSecureContext', {value: false})")
+    logins = []
+    page.on("request", lambda request: logins.append(1) if "authenticate" in request.url else None)
+    page.goto(f"{etcd.url}/console/")
+    open_key(page, "/allowed/a")
+    sign_in(page, "alice")
+    page.get_by_label("Send it unencrypted").check()
+    assert not logins
+    sign_in(page, "alice")
+    expect(value(page)).to_have_text(SECRET)
