@@ -1,86 +1,84 @@
-# Three members. `docker compose up --wait` returns when they are healthy. Clients use the ports 2379, 22379 and 32379:
+# Three members at 127.0.0.1:2379, 22379 and 32379. The manual is deploy/compose/README.md.
 #
-#   docker compose exec m1 etcdctl --endpoints=m1:2379,m2:2379,m3:2379 endpoint status
+#   docker compose up --wait       starts them
+#   sh deploy/compose/update.sh    applies a changed `.env` or a new release, to one member at a time
 #
-# A new cluster needs one of these lines in the file `.env`:
-#
-#   ETCDPY_PUBLISH_IP=127.0.0.1      only this machine reaches the ports
-#   ETCD_ROOT_PASSWORD=...           clients must log in (docs/operate/tls.md)
-#   ALLOW_NONE_AUTHENTICATION=yes    everyone who reaches the ports has full access
-#
-# Without the first, the ports are on all addresses, and Compose warns by naming the second variable in `ports`,
-# which is not meant to be set.
-#
-# `up --wait --no-recreate` replaces a member that has lost its volume (deploy/compose/README.md).
-# deploy/compose/update.sh applies changed settings or a new image to one member at a time.
-# deploy/compose/backup.yml adds a continuous backup (deploy/compose/README.md).
-# deploy/compose/secure.yml starts a new cluster with TLS and authentication (deploy/compose/README.md).
-#
-# In `.env`, ETCD_ENABLE_CONSOLE=true turns on the web console, and ETCDPY_PURE=1 builds the image without compiling.
-# deploy/compose/settings.env lists the other settings.
-#
-# Without compaction, the history fills the quota (docs/operate/full-disk.md). This line in `.env` keeps one hour:
-#
-#   ETCD_AUTO_COMPACTION_RETENTION=1h
-#
-# Without Docker the same cluster is `python -m etcdpy.testing.cluster`.
+# All settings are lines in the file `.env`, beside this one. The image derives each member's URLs and TLS flags from
+# them (etcdpy/commands/container_compose.py). Without Docker, the same cluster is `python -m etcdpy.testing.cluster`.
+
+x-image: &image
+  # A build in another project must not change this one's members.
+  image: ${COMPOSE_PROJECT_NAME}-etcdpy:0.10.0
+  pull_policy: never
 
 x-member: &member
-  image: etcdpy
-  pull_policy: never
+  <<: *image
   restart: unless-stopped
+  depends_on:
+    certificates: {condition: service_completed_successfully}
+  # The entry point hands the volume to the user 2379, and becomes that user.
+  cap_drop: [ALL]
+  cap_add: [CHOWN, DAC_OVERRIDE, FOWNER, SETGID, SETUID]
+  security_opt: ["no-new-privileges:true"]
   # By default, Docker keeps a container's log until the disk is full.
   logging:
     driver: json-file
     options: {max-size: 20m, max-file: "5"}
-  env_file: [deploy/compose/settings.env]
+  env_file: [{path: .env, required: false}]
   environment: &environment
-    ETCD_ENABLE_CONSOLE:
-    ETCD_INITIAL_CLUSTER: m1=http://m1:2380,m2=http://m2:2380,m3=http://m3:2380
-    ETCD_INITIAL_CLUSTER_STATE: ${ETCD_INITIAL_CLUSTER_STATE:-new}
-    ETCD_INITIAL_CLUSTER_TOKEN: etcdpy-compose
-    ETCD_JOIN: http://m1:2379,http://m2:2379,http://m3:2379
-    # With authentication, a member needs the password of root to replace itself. Put it into `.env`.
-    ETCD_JOIN_PASSWORD:
-    ETCD_LISTEN_PEER_URLS: http://0.0.0.0:2380
+    ETCDPY_MEMBERS: ${ETCDPY_MEMBERS:-m1,m2,m3}
+    ETCD_COMPACT_ON_QUOTA: ${ETCD_COMPACT_ON_QUOTA:-true}
+    # For the health check. Only the container itself reaches this port.
+    ETCD_LISTEN_METRICS_URLS: ${ETCD_LISTEN_METRICS_URLS:-http://127.0.0.1:2381}
+    # For `docker compose exec m1 etcdctl`.
+    ETCDCTL_CACERT: ${ETCDPY_TLS:+/etc/etcd/ca.pem}
+    # Compose also takes the address from the shell, so the protection must come from there too.
+    ETCDPY_PUBLISH_IP: ${ETCDPY_PUBLISH_IP:-127.0.0.1}
+    ETCDPY_TLS:
+    ETCD_ROOT_PASSWORD:
+    ALLOW_NONE_AUTHENTICATION:
+    ETCDPY_VOLUME_PREFIX:
+    # From `.env`, these would hide the data of all members, or split them into three clusters.
+    ETCD_DATA_DIR: /var/lib/etcd
+    ETCD_FORCE_NEW_CLUSTER: "false"
 
 services:
-  m1:
-    <<: *member
+  certificates:
+    <<: *image
     # Only one service builds the image. Several builds of one name fail in some versions of Compose.
     build:
       context: .
       args: [ETCDPY_PURE]
-    hostname: m1
-    environment:
-      <<: *environment
-      ETCD_NAME: m1
-      ETCD_INITIAL_ADVERTISE_PEER_URLS: http://m1:2380
-      ETCD_ADVERTISE_CLIENT_URLS: http://m1:2379
-    ports: ["${ETCDPY_PUBLISH_IP:-${PORTS_ARE_PUBLIC_UNLESS_ETCDPY_PUBLISH_IP_IS_SET}}:2379:2379"]
-    volumes: ["m1:/var/lib/etcd"]
-  m2:
-    <<: *member
-    hostname: m2
-    environment:
-      <<: *environment
-      ETCD_NAME: m2
-      ETCD_INITIAL_ADVERTISE_PEER_URLS: http://m2:2380
-      ETCD_ADVERTISE_CLIENT_URLS: http://m2:2379
-    ports: ["${ETCDPY_PUBLISH_IP:-${PORTS_ARE_PUBLIC_UNLESS_ETCDPY_PUBLISH_IP_IS_SET}}:22379:2379"]
-    volumes: ["m2:/var/lib/etcd"]
-  m3:
-    <<: *member
-    hostname: m3
-    environment:
-      <<: *environment
-      ETCD_NAME: m3
-      ETCD_INITIAL_ADVERTISE_PEER_URLS: http://m3:2380
-      ETCD_ADVERTISE_CLIENT_URLS: http://m3:2379
-    ports: ["${ETCDPY_PUBLISH_IP:-${PORTS_ARE_PUBLIC_UNLESS_ETCDPY_PUBLISH_IP_IS_SET}}:32379:2379"]
-    volumes: ["m3:/var/lib/etcd"]
-
-volumes:
+    network_mode: none
+    entrypoint: [/opt/etcdpy/bin/python, -m, etcdpy.commands.container_certificates]
+    command:
+    - /secure
+    - --members=${ETCDPY_MEMBERS:-m1,m2,m3}
+    - --hosts=${ETCDPY_PUBLISH_IP:-},${ETCDPY_TLS_HOSTS:-}
+    - --owner-of=/project
+    environment: [ETCDPY_VOLUME_PREFIX]
+    healthcheck: {disable: true}
+    # The CA and the backup are not in volumes, so that they survive `docker compose down --volumes`.
+    volumes: ["./secure:/secure", ".:/project:ro"]
+    tmpfs: [/var/lib/etcd]
   m1:
+    <<: *member
+    environment: {<<: *environment, ETCD_NAME: m1}
+    ports: ["${ETCDPY_PUBLISH_IP:-127.0.0.1}:${ETCDPY_PORT:-2379}:2379"]
+    volumes: ["m1:/var/lib/etcd", "./secure/m1:/etc/etcd:ro", "${ETCDPY_BACKUP_DIR:-./backup}:/backup"]
   m2:
+    <<: *member
+    environment: {<<: *environment, ETCD_NAME: m2}
+    ports: ["${ETCDPY_PUBLISH_IP:-127.0.0.1}:2${ETCDPY_PORT:-2379}:2379"]
+    volumes: ["m2:/var/lib/etcd", "./secure/m2:/etc/etcd:ro", "${ETCDPY_BACKUP_DIR:-./backup}:/backup"]
   m3:
+    <<: *member
+    environment: {<<: *environment, ETCD_NAME: m3}
+    ports: ["${ETCDPY_PUBLISH_IP:-127.0.0.1}:3${ETCDPY_PORT:-2379}:2379"]
+    volumes: ["m3:/var/lib/etcd", "./secure/m3:/etc/etcd:ro", "${ETCDPY_BACKUP_DIR:-./backup}:/backup"]
+
+# The secure cluster of 0.9.0 has its data in volumes with the prefix `secure-`.
+volumes:
+  m1: {name: "${COMPOSE_PROJECT_NAME}_${ETCDPY_VOLUME_PREFIX:-}m1"}
+  m2: {name: "${COMPOSE_PROJECT_NAME}_${ETCDPY_VOLUME_PREFIX:-}m2"}
+  m3: {name: "${COMPOSE_PROJECT_NAME}_${ETCDPY_VOLUME_PREFIX:-}m3"}

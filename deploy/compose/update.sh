@@ -1,32 +1,22 @@
 #!/bin/sh
-# Applies changed settings or a new image to the members of docker-compose.yml, one at a time. A plain
-# `docker compose up` would recreate all of them at once. Run it in the directory of that file:
+# Applies a changed `.env` or a new release to the members, one at a time, also during an alarm. A plain
+# `docker compose up` would recreate all of them at once. Run it where you run `docker compose`:
 #
 #   sh deploy/compose/update.sh [MEMBER...]
 #
-# It updates a member only while all other voters are healthy. To update a member that is down, name it.
+# It first starts the members that are down, and stops a working one only while all other voters work.
+# It also converts a cluster of 0.9.0. After an interruption, run it again.
 set -eu
+. "$(dirname "$0")/members.sh"
 
-fail() {
-    echo "$0: $*" >&2
-    exit 1
-}
+convert="/opt/etcdpy/bin/python -m etcdpy.commands.container_convert"
 
-# inspect MEMBER FORMAT: prints nothing if the member has no container.
-inspect() {
-    container=$(docker compose ps --all --quiet "$1")
-    [ -z "$container" ] || docker inspect --format "$2" "$container"
-}
-
-# Docker reports a container as healthy until three checks have failed, so also require that the last check passed.
-wait_until_healthy() {
-    for _ in 1 2 3 4 5 6 7 8 9 10; do
-        state=$(inspect "$1" '{{.State.Status}} {{with .State.Health}}{{.Status}} {{.FailingStreak}}{{end}}')
-        case $state in
-            "running healthy 0") return 0 ;;
-            running*) sleep 2 ;;
-            *) return 1 ;;
-        esac
+# works MEMBER: allows a running member some seconds for an election.
+works() {
+    for _ in 1 2 3 4 5; do
+        has_quorum "$1" && return 0
+        [ -n "$(docker compose ps --quiet --status=running "$1")" ] || return 1
+        sleep 2
     done
     return 1
 }
@@ -36,33 +26,47 @@ is_learner() {
     docker compose exec -T "$2" etcdctl member list </dev/null 2>/dev/null | grep -q ", started, $1, .*, true$"
 }
 
-config=$(docker compose config)
-export PORTS_ARE_PUBLIC_UNLESS_ETCDPY_PUBLISH_IP_IS_SET= # Compose has already printed its warning
-members=$(printf '%s\n' "$config" | sed -n 's/^ *ETCD_NAME: //p')
-[ -n "$members" ] || fail "no service has ETCD_NAME"
+require_others() {
+    for other in $members; do
+        [ "$other" = "$1" ] || works "$other" || is_learner "$other" "$1" ||
+            fail "stopped before $1, because $other does not work. For the cause, run: docker compose logs $other"
+    done
+}
 
-for member in $members; do
-    address=$(inspect "$member" '{{range .HostConfig.PortBindings}}{{range .}}{{.HostIp}}{{end}}{{end}}')
-    config=$(docker compose config "$member")
-    case $address/$config in
-        /* | 0.0.0.0/* | */*host_ip:*) ;;
-        */*" ports:"*) fail "$member is published on $address only, and would be on all addresses." \
-            "Put ETCDPY_PUBLISH_IP=$address into .env, or ETCDPY_PUBLISH_IP=0.0.0.0 to open it" ;;
-    esac
+# start MEMBER [FLAG]
+start() {
+    docker compose up --wait --no-deps "$@" ||
+        fail "stopped, because $1 does not work. For the cause, run: docker compose logs $1"
+}
+
+issue_certificates
+down=
+for member in ${*:-$members}; do
+    run_beside "$member" --check-config </dev/null || fail "$member cannot use these settings. No member was changed"
+    works "$member" || down="$down $member"
 done
+# They start together, because each may need another for a quorum. Only a learner may stay down.
+[ -z "$down" ] || docker compose up --wait --no-deps $down || true
 
-running=$(docker compose ps --quiet $members)
-[ -n "$running" ] || exec docker compose up --wait $members
-
-# With secure.yml. The members are updated without their dependencies, and may need new files from this one.
-if docker compose config --services | grep -qx certificates; then
-    docker compose run --rm --no-TTY certificates </dev/null
-fi
+case $config in *ETCDPY_UNCONVERTED*)
+    [ -z "${COMPOSE_FILE:-}" ] || fail "the variable COMPOSE_FILE hides the one in .env; unset it"
+    converted=$(run_beside "$first" $convert settings <.env)
+    (umask 077 && printf '%s\n' "$converted" >.env.new && sync .env.new && mv .env.new .env)
+    echo "The settings of secure.yml are now in .env, and secure/root.password is no longer read."
+esac
 
 for member in ${*:-$members}; do
-    for other in $members; do
-        [ "$other" = "$member" ] || wait_until_healthy "$other" || is_learner "$other" "$member" ||
-            fail "stopped before $member, because $other is not healthy. Repair it, or update it first: sh $0 $other"
-    done
-    docker compose up --wait --no-deps "$member"
+    require_others "$member"
+    start "$member"
+done
+
+# A plain cluster of 0.9.0 has no peer TLS. A member can switch to it once all others have their certificates.
+[ $# -eq 0 ] || exit 0
+for member in $members; do
+    has_quorum "$member" || continue # a learner that is down
+    step=$(docker compose exec -T "$member" $convert next-step </dev/null)
+    [ "$step" = store-peer-url ] || continue
+    require_others "$member"
+    docker compose exec -T "$member" $convert store-peer-url </dev/null
+    start "$member" --force-recreate
 done

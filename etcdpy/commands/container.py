@@ -2,7 +2,7 @@
 
 All settings are `etcdpy` flags or their `ETCD_*` variables. By default, the data is stored in the volume and
 clients are served on all addresses. A new volume is served there only with a root password, or if the user
-has allowed an open store.
+has allowed an open store. A member of `docker-compose.yml` has the defaults of `container_compose` instead.
 
 Other images expect `etcd` as the first argument, so a leading `etcd` or `etcdpy` is dropped. If the first
 argument names another program, that program runs instead.
@@ -18,9 +18,9 @@ from typing import TYPE_CHECKING
 
 from etcdpy.commands import cli, container_volume
 from etcdpy.commands.commandline.utf8_mode import restart_in_utf8_mode
+from etcdpy.commands.container_compose import MEMBERS, ComposeMember
 from etcdpy.config.flags import variable_of
-from etcdpy.config.image_variables import ALLOW_NONE, PASSWORD, PASSWORD_FILE, take_auth_variables
-from etcdpy.config.protections import PROTECTIONS
+from etcdpy.config.image_variables import ALLOW_NONE, PASSWORD, take_auth_variables
 from etcdpy.config.value_types import ConfigError
 
 if TYPE_CHECKING:
@@ -35,9 +35,6 @@ DEFAULTS = {
     "advertise-client-urls": "http://0.0.0.0:2379",
 }
 SERVER_NAMES = frozenset(("etcd", "etcdpy"))
-# Set by docker-compose.yml: the variables in `.env` that it does not pass on, and the address of its ports.
-DOTENV_UNUSED = "ETCDPY_DOTENV_UNUSED"
-PUBLISH_IP = "ETCDPY_PUBLISH_IP"
 NEED_NO_DATA = frozenset(("h", "help", "version"))
 EXIT_NOT_FOUND = 127
 
@@ -51,14 +48,20 @@ def main(argv: Sequence[str] | None = None) -> int:
         program = arguments.pop(0)
         if Path(program).name not in SERVER_NAMES:
             return exec_program(program, arguments)
+    member = None
     try:
-        warnings = find_empty_variables(arguments, os.environ) + take_dotenv(os.environ)
-        warnings += choose_volume(arguments, os.environ)
+        warnings = find_empty_variables(arguments, os.environ) + choose_volume(arguments, os.environ)
+        if MEMBERS in os.environ and runs_member(arguments):
+            member = ComposeMember(os.environ, is_check="check-config" in flag_names(arguments))
+            warnings += member.drop_join_password(os.environ)
     except (ConfigError, container_volume.NeedsImport) as error:
         sys.stderr.write(f"{error}\n")
         return cli.EXIT_BAD_SETTINGS
     for warning in warnings:
         sys.stderr.write(f"warning: {warning}\n")
+    if member is not None:
+        set_defaults(arguments, os.environ, member.defaults())
+        return cli.main(arguments, check=member.prepare)
     check = refuse_new_volume if is_open_by_default(arguments, os.environ) else None
     set_defaults(arguments, os.environ)
     return cli.main(arguments, check=check)
@@ -73,40 +76,10 @@ def find_empty_variables(arguments: Sequence[str], environment: Mapping[str, str
     ]
 
 
-def take_dotenv(environment: MutableMapping[str, str]) -> list[str]:
-    """Return warnings about the variables in Compose's `.env` that have no effect.
-
-    Raises:
-        ConfigError: one of them restricts who may connect.
-    """
-    unused = environment.pop(DOTENV_UNUSED, None)
-    if unused is None:
-        return []
-    for flag, alternatives in PROTECTIONS.items():
-        name = variable_of(flag)
-        if name in unused.split() and not any(variable_of(other) in environment for other in alternatives):
-            raise ConfigError(
-                f"{name} in .env asks for a protection, but Compose does not pass it on; "
-                "move it to docker-compose.override.yml, or remove it"
-            )
-    warnings = [
-        f"{name} in .env has no effect; set it in docker-compose.override.yml"
-        for name in unused.split()
-        if name not in environment
-    ]
-    # The secure cluster has a password file, and shares `.env` with the plain cluster that it has followed.
-    if environment.get(PASSWORD_FILE) and environment.pop(PASSWORD, ""):
-        warnings.append(f"{PASSWORD} in .env has no effect, because the service has {PASSWORD_FILE}")
-    return warnings
-
-
 def is_open_by_default(arguments: Sequence[str], environment: Mapping[str, str]) -> bool:
     """Return whether the image's own address would serve everyone, and no setting has asked for that."""
-    return (
-        variable_of("listen-client-urls") in missing_defaults(arguments, environment)
-        and not take_auth_variables(dict(environment))
-        and not environment.get(PUBLISH_IP, "").startswith(("127.", "[::1]", "::1"))
-    )
+    has_own_address = variable_of("listen-client-urls") in missing_defaults(arguments, environment)
+    return has_own_address and not take_auth_variables(dict(environment))
 
 
 def refuse_new_volume(config: Config) -> None:
@@ -121,40 +94,44 @@ def refuse_new_volume(config: Config) -> None:
         raise ConfigError(
             "everyone who reaches this container would have full access to its new store",
             hint=f"set {PASSWORD}, or ETCD_LISTEN_CLIENT_URLS=https://0.0.0.0:2379 with client certificates. "
-            f"To serve without a login, set {ALLOW_NONE}=yes, or {PUBLISH_IP}=127.0.0.1 in Compose's .env",
+            f"To serve without a login, set {ALLOW_NONE}=yes",
         )
 
 
 def choose_volume(arguments: Sequence[str], environment: MutableMapping[str, str]) -> list[str]:
     """Set the data directory of a member that has none, and return warnings. Raises NeedsImport."""
     variable = variable_of("data-dir")
-    is_proxy = bool(arguments) and arguments[0] in cli.SUBCOMMANDS
-    if (
-        is_proxy
-        or NEED_NO_DATA & flag_names(arguments)
-        or variable not in missing_defaults(arguments, environment)
-    ):
+    if not runs_member(arguments) or variable not in missing_defaults(arguments, environment):
         return []
     directory, warnings = container_volume.default_data_directory()
     environment[variable] = str(directory)
     return warnings
 
 
+def runs_member(arguments: Sequence[str]) -> bool:
+    is_proxy = bool(arguments) and arguments[0] in cli.SUBCOMMANDS
+    return not is_proxy and not NEED_NO_DATA & flag_names(arguments)
+
+
 def flag_names(arguments: Sequence[str]) -> set[str]:
     return {argument.lstrip("-").partition("=")[0] for argument in arguments if argument.startswith("-")}
 
 
-def set_defaults(arguments: Sequence[str], environment: MutableMapping[str, str]) -> None:
-    """Set an environment variable for each of the `DEFAULTS` that no flag or variable overrides."""
-    environment.update(missing_defaults(arguments, environment))
+def set_defaults(
+    arguments: Sequence[str], environment: MutableMapping[str, str], values: Mapping[str, str] = DEFAULTS
+) -> None:
+    """Set an environment variable for each default value that no flag or variable overrides."""
+    environment.update(missing_defaults(arguments, environment, values))
 
 
-def missing_defaults(arguments: Sequence[str], environment: Mapping[str, str]) -> dict[str, str]:
+def missing_defaults(
+    arguments: Sequence[str], environment: Mapping[str, str], values: Mapping[str, str] = DEFAULTS
+) -> dict[str, str]:
     """Return the defaults that no flag or variable overrides, by variable name."""
     flags = flag_names(arguments)
     if "config-file" in flags or environment.get("ETCD_CONFIG_FILE"):
         return {}  # with a config file, the server would ignore the variables and warn
-    defaults = {variable_of(name): value for name, value in DEFAULTS.items() if name not in flags}
+    defaults = {variable_of(name): value for name, value in values.items() if name not in flags}
     return {variable: value for variable, value in defaults.items() if not environment.get(variable)}
 
 

@@ -1,4 +1,4 @@
-"""The one-shot service of `deploy/compose/secure.yml`, which creates a CA and the members' certificates.
+"""The one-shot service of `docker-compose.yml`, which creates a CA and the members' certificates.
 
     DIRECTORY/ca.pem              the CA's certificate, for clients
     DIRECTORY/ca-key.pem          its key, which no member can see
@@ -7,6 +7,7 @@
     DIRECTORY/MEMBER/peer.pem     those of the peer port
 
 A key shares a file with its certificate, so that one rename replaces both under a running member.
+A cluster may run for years without a renewal, so the certificates are valid for as long as the CA.
 """
 
 from __future__ import annotations
@@ -27,6 +28,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from etcdpy.commands.container_files import CA_FILE, MEMBER_USER, PEER_FILE, PEER_NAME, SERVER_FILE
+from etcdpy.commands.container_legacy import mark_secure_volumes
 from etcdpy.foundation.fsync import sync_file, sync_name
 from etcdpy.foundation.systems import locks
 from etcdpy.foundation.text_input import split_list
@@ -34,10 +37,8 @@ from etcdpy.foundation.text_input import split_list
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-CA_FILE = "ca.pem"
 CA_KEY_FILE = "ca-key.pem"
 CA_LIFETIME: Final = datetime.timedelta(days=3650)
-LIFETIME: Final = datetime.timedelta(days=365)
 # Certificates are backdated, because a client's clock may be behind.
 CLOCK_SKEW: Final = datetime.timedelta(hours=1)
 LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
@@ -68,17 +69,13 @@ class Authority:
         certificate = (
             _builder(name, key, is_ca=False)
             .issuer_name(self.certificate.subject)
-            .not_valid_after(self.expiry())
+            .not_valid_after(self.certificate.not_valid_after_utc)
             .add_extension(self._key_identifier(), critical=False)
             .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
             .add_extension(x509.SubjectAlternativeName(dict.fromkeys(hosts)), critical=False)
             .sign(self.key, hashes.SHA256())
         )
         return _key_pem(key) + certificate.public_bytes(PEM)
-
-    def expiry(self) -> datetime.datetime:
-        """Return when a certificate that is issued now expires."""
-        return min(_now() + LIFETIME, self.certificate.not_valid_after_utc)
 
     def _key_identifier(self) -> x509.AuthorityKeyIdentifier:
         for extension in self.certificate.extensions:
@@ -93,16 +90,16 @@ def main(argv: Sequence[str] | None = None) -> int:
     parser.add_argument("directory", type=Path)
     parser.add_argument("--members", type=split_list, required=True, help="the members' names")
     parser.add_argument("--hosts", type=split_list, default=(), help="further names that clients connect to")
-    parser.add_argument("--user", type=int, required=True, help="the Unix user id of the members")
-    parser.add_argument("--backup-dir", type=Path, help="a directory to hand over to that user")
+    parser.add_argument("--user", type=int, default=MEMBER_USER, help="the Unix user id of the members")
+    parser.add_argument("--owner-of", type=Path, help="a file whose owner gets the directory")
     options = parser.parse_args(argv)
     try:
+        if options.owner_of is not None:
+            _make_private(options.directory, options.owner_of.stat().st_uid)
         renew(options.directory, options.members, options.hosts, options.user)
     except (CannotIssue, OSError) as error:
         sys.stderr.write(f"Error: {error}\n")
         return 1
-    if options.backup_dir is not None:
-        _hand_over(options.backup_dir, options.user)
     return 0
 
 
@@ -124,13 +121,15 @@ def renew(directory: Path, members: Sequence[str], hosts: Sequence[str], user: i
             folder.mkdir(exist_ok=True)
             folder.chmod(0o755)
             _inherit_owner(folder)
+            mark_secure_volumes(folder, os.environ)
             _write(folder / CA_FILE, authority.pem, 0o644)
-            names = [own, *shared, *_names_in(folder / "server.pem")]
-            _write(folder / "server.pem", authority.issue(member, names, SERVER), 0o600, user)
-            _write(folder / "peer.pem", authority.issue(member, [own], PEER), 0o600, user)
+            names = [own, *shared, *_names_in(folder / SERVER_FILE)]
+            _write(folder / SERVER_FILE, authority.issue(member, names, SERVER), 0o600, user)
+            _write(folder / PEER_FILE, authority.issue(PEER_NAME, [own], PEER), 0o600, user)
     finally:
         os.close(lock)
-    sys.stdout.write(f"Issued certificates to {', '.join(members)}, valid until {authority.expiry():%F}\n")
+    expiry = authority.certificate.not_valid_after_utc
+    sys.stdout.write(f"Issued certificates to {', '.join(members)}, valid until {expiry:%F}\n")
 
 
 def _names_in(path: Path) -> list[x509.GeneralName]:
@@ -266,13 +265,11 @@ def _inherit_owner(path: Path) -> None:
     os.chown(path, path.parent.stat().st_uid, -1)
 
 
-def _hand_over(directory: Path, user: int) -> None:
-    """Let the members write to a directory that Docker has created for root."""
-    try:
-        if directory.stat().st_uid != user:
-            os.chown(directory, user, -1)
-    except OSError as error:  # for example on NFS; the cluster works without a backup
-        sys.stderr.write(f"warning: the user {user} may be unable to write a backup: {error}\n")
+def _make_private(directory: Path, owner: int) -> None:
+    """Give a directory that Docker has created for root to the project's owner, and keep other users out."""
+    if directory.stat().st_uid == 0:
+        os.chown(directory, owner, -1)
+    directory.chmod(0o700)
 
 
 if __name__ == "__main__":

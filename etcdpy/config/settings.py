@@ -84,6 +84,7 @@ class Config(
         declined: the backup flags that were set to `none`. Their attributes are empty.
         has_detected_peer_url: the advertised peer URL is this machine's address, which no setting names.
         ignored: the flags that were given only beside a config file.
+        follows_root_password: a changed root password replaces the stored one. Compose sets this.
     """
 
     explicit: frozenset[str] = frozenset()
@@ -91,6 +92,7 @@ class Config(
     declined: frozenset[str] = frozenset()
     has_detected_peer_url: bool = field(default=False, compare=False)
     ignored: frozenset[str] = field(default=frozenset(), compare=False)
+    follows_root_password: bool = field(default=False, compare=False)
 
     def __post_init__(self) -> None:
         if self.backup_url == NONE:

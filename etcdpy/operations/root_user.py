@@ -1,16 +1,20 @@
 """Enables authentication with a member's root password, in any cluster that has never had authentication.
 
-A member does this after it has caught up and before its client port opens, so it never serves the open store.
+A member does this after it has caught up and before it answers clients, so it never serves the open store.
 Several members may do it at once, and any of them may crash. So each step is chosen from the applied state,
 and a step that has failed is simply chosen again.
 
 Both etcd and etcdpy store the switch of authentication only once it has been turned on. A stored "off"
 therefore is a deliberate `auth disable`, which stays.
+
+In Compose, editing the setting changes root's password. Each member records a hash of the last setting that
+it has started with, and acts only on a different one. So a restart never undoes a `user passwd root`.
 """
 
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -20,6 +24,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import User
 from etcdpy.state.auth import AuthError, passwords
 from etcdpy.state.auth.store import ENABLED_KEY, ROOT
+from etcdpy.storage import wal
 from etcdpy.storage.backend import NAMES, BackendError, Bucket
 from etcdpy.storage.backend.buckets import TAILS_NAME
 from etcdpy.storage.backend.file_check import BadPages
@@ -31,6 +36,7 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
+    from etcdpy.config.settings import Config
     from etcdpy.server.core.member import Member
 
 STAYS_DISABLED = "the root password has no effect, because `auth disable` has turned authentication off"
@@ -40,6 +46,7 @@ WILL_ENABLE = (
     "without a login are then locked out, so first give them users"
 )
 RETRY_S = 0.1
+RECORD_NAME = "root-password-setting"
 
 
 def check_password(password: str) -> None:
@@ -75,6 +82,38 @@ async def enable_authentication(member: Member, password: str) -> None:
         member.log.info("authentication is enabled", user=ROOT)
     if not member.state.auth.is_enabled:
         member.log.warn(STAYS_DISABLED, hint=HOW_TO_ENABLE)
+    elif member.config.follows_root_password:
+        await _follow_setting(member, password)
+
+
+def record_path(config: Config) -> Path:
+    """Return the file with the hash of the last setting. A recovery drops it, together with the old data."""
+    return config.data_dir / "member" / RECORD_NAME
+
+
+def write_record(config: Config, password: str) -> None:
+    hashed = passwords.hash_password(password.encode(), passwords.effective_cost(config.bcrypt_cost))
+    wal.replace_file(wal.RealFiles(), record_path(config), hashed)
+
+
+async def _follow_setting(member: Member, password: str) -> None:
+    """Give root this password, unless the member has started with it before."""
+    record = record_path(member.config)
+    if record.exists() and await asyncio.to_thread(passwords.password_matches, password, record.read_bytes()):
+        return
+    if not await asyncio.to_thread(passwords.password_matches, password, _root_hash(member) or b""):
+        cost = member.state.auth.bcrypt_cost
+        hashed = await asyncio.to_thread(passwords.hash_password, password.encode(), cost)
+        request = pb.AuthUserChangePasswordRequest(name=ROOT, hashedPassword=passwords.encode_hash(hashed))
+        change = partial(member.propose_internal, "auth_user_change_password", request)
+        while (error := (await result_of(change)).error) is not None:
+            member.log.warn("failed to change the password of root", error=error)
+            if isinstance(error, AuthError):
+                return
+            await asyncio.sleep(RETRY_S)
+        member.log.info("changed the password of root")
+    with suppress(OSError):  # on a full disk, the next start writes it
+        await asyncio.to_thread(write_record, member.config, password)
 
 
 def _has_had_authentication(member: Member) -> bool:

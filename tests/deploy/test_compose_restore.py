@@ -35,11 +35,11 @@ SNAPSHOT = "--snapshot=backup.db"
 # Stands in for Compose. `run` runs the command in the directory of the member.
 DOCKER = """#!/bin/sh
 case $2 in
-    config) cat config.json ;;
-    ps) printf %s "${RUNNING:-}" ;;
+    config) if [ "${3:-}" ]; then cat config.json; else echo "      ETCDPY_MEMBERS: m1,m2,m3"; fi ;;
+    exec) [ "$4" = "${RUNNING:-}" ] ;;
     run)
         until [ -d "$1" ]; do
-            [ "$1" != --env ] || export "$2"
+            [ "$1" != certificates ] || exit 0
             shift
         done
         cd "$1" && shift && exec "$@"
@@ -55,13 +55,14 @@ def project(tmp_path):
     for member in MEMBERS:
         (project / member).mkdir(parents=True)
         volume = {"source": f"{member}-data", "target": "/var/lib/etcd"}
-        services[member] = {"environment": {"ETCD_NAME": member}, "volumes": [volume]}
+        services[member] = {"volumes": [volume]}
     (project / "config.json").write_text(json.dumps({"services": services}))
     (project / "docker").write_text(DOCKER)
     (project / "docker").chmod(0o755)
     script = (DEPLOY / "compose/restore.sh").read_text()
     script = script.replace("/opt/etcdpy/bin/", "").replace("/mnt/", f"{project}/")
     (project / "restore.sh").write_text(script)
+    shutil.copy(DEPLOY / "compose/members.sh", project)
     return project
 
 
@@ -107,7 +108,6 @@ def restore(project, *flags, source="--timeline=latest", **variables):
     variables.setdefault("ETCD_BACKUP_URL", (project / "m1/archive").as_uri())
     variables |= {
         "PATH": os.pathsep.join([str(project), str(Path(sys.executable).parent), os.environ["PATH"]]),
-        "ETCD_INITIAL_ADVERTISE_PEER_URLS": "http://127.0.0.1:2380",
     }
     command = ["sh", "restore.sh", source, *flags]
     environment = os.environ | variables
@@ -180,7 +180,7 @@ def test_refusals_change_nothing(project, lost):
     fill_volumes(project, *lost.volumes)
     before = listing(project)
     for flag, variables, reason in (
-        ("--revision=999", {}, "nothing was deleted"),
+        ("--revision=999", {}, "Nothing was deleted"),
         ("--snapshot=missing.db", {}, "missing.db, and nothing was deleted"),
         ("--recover", {"RUNNING": "m1"}, "the cluster is running"),
         ("--go-back=abc", {}, "no member has data of cluster abc"),
@@ -198,7 +198,7 @@ def test_data_with_disabled_authentication_does_not_open_a_cluster_unasked(own_s
     before = listing(project)
     refused = restore(project, source=SNAPSHOT, ETCD_ROOT_PASSWORD="secret")
     assert "`auth disable` has turned it off" in refused.stderr
-    assert "add --without-login" in refused.stderr
+    assert f"sh restore.sh {SNAPSHOT} --without-login" in refused.stderr
     assert listing(project) == before
     done = restore(project, "--without-login", source=SNAPSHOT, ETCD_ROOT_PASSWORD="secret")
     assert done.returncode == 0, done.stderr
@@ -234,7 +234,7 @@ def test_after_ctrl_c_the_script_and_the_members_name_the_same_command(project, 
     for step in itertools.count(3, 3):
         fill_volumes(project, *lost.volumes)
         done = interrupt(project, lost, "--recover", step, signal.SIGINT)
-        assert "Stop all members, and run: sh restore.sh --recover" in done.stderr
+        assert "Run: sh restore.sh --recover" in done.stderr
         if (project / "m2/set-aside").exists():
             break
     assert (project / "m2/resume-command").read_text() == "sh restore.sh --recover"
@@ -262,7 +262,7 @@ def test_script_that_is_killed_at_any_step_can_be_repeated(project, lost, flag):
 
 
 @pytest.mark.slow
-def test_secure_cluster_accepts_data_with_authentication(own_stage, project):
+def test_cluster_with_a_login_accepts_data_with_authentication(own_stage, project):
     write_archive(own_stage, project, has_login=True)
     for source in ("--timeline=latest", SNAPSHOT):
         done = restore(project, source=source, ETCD_ROOT_PASSWORD_FILE="secret")
@@ -344,8 +344,8 @@ def test_snapshot_exceeds_the_revisions_of_the_archive(is_encrypted, own_stage, 
     shutil.rmtree(project / "m1/archive")
     assert "archive is empty" in restore_without_volumes()[1]
     refused = restore(project, source=SNAPSHOT, ETCD_BACKUP_URL="unreadable://archive")
-    assert "pass --without=archive" in refused.stderr
-    assert "pass --without=archive" in restore(project, source="--recover").stderr
+    assert f"sh restore.sh {SNAPSHOT} --without=archive" in refused.stderr
+    assert "--recover --without=archive" in restore(project, source="--recover").stderr
 
 
 @pytest.mark.slow
@@ -374,7 +374,7 @@ def test_keys_can_be_given_together_with_a_snapshot(own_stage, project):
 def test_volume_can_be_chosen_without_the_key_of_the_archive(own_stage, project):
     write_archive_beyond_snapshot(own_stage, project, f"--backup-recipient={generate_identity()[1]}")
     assert restore(project, "--without=archive", source=SNAPSHOT).returncode == 0
-    assert "--choose a volume" in restore(project, source="--recover").stderr
+    assert "--recover --without=archive" in restore(project, source="--recover").stderr
     done = restore(project, "--choose=m1", source="--recover")
     assert done.returncode == 0, done.stderr
 

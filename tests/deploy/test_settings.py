@@ -7,8 +7,7 @@ import subprocess
 
 import pytest
 
-from etcdpy.config.flags import FLAGS
-from etcdpy.config.image_variables import AUTH_VARIABLES
+from etcdpy import __version__
 from tests.deploy.manifests import DEPLOY, environment, stateful_set, static_pod, valid_config
 from tests.support.groups import installed_program
 
@@ -48,16 +47,10 @@ def test_systemd_unit_allows_the_paths_of_the_manual() -> None:
     assert "LogsDirectory=etcdpy" in lines
 
 
-def test_changelog_lists_what_compose_passes_on() -> None:
-    names = set(re.findall(r"(?m)^ETCD_.*", (DEPLOY / "compose/settings.env").read_text()))
-    assert names <= {*AUTH_VARIABLES, *(flag.variable for flag in FLAGS.values())}
-    assert names <= set(re.findall(r"ETCD_\w+", (DEPLOY.parent / "CHANGELOG.md").read_text()))
-
-
-def test_compose_passes_on_or_reports_every_setting() -> None:
-    text = (DEPLOY / "compose/settings.env").read_text() + (DEPLOY.parent / "docker-compose.yml").read_text()
-    handled = {*re.findall(r"(?m)^ *(ETCD_\w+):?$", text), *re.findall(r"\$\{(ETCD_\w+)", text)}
-    assert {flag.variable for flag in FLAGS.values()} <= handled
+def test_compose_names_the_image_after_the_project_and_the_release() -> None:
+    for file in ("docker-compose.yml", "examples/compose/compose.yaml"):
+        images = re.findall(r"(?m)^ +image: (.*)", (DEPLOY.parent / file).read_text())
+        assert images == [f"${{COMPOSE_PROJECT_NAME}}-etcdpy:{__version__}"]
 
 
 @pytest.mark.external

@@ -47,8 +47,6 @@ def test_empty_variable_causes_a_warning() -> None:
         ({}, ["--advertise-client-urls=http://127.0.0.1:1"], True),
         ({"ETCD_JOIN": "http://127.0.0.1:1", "ETCD_JOIN_PASSWORD": "x"}, [], True),
         ({"ETCD_CLIENT_CERT_AUTH": "true"}, [], True),  # the image's own address has no TLS
-        ({"ETCDPY_PUBLISH_IP": "0.0.0.0"}, [], True),
-        ({"ETCDPY_PUBLISH_IP": "127.0.0.1"}, [], False),
         ({"ALLOW_NONE_AUTHENTICATION": "yes"}, [], False),
         ({"ETCD_ROOT_PASSWORD": "secret"}, [], False),
         ({"ETCD_LISTEN_CLIENT_URLS": "http://0.0.0.0:2379"}, [], False),
@@ -75,27 +73,6 @@ def test_volume_with_data_needs_no_setting(tmp_path, monkeypatch):
     run(create_data())
     monkeypatch.setattr(container.os, "environ", {})
     assert container.main([f"--data-dir={config.data_dir}", "--check-config"]) == 0
-
-
-def test_dotenv_yields_to_a_password_file_and_warns_of_what_is_unused() -> None:
-    given = {
-        "ETCDPY_DOTENV_UNUSED": "ETCD_BACKUP_URL\n ETCD_WAL_DIR",
-        "ETCD_ROOT_PASSWORD": "secret",
-        "ETCD_WAL_DIR": "/wal",
-    }
-    for own, warned in (({}, []), ({"ETCD_ROOT_PASSWORD_FILE": "file"}, ["ETCD_ROOT_PASSWORD"])):
-        environment = given | own
-        warnings = container.take_dotenv(environment)
-        assert [warning.split()[0] for warning in warnings] == ["ETCD_BACKUP_URL", *warned]
-        assert ("ETCD_ROOT_PASSWORD" in environment) == (not own)
-
-
-def test_a_protection_in_dotenv_that_is_not_passed_on_stops_the_start(monkeypatch, capsys) -> None:
-    unused = {"ETCDPY_DOTENV_UNUSED": "ETCD_WAL_DIR\n ETCD_CLIENT_CERT_AUTH"}
-    monkeypatch.setattr(container.os, "environ", dict(unused))
-    assert container.main(["--check-config"]) == 1
-    assert "ETCD_CLIENT_CERT_AUTH in .env asks for a protection" in capsys.readouterr().err
-    assert len(container.take_dotenv(unused | {"ETCD_CLIENT_CERT_AUTH": "true"})) == 1
 
 
 @pytest.fixture

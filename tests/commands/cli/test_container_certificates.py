@@ -1,4 +1,4 @@
-"""The service that creates the CA and the certificates of the secure Compose cluster."""
+"""The service that creates the CA and the certificates of the Compose cluster."""
 
 import datetime
 import os
@@ -43,6 +43,14 @@ def test_members_get_their_own_keys_and_not_that_of_the_ca(tmp_path):
     assert ExtendedKeyUsageOID.CLIENT_AUTH not in extension(tmp_path / "m2/server.pem", x509.ExtendedKeyUsage)
     for name in ("ca-key.pem", "m2/server.pem", "m2/peer.pem"):
         assert stat.S_IMODE((tmp_path / name).stat().st_mode) == 0o600
+
+
+def test_certificates_expire_with_the_ca_and_other_users_are_kept_out(tmp_path):
+    tmp_path.chmod(0o755)
+    assert run(tmp_path, f"--owner-of={tmp_path}") == 0
+    names = ("ca.pem", "m1/peer.pem", "m1/server.pem")
+    assert len({certificate(tmp_path / name).not_valid_after_utc for name in names}) == 1
+    assert stat.S_IMODE(tmp_path.stat().st_mode) == 0o700
 
 
 def test_second_run_renews_the_certificates_and_keeps_the_ca(tmp_path):

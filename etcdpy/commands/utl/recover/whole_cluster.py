@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.utl.data_directory import resolve_layout
-from etcdpy.commands.utl.recover.arguments import SNAPSHOT, choice_command, is_url
+from etcdpy.commands.utl.recover.arguments import SNAPSHOT, check_no_earlier_run, choice_command, is_url
 from etcdpy.commands.utl.recover.command import recover
 from etcdpy.commands.utl.recover.description import DescriptionSource, is_description
 from etcdpy.commands.utl.recover.recovery import AuthenticationIsOff
@@ -56,6 +56,7 @@ def recover_cluster(members: Sequence[str], options: Options) -> None:
     sources: list[str] = []
     chosen = ""
     try:
+        check_no_earlier_run((), _for_recover(members, chosen, options))  # such members look empty
         if "go-back" not in options.given:
             sources, chosen = _select(_find_candidates(members, options), options)
         elif flags := sorted(options.given & {"recover", "snapshot", "without", "time", "revision", "index"}):

@@ -1,0 +1,31 @@
+# What update.sh and restore.sh share. It sets `members`, because the project may also have an application's services.
+
+fail() {
+    echo "$0: $*" >&2
+    exit 1
+}
+
+# has_quorum MEMBER: asks the member itself. Docker's status can be 15 s old, and with 0.9.0 an alarm spoils it.
+has_quorum() {
+    docker compose exec -T "$1" bash -c '
+        [[ $ETCD_LISTEN_METRICS_URLS =~ http://(127.0.0.1|0.0.0.0):([0-9]+) ]]
+        exec 3<>/dev/tcp/127.0.0.1/${BASH_REMATCH[2]:-2379} || exec 3<>/dev/tcp/127.0.0.1/2379 &&
+        printf "GET /readyz?rollout&exclude=data_corruption HTTP/1.0\r\n\r\n" >&3 && timeout 4 grep -qx ok <&3
+    ' </dev/null >/dev/null 2>&1
+}
+
+# run_beside SERVICE ARGUMENT...: runs a further container with the service's volumes and its newest settings.
+run_beside() {
+    docker compose run --rm --no-deps --no-TTY "$@"
+}
+
+config=$(docker compose config)
+members=$(printf '%s\n' "$config" | sed -n 's/^ *ETCDPY_MEMBERS: //p' | head -n 1 | tr , ' ')
+[ -n "$members" ] || fail "this project has no members. Run the script in the directory where you run docker compose"
+first=${members%% *}
+
+# This also builds the image of a new release, and creates the directories that the members mount.
+issue_certificates() {
+    run_beside certificates </dev/null
+    docker compose up --no-start --no-deps certificates # `docker compose start` needs this container
+}

@@ -1,0 +1,118 @@
+"""Starts a Compose member on the data of 0.9.0, which had two clusters.
+
+- The plain one has `http` peer URLs, until `container_convert` has changed them.
+- The secure one has volumes with a prefix. The outdated volumes of a plain one may exist beside them.
+
+Compose recreates all containers before any of them can refuse, so both must start without a conversion.
+"""
+
+from __future__ import annotations
+
+import os
+import ssl
+from contextlib import closing, suppress
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.commands.container_files import CA, MOUNT, PEER_PAIR, SERVER_FILE
+from etcdpy.commands.container_volume import OWN
+from etcdpy.config.value_types import ConfigError
+from etcdpy.state.cluster.member import decode_members
+from etcdpy.state.cluster.urls import valid_urls
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from etcdpy.config.settings import Config
+    from etcdpy.state.cluster.member import MemberRecord
+
+# Set by deploy/compose/secure.yml.
+UNCONVERTED: Final = "ETCDPY_UNCONVERTED"
+VOLUME_PREFIX: Final = "ETCDPY_VOLUME_PREFIX"
+SECURE_PREFIX: Final = "secure-"
+# Only a secure cluster of 0.9.0 has this file beside its CA.
+PASSWORD_FILE: Final = "root.password"
+# An empty file beside a member's certificates. Its time is the last start of the secure cluster.
+SECURE_MARK: Final = "secure-volumes"
+PEER_PORT: Final = 2380
+TIMEOUT_S: Final = 2.0
+
+
+def find_peer_scheme(name: str, members: Sequence[str], environment: Mapping[str, str]) -> str:
+    """Return the scheme at which the others dial this member. A member without data asks them."""
+    from etcdpy.commands.utl.recover.member_log import read_own_record  # slow to import
+    from etcdpy.server.startup.bootstrap import Layout
+
+    data_dir = Path(environment.get("ETCD_DATA_DIR") or OWN)
+    where = Layout(data_dir, Path(environment.get("ETCD_WAL_DIR") or data_dir / "member" / "wal"))
+    own = read_own_record(where) if os.path.isdir(where.wal_dir) else None
+    if own is not None:
+        return choose_peer_scheme(name, [own])
+    lists = (
+        fetch_members(other, is_secure=is_secure)
+        for other in members
+        if other != name
+        for is_secure in (True, False)
+    )
+    return choose_peer_scheme(name, next(filter(None, lists), ()))
+
+
+def choose_peer_scheme(name: str, records: Sequence[MemberRecord]) -> str:
+    """Return the scheme in the member's own record. A new member uses TLS if all others can dial it."""
+    urls = [url for record in records for url in valid_urls(record.peer_urls)]
+    own = [url for url in urls if url.host == name]
+    return "https" if all(url.is_secure for url in own or urls) else "http"
+
+
+def fetch_members(host: str, *, is_secure: bool) -> Sequence[MemberRecord]:
+    """Return the member list of a peer port, or an empty one if the port does not serve it in this way."""
+    with suppress(OSError, HTTPException, ValueError):
+        if is_secure:
+            context = ssl.create_default_context(cafile=CA)
+            context.load_cert_chain(PEER_PAIR)
+            connection: HTTPConnection = HTTPSConnection(host, PEER_PORT, timeout=TIMEOUT_S, context=context)
+        else:
+            connection = HTTPConnection(host, PEER_PORT, timeout=TIMEOUT_S)
+        with closing(connection):
+            connection.request("GET", "/members")
+            return decode_members(connection.getresponse().read())
+    return ()
+
+
+def keep_stored_password(config: Config, password: str) -> None:
+    """Stop the setting from replacing root's password. 0.9.0 ignored the setting, so it may be outdated."""
+    from etcdpy.operations import root_user  # slow to import
+
+    if root_user.record_path(config).parent.is_dir() and not root_user.record_path(config).exists():
+        root_user.write_record(config, password)
+
+
+def mark_secure_volumes(folder: Path, environment: Mapping[str, str]) -> None:
+    """Note in a member's folder when the secure volumes were last used. Call this before a renewal."""
+    mark = folder / SECURE_MARK
+    certificate = folder / SERVER_FILE
+    if environment.get(VOLUME_PREFIX) == SECURE_PREFIX:
+        mark.touch()
+    elif not mark.exists() and certificate.exists() and (folder.parent / PASSWORD_FILE).exists():
+        issued = certificate.stat().st_mtime  # 0.9.0 renewed it at each start of the secure cluster
+        mark.touch()
+        os.utime(mark, (issued, issued))
+
+
+def check_volume(config: Config, environment: Mapping[str, str]) -> None:
+    """Raise ConfigError if `.env` has lost the line that selects the secure volumes.
+
+    A plain cluster that has run after the secure one was chosen on purpose.
+    """
+    from etcdpy.server.startup.bootstrap import layout  # slow to import
+
+    mark = Path(MOUNT, SECURE_MARK)
+    if environment.get(VOLUME_PREFIX) or not mark.exists():
+        return
+    if all(log.stat().st_mtime < mark.stat().st_mtime for log in layout(config).wal_dir.glob("*.wal")):
+        raise ConfigError(
+            "this volume is empty or outdated, because the cluster has last run on the secure volumes",
+            hint=f"put {VOLUME_PREFIX}={SECURE_PREFIX}, ETCDPY_TLS=true and ETCD_ROOT_PASSWORD into .env. To "
+            f"give up that data, delete secure/{PASSWORD_FILE} and secure/*/{SECURE_MARK}",
+        )

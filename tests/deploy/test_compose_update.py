@@ -1,0 +1,58 @@
+"""`deploy/compose/update.sh` with a script in the place of Docker. tests/docker runs it on a real engine."""
+
+import os
+import subprocess
+
+import pytest
+
+from tests.deploy.manifests import DEPLOY
+
+# Prints what it does to members. DOWN never works, and REFUSING fails its check.
+DOCKER = """#!/bin/sh
+shift
+case $* in
+    config) echo "      ETCDPY_MEMBERS: m1,m2,m3,r1" ;;
+    *certificates) ;;
+    *--check-config) [ "$5" != "$REFUSING" ] ;;
+    *readyz*) [ "$3" != "$DOWN" ] ;;
+    *"member list") printf '%s, started, %s, peer, client, %s\\n' 2 m2 false 4 r1 "$IS_LEARNER" ;;
+    *next-step) if [ "$3" = "$PLAIN" ]; then echo store-peer-url; else echo none; fi ;;
+    *store-peer-url) echo "url-$3" ;;
+    up*) echo "$4${5:-}"; [ "$4" != "$DOWN" ] ;;
+esac
+"""
+
+
+@pytest.fixture
+def update(tmp_path):
+    (tmp_path / "docker").write_text(DOCKER)
+    (tmp_path / "docker").chmod(0o755)
+
+    def run(*members, **variables):
+        environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", **variables}
+        command = ["sh", DEPLOY / "compose/update.sh", *members]
+        done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+        return done.returncode, done.stdout.split()
+
+    return run
+
+
+def test_peer_url_changes_only_after_all_members_are_updated(update):
+    assert update(PLAIN="m1") == (0, ["m1", "m2", "m3", "r1", "url-m1", "m1--force-recreate"])
+
+
+def test_refused_settings_change_no_member(update):
+    assert update(REFUSING="m3") == (1, [])
+
+
+def test_voter_that_stays_down_is_the_only_member_that_is_touched(update):
+    assert update(DOWN="m2") == (1, ["m2"])
+
+
+@pytest.mark.parametrize(
+    ("down", "is_learner", "is_updated"),
+    [("r1", "true", True), ("m2", "true", False), ("r1", "false", False)],
+    ids=["replica is down", "voter is down", "promoted replica is down"],
+)
+def test_a_replica_neither_blocks_an_update_nor_stands_in_for_a_voter(down, is_learner, is_updated, update):
+    assert update("m1", DOWN=down, IS_LEARNER=is_learner) == ((0, ["m1"]) if is_updated else (1, []))
