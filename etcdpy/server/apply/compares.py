@@ -42,8 +42,8 @@ _OPEN_END: Final = b"\0"
 _PAGE_KEYS: Final = 256
 # Any number of compares may cover the same page, so one step checks only this many.
 _STEP_COMPARES: Final = 256
-# Checking the numbers of so few keys one by one is faster than building their summary.
-_DIRECT_KEYS_MAX: Final = 16
+# A short range counts as this many rows, because it may consist of tombstones.
+_SHORT_RANGE_ROWS: Final = 16
 
 # Identifies a compare by its fields, so that duplicates are evaluated only once.
 _Fields = tuple[bytes, bytes, int, int, int, bytes]
@@ -68,6 +68,9 @@ class TxnReader(Protocol):
 
     def open_range(self, request: RangeRequest, /) -> RangeReader:
         """Open a reader at the requested revision, or at the current state if the request has none."""
+
+    def short_range(self, start: bytes, end: bytes | None, /) -> list[tuple[bytes, KeyMeta]] | None:
+        """Return the keys of [start, end) with their numeric fields, or None if that needs a reader."""
 
 
 def _order_holds(result: int, order: int) -> bool:
@@ -134,6 +137,11 @@ class RangeCompares:
         for with_values in (False, True):
             compares = [compare for compare in self._compares.values() if compare.with_values == with_values]
             for start, end, members in _joined_ranges(compares):
+                metas = None if with_values or len(members) > 1 else source.short_range(start, end)
+                if metas is not None:
+                    self._check_keys(members[0], metas)
+                    yield _SHORT_RANGE_ROWS
+                    continue
                 reader = source.open_range(
                     RangeRequest(key=start, range_end=end or _OPEN_END, keys_only=not with_values)
                 )
@@ -144,6 +152,13 @@ class RangeCompares:
         for finished in self._compares.values():
             if not finished.has_keys and not finished.holds_if_empty:
                 self._fail(finished)
+
+    def _check_keys(self, compare: _RangeCompare, metas: list[tuple[bytes, KeyMeta]]) -> None:
+        """Fast path of `_check_range` for one compare of numbers, given all keys of its range."""
+        compare.has_keys = bool(metas)
+        for _, meta in metas:
+            if not number_holds(compare.decoded, meta):
+                self._fail(compare)
 
     def _check_range(
         self, reader: RangeReader, compares: list[_RangeCompare], with_values: bool
@@ -231,7 +246,7 @@ class _Page:
     def __init__(self, rows: Sequence[tuple[bytes, object]]) -> None:
         self._keys = [key for key, _ in rows]
         self.last_key = self._keys[-1]
-        self._found: list[Any] = [found for _, found in rows]
+        self._found = [found for _, found in rows]
         self._columns: dict[int, list[Any]] = {}
         self._summaries: dict[tuple[int, int, int], tuple[Any, Any, frozenset[Any]]] = {}
 
@@ -244,8 +259,6 @@ class _Page:
         if first >= last:
             return True
         compare.has_keys = True
-        if last - first <= _DIRECT_KEYS_MAX and not compare.with_values:
-            return self._all_hold(compare.decoded, first, last)
         lowest, highest, values = self._summary(compare.target, first, last)
         result = compare.result
         operand = compare.operand
@@ -256,12 +269,6 @@ class _Page:
         if result == _GREATER:
             return bool(lowest > operand)
         return bool(highest < operand) if result == _LESS else True
-
-    def _all_hold(self, compare: DecodedCompare, first: int, last: int) -> bool:
-        for place in range(first, last):  # noqa: SIM110  # a generator is slow in compiled code
-            if not number_holds(compare, self._found[place]):
-                return False
-        return True
 
     def _summary(self, target: int, first: int, last: int) -> tuple[Any, Any, frozenset[Any]]:
         summary = self._summaries.get((target, first, last))

@@ -53,6 +53,8 @@ _CREATE_REVISION_TAG: Final = b"\x10"
 _RECORD_PAGE_ROWS_MAX: Final = 256
 # Rows per page when iterating over a range, for example to delete it.
 PAGE_ROWS: Final = 256
+# For up to this many rows, a `RangeReader` would take about as long to set up as to read.
+SHORT_ROWS_MAX: Final = 16
 
 
 class Store:
@@ -156,6 +158,19 @@ class Store:
         if revision > 0:
             self.check_revision(revision)
         return RangeReader(self, self._values, request, revision)
+
+    def short_range(self, start: bytes, end: bytes | None) -> list[tuple[bytes, KeyMeta]] | None:
+        """Fast path of `RangeReader.read_metas` for the current state. Return None if the range is long."""
+        rows, position = self.backend.page(_INDEX, start, end, min(SHORT_ROWS_MAX, self.rows_max), check_row)
+        if position is not None:
+            return None
+        self.metrics.ranges += 1
+        metas: list[tuple[bytes, KeyMeta]] = []
+        for key, entry in rows:
+            meta = checked_meta(self.backend, key, entry)
+            if meta is not None:
+                metas.append((key, meta))
+        return metas
 
     def range(
         self,

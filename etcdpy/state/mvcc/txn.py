@@ -151,6 +151,12 @@ class WriteTxn:
         self._operations += 1
         return self._store.open_range(request)
 
+    def short_range(self, start: bytes, end: bytes | None) -> list[tuple[bytes, KeyMeta]] | None:
+        metas = self._store.short_range(start, end)
+        if metas is not None:
+            self._operations += 1
+        return metas
+
     def fail_response(self, error: Exception) -> None:
         """Record that a read for the response has failed with one of `READ_ERRORS`, and allow more reads.
 

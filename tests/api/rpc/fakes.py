@@ -146,6 +146,9 @@ class ModelStore:
     def open_range(self, request: pb.RangeRequest) -> ModelReader:
         return ModelReader(self.range(request.key, request.range_end, revision=request.revision), request)
 
+    def short_range(self, start: bytes, end: bytes | None) -> None:
+        """Leave every range to `open_range`."""
+
     def begin(self) -> ModelStore:
         assert not self._model.uncommitted
         return self

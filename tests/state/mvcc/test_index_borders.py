@@ -58,6 +58,7 @@ def reads_of(store, key):
         lambda: key in DELETED or listed(store, **prefix, count_only=True)[1] > 0,
         lambda: listed(store, **prefix, sort_target="CREATE", limit=1)[0],
         lambda: listed(store, key=key, range_end=b"m", limit=1)[0],
+        lambda: store.short_range(*prefix.values()),
         lambda: len(list(store.index_rows(*prefix.values()))) > 0,
     ]
 

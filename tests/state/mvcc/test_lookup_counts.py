@@ -2,6 +2,7 @@
 
 import pytest
 
+from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.state.mvcc import Store
 from etcdpy.storage.backend import reader
 from tests.state.mvcc.spying import INDEX, KEY, Spy
@@ -40,6 +41,15 @@ def test_a_short_range_reads_one_row_beyond_its_end(disk, store, monkeypatch, fi
 def test_the_count_of_a_short_range_is_not_cached(store):
     assert store.range(KEYS[10], KEYS[13], count_only=True).count == 3
     assert store.counts.spans.next_span(KEYS[10], None) == (None, None)
+
+
+@pytest.mark.parametrize("size", [1, 3, 15, 40])
+def test_a_short_range_has_the_keys_that_a_reader_finds(disk, store, size):
+    disk.delete(KEYS[11])
+    disk.put(KEYS[12], lease=7)
+    start, end = KEYS[10], KEYS[10 + size]
+    metas = store.open_range(RangeRequest(key=start, range_end=end, keys_only=True)).read_metas()
+    assert store.short_range(start, end) == (metas if size < 16 else None)
 
 
 @pytest.mark.parametrize("deletes", [False, True])

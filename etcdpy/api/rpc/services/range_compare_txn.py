@@ -50,6 +50,12 @@ class StoreAt:
         """Open a range reader at this view's revision, like `Store.open_range`."""
         return self._store.open_range(request, self.revision)
 
+    def short_range(self, start: bytes, end: bytes | None) -> list[tuple[bytes, KeyMeta]] | None:
+        """Like `Store.short_range`, as long as this view shows the current state."""
+        store = self._store
+        is_current = store.revision == self.revision
+        return store.short_range(start, end) if is_current else None
+
 
 class RangeCompareTxn(PagedRead):
     """One read-only Txn RPC whose compares cover key ranges and are evaluated in steps."""
