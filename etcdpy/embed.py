@@ -245,7 +245,7 @@ class Server:
         return routes
 
     async def serve(self) -> None:
-        """Start the member, wait until it has published its attributes, then open the client port."""
+        """Start the member, wait until it has published its attributes, then answer clients."""
         if self.config.enable_distributed_tracing:
             self._tracing = _open_tracing(self.config)
             self._tracing.attach(self.api)
@@ -314,7 +314,7 @@ class Server:
             )
 
     async def _become_voter(self) -> None:
-        """Wait for promotion to voter. The client port opens afterwards, so only voters appear healthy."""
+        """Wait for promotion to voter. Clients are answered afterwards, so only voters appear healthy."""
         from etcdpy.operations.join.joiner import promote
 
         await self._unless_failed(promote(self.member, self.log, self.root_password))

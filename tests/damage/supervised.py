@@ -115,9 +115,15 @@ class SupervisedCluster(MixedCluster):
         return Image(data)
 
     @staticmethod
-    def is_listening(member: ClusterMember) -> bool:
-        with socket.socket() as probe:
-            return probe.connect_ex((member.host, member.client_port)) == 0
+    def is_serving(member: ClusterMember) -> bool:
+        """Return whether a member answers. Its port accepts connections earlier."""
+        with (
+            contextlib.suppress(OSError),
+            socket.create_connection((member.host, member.client_port), 1) as probe,
+        ):
+            probe.sendall(b"GET /version HTTP/1.0\r\n\r\n")
+            return bool(probe.recv(1))
+        return False
 
     @staticmethod
     def metric(member: ClusterMember, name: str) -> float:

@@ -160,7 +160,7 @@ def test_damage(case: Case, stage: Stage, seed: int, record_property: Callable[[
         if first == "entry" and case.target != "alarm":
             rewrite_values(cluster, healthy)
         if first != "scrubber":
-            cluster.wait(lambda: cluster.is_listening(victim))
+            cluster.wait(lambda: cluster.is_serving(victim))
             check_reads(victim, reads, expected, rng, is_exact=case.target not in UNCHECKED_BY_READS)
         passes = 1 if case.state == "stopped" else 2
         cluster.wait_for_passes(

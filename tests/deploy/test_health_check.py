@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import socket
 import subprocess
 
 import pytest
@@ -19,7 +20,8 @@ def is_healthy(client_port, metrics_urls):
     text = (DEPLOY.parent / "Dockerfile").read_text().replace("\\\n", "")
     command = json.loads(re.search(r"HEALTHCHECK .* CMD (.*)", text)[1].replace("2379", str(client_port)))
     variables = clean_environment(ETCD_LISTEN_METRICS_URLS=metrics_urls)
-    return subprocess.run(command, env=variables, capture_output=True, check=False).returncode == 0
+    done = subprocess.run(command, env=variables, capture_output=True, check=False, timeout=60)
+    return done.returncode == 0
 
 
 @pytest.mark.external
@@ -32,3 +34,10 @@ def test_check_prefers_a_plain_metrics_port(tmp_path):
         assert is_healthy(closed, f"http://0.0.0.0:{port}")
         assert is_healthy(port, f"http://127.0.0.1:{closed}")  # a config file overrules the variable
         assert not is_healthy(closed, f"https://127.0.0.1:{port}")
+
+
+@pytest.mark.external
+def test_check_ends_if_the_member_waits_for_a_quorum():
+    """The engine kills only the shell of a check that takes too long, so its children would pile up."""
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        assert not is_healthy(silent.getsockname()[1], "")

@@ -22,7 +22,7 @@ from etcdpy.config.removed_flags import DISCOVERY_REPLACEMENT
 from etcdpy.config.unsupported import NotSupported
 from etcdpy.config.validation import check_initial_cluster
 from etcdpy.net.http1.client import HttpClient
-from etcdpy.net.http1.listening import join_host_port
+from etcdpy.net.http1.listening import holding_client_ports, join_host_port
 from etcdpy.net.srv_records import DnsResolver
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.server.startup.advice import was_replaced
@@ -90,7 +90,8 @@ async def find_cluster(
             raise BootstrapError("discovery URL should not be set when joining existing initial cluster")
         # The member ids are derived from this token.
         config.initial_cluster_token = config.discovery_token
-        found = await find_by_discovery(config, log)
+        async with holding_client_ports(config):  # the next member may be started only after a TCP probe
+            found = await find_by_discovery(config, log)
         config.initial_cluster = format_initial_cluster(found)
     else:
         found = check_initial_cluster(config)

@@ -7,7 +7,7 @@ import errno
 import ipaddress
 import os
 import socket
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from functools import partial
 from itertools import combinations
 from pathlib import Path
@@ -23,7 +23,7 @@ from etcdpy.foundation.systems.sockets import (
 from etcdpy.state.cluster.urls import is_ip
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator, Sequence
+    from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
 
     from etcdpy.config.settings import Config
     from etcdpy.state.cluster.urls import Url
@@ -196,11 +196,12 @@ async def start_listeners(listeners: Sequence[asyncio.Server]) -> None:
         OSError: another socket is listening on the same address, although `bind` succeeded (SO_REUSEPORT).
     """
     for listener in listeners:
-        _listen(listener)  # if listen() fails in uvloop, it silently drops the socket
+        listen(listener)  # if listen() fails in uvloop, it silently drops the socket
         await listener.start_serving()
 
 
-def _listen(listener: asyncio.Server) -> None:
+def listen(listener: asyncio.Server) -> None:
+    """Let connections succeed. They wait in the kernel until `start_listeners`. Raises OSError."""
     for bound in listener.sockets:
         name = bound.getsockname()
         address = f"tcp {join_host_port(*name[:2])}" if isinstance(name, tuple) else f"unix {name}"
@@ -223,6 +224,18 @@ async def close_listeners(listeners: Sequence[asyncio.Server]) -> None:
             break
     for listener in listeners:
         listener.close()
+
+
+@asynccontextmanager
+async def holding_client_ports(config: Config) -> AsyncIterator[None]:
+    """Let TCP connections to the client ports succeed during the block. They are reset at its end."""
+    urls = (*config.listen_client_urls, *config.listen_client_http_urls)
+    with ExitStack() as bound:
+        for url in {url.address: url for url in urls if not url.is_unix}.values():
+            listener = await bind_url(asyncio.Protocol, url, config)
+            bound.callback(listener.close)
+            listen(listener)
+        yield
 
 
 async def check_listen_urls(config: Config) -> None:

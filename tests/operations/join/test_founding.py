@@ -48,7 +48,7 @@ def test_two_empty_members_do_not_outvote_the_survivor(cluster):
     start(cluster, *lost)
     for member in lost:
         cluster.wait_for(member, "no answer from m1")
-    start(cluster, survivor)  # without a quorum it does not open its client port
+    start(cluster, survivor)  # without a quorum it answers no client
     for member in lost:
         cluster.wait_for(member, "has no quorum")
     assert not any(map(cluster.has_data, lost))

@@ -55,7 +55,7 @@ class HealthEndpoints:
     """Health endpoints of one member, and their metrics.
 
     Args:
-        is_port_open: returns whether the client port accepts connections. The metrics port opens earlier.
+        is_port_open: returns whether the client port answers requests. The metrics port does so earlier.
         awaited_voters: returns the ids of the peers for which a rolling restart must wait.
     """
 

@@ -23,7 +23,7 @@ from etcdpy.api.rpc.port.timer_wheel import TimerWheel
 from etcdpy.foundation.memory import memory_bytes
 from etcdpy.foundation.periodic import PeriodicActions
 from etcdpy.foundation.systems.sockets import limit_unsent
-from etcdpy.net.http1.listening import bind_url, close_listeners, join_host_port, start_listeners
+from etcdpy.net.http1.listening import bind_url, close_listeners, join_host_port, listen, start_listeners
 from etcdpy.net.http1.server import HttpServer
 from etcdpy.net.http2 import Limits
 from etcdpy.server.process.descriptors import client_connections_max
@@ -83,7 +83,7 @@ class Listeners:
         port: the registry and shared state of all client connections.
         http: the HTTP/1.1 server, which also handles HTTP requests over HTTP/2.
         periodic: the periodic work of the port.
-        is_started: whether `start` has opened the client URLs.
+        is_started: whether `start` has begun to serve the client URLs.
     """
 
     def __init__(
@@ -130,7 +130,10 @@ class Listeners:
         self._log.error("failed to answer an HTTP request", error=repr(error))
 
     async def bind(self) -> None:
-        """Bind all addresses without accepting connections yet.
+        """Bind all addresses. Clients can then connect, but nothing is read or answered before `start`.
+
+        A member serves only once it has a quorum. Deployments that start each member when the previous one
+        accepts connections would never get that far with a closed port.
 
         Raises:
             OSError: an address cannot be bound, or the files for TLS cannot be used.
@@ -146,6 +149,8 @@ class Listeners:
         )
         self._metrics_servers = self._servers[client_servers:]
         del self._servers[client_servers:]
+        for server in self._servers:
+            listen(server)
 
     async def _bind_all(self, urls: Iterable[Url], protocols: ServedProtocols, port: Port) -> list[str]:
         def plain() -> asyncio.Protocol:
@@ -220,7 +225,7 @@ class Listeners:
         self.port.report_slowed_clients()
 
     async def start(self) -> None:
-        """Start accepting client connections."""
+        """Start serving client connections, including those that have waited."""
         await start_listeners(self._servers)
         self.is_started = True
         if self._ticks is None:

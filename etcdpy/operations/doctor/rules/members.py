@@ -31,7 +31,8 @@ _DOWN_REMEDIES: Final = {
     Cause.UNKNOWN_NAME: f"{_START} The name of a stopped container or pod does not resolve. If it runs, its "
     "log says what it waits for.",
     Cause.NO_ROUTE: f"Check that its machine runs and can be reached. {_START}",
-    Cause.NO_RESPONSE: "It is frozen or overloaded. Read its log, and restart it with its data directory.",
+    Cause.NO_RESPONSE: "Read its log. If it has just started and waits for a quorum, leave it running. "
+    "Otherwise it is frozen or overloaded, so restart it with its data directory.",
 }
 
 
@@ -80,7 +81,7 @@ def check_join_logins(seen: Observations) -> Iterator[Finding]:
 
 
 def _may_need_snapshot(member: SeenMember, state: MemberState, seen: Observations) -> bool:
-    """Return whether a member is connected to its peers, but lags or has not opened its client port."""
+    """Return whether a member is connected to its peers, but lags or does not serve clients yet."""
     if state is MemberState.LAGS:
         return True
     failure = member.contact.failure if member.contact else None
