@@ -13,7 +13,7 @@ from etcdpy.client.etcdctl_settings import (
     variable_name,
     variable_value,
 )
-from etcdpy.client.settings import Endpoint, Settings
+from etcdpy.client.settings import BadEndpoint, Endpoint, Settings
 from etcdpy.foundation.durations import parse_duration
 from etcdpy.foundation.redaction import hide_in_user
 from etcdpy.foundation.text_input import check_variable_names, parse_bool, split_list
@@ -110,7 +110,10 @@ def _read_endpoints() -> tuple[str, ...]:
 
 
 def _parse_endpoints(text: str) -> tuple[str, ...]:
-    return tuple(Endpoint.parse(endpoint).text for endpoint in split_list(text))
+    endpoints = tuple(Endpoint.parse(endpoint).text for endpoint in split_list(text))
+    if not endpoints:
+        raise BadEndpoint(f"{text!r} names no endpoint")
+    return endpoints
 
 
 def _parse(flag: str, parse: Callable[[str], T], default: T) -> T:

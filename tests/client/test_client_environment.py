@@ -136,6 +136,7 @@ def test_arguments_take_precedence(variables):
         ({"COMMAND_TIMEOUT": "0"}, ValueError, "ETCDCTL_COMMAND_TIMEOUT: .* not positive"),
         ({"INSECURE_TRANSPORT": "no"}, ValueError, "ETCDCTL_INSECURE_TRANSPORT: .* invalid syntax"),
         ({"ENDPOINTS": "ftp://a"}, BadEndpoint, "ETCDCTL_ENDPOINTS: .* scheme"),
+        ({"ENDPOINTS": ","}, BadEndpoint, "ETCDCTL_ENDPOINTS: ',' names no endpoint"),
         ({"USER": "u"}, ValueError, "set ETCDCTL_PASSWORD"),
         ({"CERT": "me.pem"}, ValueError, "must both be present"),
         ({"CACERT": "missing.pem"}, FileNotFoundError, "open missing.pem: no such file"),

@@ -60,6 +60,7 @@ GO_SPACES = re.compile(r"(memberID:\d+) +alarm")
 ADDED_COMMAND = re.compile(
     r"^  (doctor +Diagnoses|usage +Shows what|rollback +Undoes changes|backup +Manages the"
     r"| +--proxy-from-env\S*\s+connect|edit +Changes the value|kube +Finds deleted"
+    r"| +--context string\s+take all"
     r"|find +Searches keys|cp +Copies a key|mv +Renames a key| +--ttl string\s+attach the key"
     r"|history +Lists the changes|ls +Lists one level|dump +Prints the keys|apply +Writes the keys) .*\n",
     re.MULTILINE,

@@ -1,8 +1,8 @@
 """The client of `etcdpyctl` commands, configured by the global flags and `ETCDCTL_*` variables.
 
-A variable has the same effect as the corresponding flag; setting both is an error. As in etcdctl, commands
-validate their arguments before they open the client, so that a connection failure does not hide an invalid
-argument.
+A variable has the same effect as the corresponding flag; setting both is an error, unless the variable is
+from a context. As in etcdctl, commands validate their arguments before they open the client, so that a
+connection failure does not hide an invalid argument.
 """
 
 from __future__ import annotations
@@ -52,10 +52,6 @@ if TYPE_CHECKING:
     from etcdpy.commands.commandline.parser import Value
 
 
-# Environment variables that `watch` reads. They have no corresponding flags.
-WATCH_VARIABLES: Final = ("ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END")
-# etcdctl ignores this variable.
-API_VARIABLE: Final = "ETCDCTL_API"
 SECRET_FLAGS: Final = ("password", "auth-jwt-token")
 # Default message size limits of etcd's Go client, used if the corresponding flag is 0.
 REQUEST_BYTES_MAX: Final = 2 << 20
@@ -246,7 +242,7 @@ def create_client(
 def apply_environment(options: Options) -> Options:
     """Return the options merged with the values of the `ETCDCTL_*` environment variables.
 
-    Raises CommandError if a flag and its variable are both set, or if a file's quotes or mark were kept.
+    Raises CommandError if a flag and its variable are both set, or if a connection setting is invalid.
     """
     try:
         merged = Options(_read_variables(options), options.given, options.argv)
@@ -261,14 +257,19 @@ def _read_variables(options: Options) -> dict[str, Value]:
     check_variable_names(os.environ, VARIABLE_PREFIX)
     flag_of_variable = {variable_name(flag.name): flag for flag in flags.GLOBAL}
     values: dict[str, Value] = dict(options.values)
+    overridden = _overridden_flags(options)
     for variable, text in sorted(os.environ.items()):
         flag = flag_of_variable.get(variable)
         if flag is None:
-            if variable.startswith(VARIABLE_PREFIX) and variable not in (API_VARIABLE, *WATCH_VARIABLES):
+            if variable.startswith(VARIABLE_PREFIX) and variable not in flags.OTHER_VARIABLES:
                 shown = hide_in_setting(text, is_secret=looks_secret(variable))
                 log_line(
                     "warn", "unrecognized environment variable", environment_variable=f"{variable}={shown}"
                 )
+        elif flag.name in overridden:
+            continue
+        elif flag is flags.CONTEXT:
+            raise ValueError(f"there is no current context; unset {variable}, and pass --context")
         elif flag.name in options.given:
             reason = "conflicting environment variable is shadowed by corresponding command-line flag "
             advice = "(either unset environment variable or disable flag))"
@@ -277,16 +278,29 @@ def _read_variables(options: Options) -> dict[str, Value]:
         elif text := variable_value(flag.name, text):
             try:
                 values[flag.name] = flag.parse(text)
-            except ValueError as error:  # etcdctl also ignores a variable with an invalid value
-                if flag.name in ("insecure-transport", "insecure-discovery"):  # their defaults turn TLS off
+            except ValueError as error:
+                # etcdctl uses the default instead, which can be another cluster, or a connection without TLS.
+                if flag.name not in flags.OUTPUT_NAMES:
                     raise ValueError(f"{variable}: {error}") from None
                 log_line("warn", "ignored invalid value", environment_variable=variable, error=str(error))
     return values
 
 
+def _overridden_flags(options: Options) -> set[str]:
+    """Return the flags whose value in a context does not count, because the command line has its own."""
+    if not options.text("context"):
+        return set()
+    names = set(options.given)
+    if "endpoints" in names:
+        names.add("discovery-srv")
+    if "user" in names:
+        names |= {"password", "auth-jwt-token"}
+    return names
+
+
 def _log_flags(values: Mapping[str, Value]) -> None:
     """Write the values of the global flags to standard error, without passwords."""
-    for name in sorted(flag.name for flag in flags.GLOBAL):
+    for name in sorted(flag.name for flag in flags.GLOBAL if flag is not flags.CONTEXT):
         value = values[name]
         text = f"[{','.join(map(hide_in_setting, value))}]" if isinstance(value, tuple) else value_text(value)
         is_secret = name in SECRET_FLAGS or (name == "user" and ":" in text)
@@ -294,7 +308,7 @@ def _log_flags(values: Mapping[str, Value]) -> None:
 
 
 def read_endpoints(options: Options) -> tuple[str, ...]:
-    """Return the endpoints from the SRV records of `--discovery-srv`, falling back to `--endpoints`.
+    """Return the endpoints from the SRV records of `--discovery-srv`, or else those of `--endpoints`.
 
     Raises CommandError.
     """
@@ -310,6 +324,9 @@ def read_endpoints(options: Options) -> tuple[str, ...]:
         )
     except Unavailable as error:
         raise CommandError(error.text, EXIT_ERROR) from error
+    if not (found or "endpoints" in options.given or os.environ.get(variable_name("endpoints"), "").strip()):
+        # etcdctl goes on with the default endpoint, which is another cluster.
+        raise CommandError(f"{domain} has no SRV record for TLS, which --insecure-discovery=false demands")
     return found or options.texts("endpoints")
 
 

@@ -13,7 +13,16 @@ from etcdpy.commands.commandline.parser import Flag, Seconds
 # `grpc` is imported.
 LIBRARY_LOG: Final = ("GRPC_VERBOSITY", "NONE")
 
+# Environment variables that `watch` reads.
+WATCH_VARIABLES: Final = ("ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END")
+# The variables that have no flag. etcdctl ignores the first.
+OTHER_VARIABLES: Final = ("ETCDCTL_API", *WATCH_VARIABLES)
+# The global flags that choose the output. All others are connection settings.
+OUTPUT_NAMES: Final = ("debug", "write-out", "hex")
+
+CONTEXT: Final = Flag("context", "", "take all connection settings from ~/.config/etcdpy/NAME.env")
 GLOBAL: Final = (
+    CONTEXT,
     Flag("endpoints", ("127.0.0.1:2379",), "gRPC endpoints"),
     Flag("debug", False, "enable client-side debug logging"),
     Flag("write-out", "simple", "set the output format (fields, json, protobuf, simple, table)", short="w"),

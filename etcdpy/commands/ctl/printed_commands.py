@@ -1,7 +1,8 @@
 """Builds every `etcdpyctl` command that an output suggests.
 
 A suggested command is pasted later, perhaps into a shell whose variables name another cluster. So it repeats
-the connection settings of this run, and names even the default cluster. It has no password or token.
+the connection settings of this run, and names its context, or even the default cluster. It has no password
+or token.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
     from etcdpy.commands.commandline.parser import Options
 
 _REPEATED_FLAGS: Final = (
-    *("endpoints", "discovery-srv", "discovery-srv-name"),
+    *("context", "endpoints", "discovery-srv", "discovery-srv-name"),
     *("cacert", "cert", "key", "user", "dial-timeout"),
     *("insecure-transport", "insecure-discovery", "insecure-skip-tls-verify", "proxy-from-env"),
 )
@@ -40,7 +41,7 @@ def ctl_command(options: Options, *words: str, endpoints: Sequence[str] = ()) ->
     variables = {}
     for name, text in _settings(options, endpoints).items():
         # A flag is an error if its variable is set, so each setting keeps the form that it has in this shell.
-        if variable_name(name) in os.environ:
+        if _is_in_shell(options, name):
             variables[variable_name(name)] = text
         else:
             flags.append(f"--{name}={text}")
@@ -58,7 +59,7 @@ def _settings(options: Options, endpoints: Sequence[str]) -> dict[str, str]:
     chosen = {
         name: _text(options, name)
         for name in _REPEATED_FLAGS
-        if name in options.given or variable_name(name) in os.environ
+        if name in options.given or _is_in_shell(options, name)
     }
     if endpoints:
         # SRV records take precedence over endpoints, and only an empty value overrides their variable.
@@ -66,14 +67,19 @@ def _settings(options: Options, endpoints: Sequence[str]) -> dict[str, str]:
             chosen["discovery-srv"] = ""
         chosen.pop("endpoints", None)
         chosen = {"endpoints": ",".join(map(hide_in_setting, endpoints)), **chosen}
-    elif not options.text("discovery-srv"):
+    elif not (options.text("discovery-srv") or options.text("context")):
         chosen = {"endpoints": _text(options, "endpoints"), **chosen}
     user, colon, _ = options.text("user").partition(":")
     if colon and "user" in options.given:
         chosen["user"] = user
     elif colon:
-        del chosen["user"]  # the name alone would replace the variable that has the password
+        chosen.pop("user", None)  # the name alone would replace the variable that has the password
     return chosen
+
+
+def _is_in_shell(options: Options, name: str) -> bool:
+    """Return whether a flag's variable comes from the user's shell, and not from a context."""
+    return variable_name(name) in os.environ and not options.text("context")
 
 
 def _text(options: Options, name: str) -> str:

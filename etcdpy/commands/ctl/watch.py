@@ -23,7 +23,7 @@ from etcdpy.commands.commandline.errors import (
 from etcdpy.commands.commandline.go_text import quote, split_words
 from etcdpy.commands.commandline.parser import Options, parse_flags
 from etcdpy.commands.ctl import flags, responses
-from etcdpy.commands.ctl.client import WATCH_VARIABLES, go_error_text, open_client
+from etcdpy.commands.ctl.client import go_error_text, open_client
 from etcdpy.commands.ctl.printer import write
 from etcdpy.commands.ctl.standard_input import read_line
 from etcdpy.commands.ctl.streams import ResumingWatch
@@ -91,7 +91,7 @@ def watch(arguments: Sequence[str], options: Options) -> None:
 
 def _read_environment() -> tuple[str, ...]:
     """Return the key and range end from `ETCDCTL_WATCH_*`, omitting unset values. Raises CommandError."""
-    key, end = (os.environ.get(name, "") for name in WATCH_VARIABLES)
+    key, end = (os.environ.get(name, "") for name in flags.WATCH_VARIABLES)
     if end and not key:
         text = f"ETCDCTL_WATCH_KEY is empty but got ETCDCTL_WATCH_RANGE_END={quote(end)}"
         raise CommandError(text, EXIT_BAD_ARGUMENTS)

@@ -303,7 +303,6 @@ LINES = [
     Step("get g/a", env=(("ETCDCTL_WRITE_OUT", "json"),)),
     Step("get g/a", env=(("ETCDCTL_HEX", "true"),)),
     Step("get g/a", env=(("ETCDCTL_HEX", "maybe"),)),
-    Step("get g/a", env=(("ETCDCTL_COMMAND_TIMEOUT", "never"),)),
     Step("get g/a", env=(("ETCDCTL_ENDPOINTS", "127.0.0.1:1"),)),
     Step("get g/a", env=(("ETCDCTL_API", "3"),)),
     Step("get g/a", env=(("ETCDCTL_NO_SUCH", "1"),)),

@@ -254,7 +254,9 @@ def test_concurrent_writes_are_never_overwritten(scene, moment, monkeypatch):
         scene.put(flashed=None, mended="new")
         scene.put_leased("leased")
 
-    monkeypatch.setattr(apply, "ask", change if moment == "question" else lambda: scene.before_write(change))
+    monkeypatch.setattr(
+        apply, "ask", lambda _: change() if moment == "question" else scene.before_write(change)
+    )
     report = scene.report("--prune", code=1)
     assert scene.keys == theirs | {"leased": "leased", "plain": "new", "mended": "new"}
     assert sorted(report["keys"]["modified"]) == sorted([*theirs, "removed", "flashed", "leased"])
@@ -379,7 +381,7 @@ def test_pipes(scene, monkeypatch):
     with subprocess.Popen(source, **piped) as dumping:
         dumping.stdout.close()
         assert (dumping.stderr.read(), dumping.wait()) == (b"", -signal.SIGPIPE)
-    monkeypatch.setattr(key_file, "FILE_BYTES_MAX", 1 << 20)
+    monkeypatch.setattr("etcdpy.commands.ctl.files.source.FILE_BYTES_MAX", 1 << 20)
     scene.ctl("apply", "/dev/zero", code=3)
     assert "too large" in scene.errors
 

@@ -51,9 +51,9 @@ def test_endpoints_are_accepted(ctl, server, form):
 
 
 def test_variables_lose_cr_and_invalid_ones_are_logged(ctl):
-    code, out, err = ctl("put", "a", "b", ETCDCTL_WRITE_OUT="json\r", ETCDCTL_DIAL_TIMEOUT="5")
+    code, out, err = ctl("put", "a", "b", ETCDCTL_WRITE_OUT="json\r", ETCDCTL_DEBUG="5")
     assert (code, out[:1]) == (0, b"{")
-    assert '"environment-variable":"ETCDCTL_DIAL_TIMEOUT","error":"time: missing unit' in err
+    assert '"environment-variable":"ETCDCTL_DEBUG","error":"strconv.ParseBool' in err
 
 
 @pytest.mark.parametrize("encoding", ENCODINGS)

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from etcdpy.commands.ctl.changes.history import History
     from etcdpy.commands.ctl.changes.plan import Plan
     from etcdpy.commands.ctl.changes.problems import Problem
+    from etcdpy.commands.ctl.client import CommandClient
 
 # Maximum number of keys listed per category before the confirmation prompt.
 ASKED_KEYS_MAX: Final = 20
@@ -75,7 +76,6 @@ class PlanReport(ABC):
         self.revert_command: str | None = None
         self.undo_notes: list[str] = []
         self._done_earlier = 0
-        self._endpoints = list(map(hide_in_setting, history.client.settings.endpoints))
         self._is_read_only = any(map(history.client.options.values.get, ("dry-run", "check")))
 
     @abstractmethod
@@ -159,7 +159,7 @@ class PlanReport(ABC):
             f"{self.plan.count(KeyState.PENDING, action):,} to {mark}" for action, mark in WRITES.items()
         ]
         has_work = self.plan.count(KeyState.PENDING) > 0
-        yield f"Endpoints: {printable(','.join(self._endpoints))}"
+        yield from cluster_lines(self.history.client)
         yield from self._headlines(", ".join(counts) if has_work else "nothing to do")
         if restored := self.plan.count(KeyState.RESTORED):
             yield f"Already {self.done.lower()}: {count_text(restored, 'key')}."
@@ -221,7 +221,7 @@ class PlanReport(ABC):
         }
         head = {
             **self._json_head(status, counts),
-            "endpoints": self._endpoints,
+            **cluster_fields(self.history.client),
             "problems": [problem._asdict() for problem in self.problems],
             "outcome": self.outcome,
             "revert_command": self.revert_command,
@@ -257,6 +257,19 @@ class PlanReport(ABC):
     def _write(self, text: str) -> None:
         # After a closed pipe, the user must learn whether the changes were made.
         write(text, may_exit=self._is_read_only)
+
+
+def cluster_lines(client: CommandClient) -> Iterator[str]:
+    """Yield the lines of a preview that say which cluster would change."""
+    if context := client.options.text("context"):
+        yield f"Context: {context}"
+    yield f"Endpoints: {printable(','.join(map(hide_in_setting, client.settings.endpoints)))}"
+
+
+def cluster_fields(client: CommandClient) -> dict[str, object]:
+    """Return the JSON form of `cluster_lines`."""
+    endpoints = list(map(hide_in_setting, client.settings.endpoints))
+    return {"context": client.options.text("context") or None, "endpoints": endpoints}
 
 
 def count_text(count: int, noun: str) -> str:

@@ -126,12 +126,13 @@ def has_terminal() -> bool:
     return sys.stdin is not None and sys.stdin.isatty()
 
 
-def ask() -> None:
+def ask(options: Options) -> None:
     """Prompt for confirmation. Raise CommandError unless the user answers yes."""
     if not has_terminal():
         text = f"there is no terminal to ask on; pass --yes or --dry-run. {UNCHANGED}"
         raise CommandError(text, EXIT_BAD_ARGUMENTS)
-    if not is_confirmed("Make these changes?"):
+    context = options.text("context")
+    if not is_confirmed(f"Make these changes in {context}?" if context else "Make these changes?"):
         raise CommandError(f"the answer was not yes. {UNCHANGED}")
 
 

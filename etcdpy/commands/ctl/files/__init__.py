@@ -6,7 +6,7 @@
     yaml_output     the YAML form of a dump; `json_output` has the JSON form, and `output` what they share
     apply           compares, and runs the steps; read it first
     request         validates the command line of `apply`
-    key_file        reads the input of `apply`, and chooses its parser
+    key_file        chooses the parser for the input of `apply`; `source` reads its text
     formats/        validates each `--format`, mostly from `tokens`
     yaml_input      produces tokens, as do `json_input` and `toml_input`; `yaml_aliases` expands them
     file_plan       the differences between file and cluster, and the writes that contradict the file

@@ -138,7 +138,7 @@ def _run(history: History, report: ApplyReport, known: int, options: Options) ->
                 report.show_result("dry-run", transactions, ())
             return
         if transactions and not options.is_set("yes"):
-            ask()
+            ask(options)
         is_guarded = "unchanged-since" in options.given
         writer = PlanWriter(history.client, plan, watch, limits, is_atomic=is_atomic, is_guarded=is_guarded)
         write_plan(writer, watch, report, transactions)

@@ -8,27 +8,29 @@ from __future__ import annotations
 
 import os
 import re
-import sys
-from contextlib import nullcontext
 from pathlib import PurePath
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_INVALID_INPUT, CommandError
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.commandline.progress import Progress
-from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX, SizeLimit
 from etcdpy.commands.ctl.files.formats.dump_fields import parse_dump
 from etcdpy.commands.ctl.files.formats.env import parse_env
 from etcdpy.commands.ctl.files.formats.exports import parse_consul, parse_etcdctl
 from etcdpy.commands.ctl.files.formats.folder import read_folder
 from etcdpy.commands.ctl.files.formats.traefik import parse_traefik
 from etcdpy.commands.ctl.files.formats.tree import parse_tree
+from etcdpy.commands.ctl.files.source import (
+    STANDARD_INPUT,
+    decode_source,
+    file_errors,
+    read_source,
+    source_name,
+)
 from etcdpy.commands.ctl.files.tokens import FileError
-from etcdpy.foundation.text_input import BOM, decode_text
 
 if TYPE_CHECKING:
     from etcdpy.commands.ctl.files.formats.content import KeyFile
 
-STANDARD_INPUT: Final = "-"
 # The formats that can have several documents.
 NESTED_PARSERS: Final = {"tree": parse_tree, "traefik": parse_traefik}
 _FLAT_PARSERS: Final = {"env": parse_env, "etcdctl": parse_etcdctl, "consul": parse_consul}
@@ -62,11 +64,6 @@ def _suffix(path: str) -> str:
     return name.suffix or name.name  # `.env` has no suffix
 
 
-def source_name(path: str) -> str:
-    """Return what errors call a file."""
-    return "standard input" if path == STANDARD_INPUT else path
-
-
 def read_key_file(path: str, format_name: str = "dump", syntax: str = "", document: int = 0) -> KeyFile:
     """Read a file, a folder, or standard input for `-`. Raises CommandError."""
     name = source_name(path)
@@ -75,13 +72,10 @@ def read_key_file(path: str, format_name: str = "dump", syntax: str = "", docume
     if format_name != "dir" and path != STANDARD_INPUT and os.path.isdir(path):
         raise CommandError(f"cannot read {name}: it is a folder; pass --format=dir for one key per file")
     try:
-        if format_name == "dir":
-            return read_folder(path)
-        return parse_key_file(_read_bytes(path), format_name, syntax, document)
-    except OSError as error:
-        raise CommandError(f"cannot read {error.filename or name}: {error.strerror}") from error
-    except FileError as error:
-        raise CommandError(f"{name}: {error}", EXIT_INVALID_INPUT) from None
+        with file_errors(path):
+            if format_name == "dir":
+                return read_folder(path)
+            return parse_key_file(read_source(path), format_name, syntax, document)
     except MemoryError:
         pass  # leaving this block frees what has been read
     raise CommandError(f"cannot read {name}: out of memory; raise the memory limit, or split it by prefix")
@@ -89,7 +83,7 @@ def read_key_file(path: str, format_name: str = "dump", syntax: str = "", docume
 
 def parse_key_file(data: bytes, format_name: str = "dump", syntax: str = "", document: int = 0) -> KeyFile:
     """Parse text in UTF-8, UTF-16 or UTF-32. A tree needs a `syntax`. Raises FileError."""
-    text = _decode(data)
+    text = decode_source(data)
     del data  # frees a large file early
     if format_name == "dump" and not syntax:
         syntax = "json" if _JSON_DUMP.match(text) else "yaml"
@@ -103,24 +97,3 @@ def parse_key_file(data: bytes, format_name: str = "dump", syntax: str = "", doc
     except FileError as error:
         flags = f"--format={format_name}{f' --syntax={syntax}' if syntax else ''}"
         raise FileError(None, f"{error} (read with {flags})") from None
-
-
-def _read_bytes(path: str) -> bytes:
-    if path == STANDARD_INPUT and sys.stdin is None:
-        raise CommandError("cannot read standard input: it is closed")
-    with nullcontext(sys.stdin.buffer) if path == STANDARD_INPUT else open(path, "rb") as file:
-        return SizeLimit("a file", FILE_BYTES_MAX).read(file)
-
-
-def _decode(data: bytes) -> str:
-    try:
-        text = decode_text(data)
-    except UnicodeDecodeError as error:
-        line = _with_line_feeds(error.object[: error.start].decode(error.encoding)).count("\n") + 1
-        encoding = error.encoding.upper().removesuffix("-LE").removesuffix("-BE")
-        raise FileError(line, f"the text is not valid {encoding}; save the file as UTF-8") from None
-    return _with_line_feeds(text.lstrip(BOM))
-
-
-def _with_line_feeds(text: str) -> str:
-    return text.replace("\r\n", "\n").replace("\r", "\n")

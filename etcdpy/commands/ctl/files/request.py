@@ -16,14 +16,13 @@ from etcdpy.commands.ctl.files.file_plan import FileTarget
 from etcdpy.commands.ctl.files.key_file import (
     FORMATS,
     NESTED_PARSERS,
-    STANDARD_INPUT,
     SYNTAXES,
     format_of,
     read_key_file,
-    source_name,
     syntax_of,
 )
 from etcdpy.commands.ctl.files.prefixes import warn, warn_about_destination
+from etcdpy.commands.ctl.files.source import STANDARD_INPUT, source_name
 from etcdpy.commands.ctl.files.tokens import FileError
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.state.usage.labels import key_label
@@ -46,7 +45,7 @@ def read_target(arguments: Sequence[str], options: Options) -> FileTarget:
     if prunes and only_creates:
         raise CommandError("--prune and --create-only cannot be set at the same time", EXIT_BAD_ARGUMENTS)
     if path == STANDARD_INPUT:
-        _check_needs_no_input(options)
+        check_needs_no_input(options)
     format_name = _choose_format(path, options)
     file = read_key_file(
         path, format_name, _choose_syntax(path, format_name, options), options.number("document")
@@ -118,7 +117,7 @@ def _choose_syntax(path: str, format_name: str, options: Options) -> str:
     raise CommandError(problem, EXIT_BAD_ARGUMENTS)
 
 
-def _check_needs_no_input(options: Options) -> None:
+def check_needs_no_input(options: Options) -> None:
     """Raise CommandError if the command would have to read an answer or a password from standard input."""
     if not any(map(options.is_set, ("yes", "dry-run", "check"))):
         raise CommandError("`apply -` cannot ask; pass --yes, --dry-run or --check", EXIT_BAD_ARGUMENTS)

@@ -98,7 +98,7 @@ def _run(registry: Registry, past: Past, manager: ControllerManager, options: Op
             if not (must_ask or must_wait):
                 return _write(plan, watch, report, len(decision.create))
         if must_ask:
-            steps.ask()
+            steps.ask(options)
         if must_wait:
             advice = "Then run this command again" + (f". {KEEP_HISTORY}" if past.source == "history" else "")
             with steps.before_writing():

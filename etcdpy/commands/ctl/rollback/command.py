@@ -75,7 +75,7 @@ def _run(history: History, plan: Plan, run: RunRevisions | None, options: Option
             return
         if transactions:
             if not options.is_set("yes"):
-                ask()
+                ask(options)
             with before_writing():
                 report.say(f"If this is interrupted, continue with:\n  {report.command}\n")
         write_plan(PlanWriter(history.client, plan, watch, limits), watch, report, transactions)

@@ -191,7 +191,7 @@ def _write(report: TransferReport, options: Options) -> None:
             end_dry_run(watch, report, transactions, "Without --dry-run, the command makes these changes.")
             return
         if transactions and not options.is_set("yes"):
-            ask()
+            ask(options)
         if transactions and report.resume_command and not report.is_json:
             with before_writing():
                 report.say(f"If this is interrupted, continue with:\n  {report.resume_command}\n")

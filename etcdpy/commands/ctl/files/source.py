@@ -1,0 +1,57 @@
+"""Reads the text of a file or of standard input, for `apply`, `auth apply` and `--context`."""
+
+from __future__ import annotations
+
+import sys
+from contextlib import contextmanager, nullcontext
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.commands.commandline.errors import EXIT_INVALID_INPUT, CommandError
+from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX, SizeLimit
+from etcdpy.commands.ctl.files.tokens import FileError
+from etcdpy.foundation.text_input import BOM, decode_text
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+STANDARD_INPUT: Final = "-"
+
+
+def source_name(path: str) -> str:
+    """Return what errors call a file."""
+    return "standard input" if path == STANDARD_INPUT else path
+
+
+@contextmanager
+def file_errors(path: str) -> Iterator[None]:
+    """Convert an OSError or a FileError to a CommandError that names the file."""
+    name = source_name(path)
+    try:
+        yield
+    except OSError as error:
+        raise CommandError(f"cannot read {error.filename or name}: {error.strerror}") from error
+    except FileError as error:
+        raise CommandError(f"{name}: {error}", EXIT_INVALID_INPUT) from None
+
+
+def read_source(path: str) -> bytes:
+    """Read a file, or standard input for `-`. Raises OSError, FileError or CommandError."""
+    if path == STANDARD_INPUT and sys.stdin is None:
+        raise CommandError("cannot read standard input: it is closed")
+    with nullcontext(sys.stdin.buffer) if path == STANDARD_INPUT else open(path, "rb") as file:
+        return SizeLimit("a file", FILE_BYTES_MAX).read(file)
+
+
+def decode_source(data: bytes) -> str:
+    """Decode UTF-8, UTF-16 or UTF-32 to a text whose lines end with LF. Raises FileError."""
+    try:
+        text = decode_text(data)
+    except UnicodeDecodeError as error:
+        line = _with_line_feeds(error.object[: error.start].decode(error.encoding)).count("\n") + 1
+        encoding = error.encoding.upper().removesuffix("-LE").removesuffix("-BE")
+        raise FileError(line, f"the text is not valid {encoding}; save the file as UTF-8") from None
+    return _with_line_feeds(text.lstrip(BOM))
+
+
+def _with_line_feeds(text: str) -> str:
+    return text.replace("\r\n", "\n").replace("\r", "\n")
