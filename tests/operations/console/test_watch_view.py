@@ -100,6 +100,8 @@ def test_whole_values_are_searched_and_old_events_have_no_time(
     expect(rows.locator(".time")).to_have_text([re.compile(r"\d\d:\d\d:\d\d"), "earlier"])
     console.get_by_label("Contains").fill("MÜLLER")
     expect(rows.locator(".name")).to_have_text(["old"])
+    console.goto(f"{etcd.url}/console/#/keys")  # while the filter has the focus
+    expect(console.get_by_role("treeitem", name="old")).to_be_visible()
 
 
 def test_a_watch_follows_a_store_that_starts_empty(console: Page, etcd: Etcd, etcd_client: Client) -> None:

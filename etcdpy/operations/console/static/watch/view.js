@@ -22,7 +22,8 @@ export function show(container, parameters, signal) {
   let shown = {};
   let leaving = new AbortController();
 
-  const open = (changes) => navigate("watch", {...shown, ...changes});
+  // Leaving the view removes the filter field, which then reports its change. That must not lead back here.
+  const open = (changes) => signal.aborted || navigate("watch", {...shown, ...changes});
 
   async function follow() {
     leaving.abort();
