@@ -21,8 +21,10 @@ from tests.support.programs import candidate_kind
 from tests.support.server import Server
 
 from .store_files import FLAGS, READY_SECONDS_MAX, build_store, key, own_tool
+from .tools import cpu_seconds
 
 VERSIONS = 10
+RUNS = 5
 
 
 def main() -> int:
@@ -39,8 +41,11 @@ def main() -> int:
                 for version in range(2, VERSIONS + 1):  # the store's first revision has created this key
                     client.put(key(0), b"version-%d" % version)
             command = [own_tool(kind, "ctl"), f"--endpoints={server.endpoint}", "history", key(0).decode()]
-            seconds = [time_history(command) for _ in range(5)]
+            before_s = cpu_seconds(server.pid)
+            seconds = [time_history(command) for _ in range(RUNS)]
+            cpu_s = (cpu_seconds(server.pid) - before_s) / RUNS
     print("seconds:", *(f"{run_s:.2f}" for run_s in seconds))
+    print(f"the server's CPU time for each: {cpu_s:.2f} s")
     return int(median(seconds) > 1)
 
 
