@@ -2,7 +2,7 @@
 
     python -m benchmarks.key_history [--revisions 10000000] [--candidate etcdpy]
 
-Each other revision has created a key. The store takes 1.5 GB in a temporary directory. The exit code is 1 if
+Each other revision has created a key. The store is built in a temporary directory. The exit code is 1 if
 the median of five runs, with the start of the command, exceeds a second.
 """
 
