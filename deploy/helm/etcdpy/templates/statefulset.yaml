@@ -112,7 +112,7 @@ spec:
             sync "$ETCD_DATA_DIR"
             export ETCD_FORCE_NEW_CLUSTER=true
           fi
-          if [ ! -d "$ETCD_DATA_DIR/member/wal" ]; then
+          if ! ls "$ETCD_DATA_DIR"/member/wal/*.wal >/dev/null 2>&1; then
             members=$(ETCDCTL_ENDPOINTS={{ include "etcdpy.clientUrl" . }} etcdctl member list || true)
             case $members in *"unstarted, , $ETCD_INITIAL_ADVERTISE_PEER_URLS,"*)
               export ETCD_INITIAL_CLUSTER_STATE=existing
