@@ -44,13 +44,21 @@ class RangeCount:
 
     Args:
         now: the current encoded revision. `counts` reflects all writes before it.
+        may_be_short: whether to begin with a small page. It stops at the range's end, but its rows cost more.
 
     Attributes:
         total: the result, once `is_done`.
     """
 
     def __init__(
-        self, backend: Backend, counts: KeyCounts, now: bytes, before: bytes, start: bytes, end: bytes | None
+        self,
+        backend: Backend,
+        counts: KeyCounts,
+        now: bytes,
+        before: bytes,
+        start: bytes,
+        end: bytes | None,
+        may_be_short: bool = False,
     ) -> None:
         self._backend = backend
         self._before = before
@@ -62,7 +70,7 @@ class RangeCount:
         self._record_position: bytes | None = None
         self._link_position: bytes | None = None
         self._links_left = self._records_left
-        self._span_rows = PIECE_ROWS_MIN  # a small page stops at the end of a short range
+        self._span_rows = PIECE_ROWS_MIN if may_be_short else SPAN_ROWS
         self.total = 0
         self._changes = main_of(now) - main_of(before)
         if self._low == self._high or self._changes > self._records_left:

@@ -439,8 +439,15 @@ class RangeReader:
         if known is not None:
             self.count = known
         else:
+            may_be_short = self._scanned < PIECE_ROWS_MIN
             self._counter = RangeCount(
-                store.backend, store.counts, store.next_revision, self._before, position, self._end
+                store.backend,
+                store.counts,
+                store.next_revision,
+                self._before,
+                position,
+                self._end,
+                may_be_short,
             )
 
     def _take_sorted(self, ranking: Ranking, rows_max: int) -> None:
