@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+import os
+from pathlib import Path
 
 from google.protobuf.message import DecodeError
 
@@ -11,9 +12,6 @@ from etcdpy.commands.utl.data_directory import resolve_layout
 from etcdpy.commands.utl.output import log_warning
 from etcdpy.commands.utl.stopped_member import read_member
 from etcdpy.storage import wal
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 UNFLUSHED = (
     "this database lacks writes that its log has; to keep them, start a member on the data directory, "
@@ -27,7 +25,7 @@ def check_against_log(path: Path, consistent_index: int, *, needs_all_writes: bo
     Args:
         needs_all_writes: raise CommandError instead.
     """
-    path = path.absolute()
+    path = Path(os.path.abspath(path))
     try:
         layout = resolve_layout(str(path.parent.parent.parent), "")
         if layout.backend != path:

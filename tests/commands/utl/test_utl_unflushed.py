@@ -32,6 +32,9 @@ def test_the_database_of_a_killed_member_is_not_restored_until_a_start_has_compl
         client.put(b"key", b"only in the log")
         server.kill()
     assert warnings("first", 1) == [1, 1, 1]
+    for source in (path, server.data_directory / "member/wal/../snap/db"):
+        result = utl.run("recover", source, "--skip-hash-check", "--data-dir=recovered")
+        assert (result.code, UNFLUSHED in result.output + result.errors) == (1, True)
     with server:
         server.stop()
     assert warnings("second", 0) == [0, 0, 0]

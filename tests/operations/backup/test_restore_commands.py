@@ -219,6 +219,9 @@ def test_a_time_at_which_no_member_archived_is_refused(recording, points, tmp_pa
         error = refused(*command, flag)
         assert "may lack writes from before that time" in error
         assert f"pass --revision={points['keys'].mark.revision} " in error
+    recovery = run_utl("recover", url, flag, "--data-dir=data")
+    assert (recovery.code, Path("data/member").exists()) == (1, False)
+    assert f"pass --revision={points['keys'].mark.revision} " in recovery.errors
     assert "# Warning: this revision may lack" in run_utl("backup", "restore", url, THREE, flag).output
     asked = run_utl("backup", "restore", url, THREE, "--time=2100-01-01T00:00Z", "-wjson")
     assert "ends before that time" in json.loads(asked.output)["warnings"][0]

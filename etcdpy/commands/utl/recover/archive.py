@@ -221,6 +221,7 @@ class ArchiveSource(Source):
 
     @contextmanager
     def _replayed(self, scratch_dir: Path) -> Iterator[Replay]:
+        self.check_moment()
         with replayed(self._timeline, self._moment, parent=scratch_dir, progress=Progress) as replay:
             self._notes = backup_notes(replay)
             if self._moment == Moment():
