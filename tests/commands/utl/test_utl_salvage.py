@@ -439,6 +439,18 @@ def test_lost_entries_cannot_leave_authentication_off(utl: Utl) -> None:
     assert (result.served.is_auth_enabled, list(result.served.keys)) == (True, [b"a"])
 
 
+def test_authentication_is_enabled_if_the_lost_end_of_the_log_may_have_done_that(utl: Utl) -> None:
+    data = utl.directory / "data"
+    serve(data)
+    *users, enable = salvaging.accounts()
+    apply(data, users)
+    append(data, [enable])
+    shutil.rmtree(data / "member/wal")
+    result = salvage(utl, data, "--allow-missing-log", maintains=True)
+    assert result.served.is_auth_enabled
+    assert "so it is ENABLED now" in result.warnings
+
+
 @pytest.mark.parametrize("damage", ["torn", "missing"])
 def test_lost_end_of_the_log_is_reported(utl: Utl, data: Path, damage: str) -> None:
     if damage == "torn":

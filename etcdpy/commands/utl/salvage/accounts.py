@@ -29,6 +29,7 @@ _ON = b"\x01"
 _OFF = b"\x00"
 # The switch's table has so few states that each can be compared with the digest, up to this auth revision.
 _TRIED_REVISIONS: Final = 20_000
+_ENABLED_IN_DOUBT: Final = "it is unknown whether authentication was enabled, so it is ENABLED now"
 
 
 class Accounts:
@@ -85,9 +86,7 @@ class Accounts:
         switch.rows = {REVISION_KEY: FIRST_REVISION.to_bytes(8)}
         if is_on:  # a stored "off" would count as a deliberate `auth disable`
             switch.rows[ENABLED_KEY] = _ON
-            self._report.warn_of_loss(
-                "it is unknown whether authentication was enabled, so it is ENABLED now"
-            )
+            self._report.warn_of_loss(_ENABLED_IN_DOUBT)
 
     def finish(self, backend: Backend, root_hash: bytes | None, *, is_verified: bool) -> None:
         """Remove the grants that cannot be trusted, after the log has been replayed with them."""
@@ -106,9 +105,15 @@ class Accounts:
             backend.put(Bucket.AUTH, REVISION_KEY, (max(revision, self.highest_revision) + 1).to_bytes(8))
         is_on = backend.get(Bucket.AUTH, ENABLED_KEY) == _ON
         stored = backend.get(Bucket.AUTH_USERS, _ROOT)
-        if not is_on and (self.is_damaged or (stored is not None and not is_verified)):
-            warn = self._report.warn_of_loss if self.is_damaged else self._report.warn
-            warn("authentication is OFF, and it cannot be verified that it was off before")
+        if not is_on and stored is not None and not is_verified:  # `auth enable` may be among the losses
+            is_on = True
+            self.is_doubtful = True
+            backend.put(Bucket.AUTH, ENABLED_KEY, _ON)
+            self._report.warn_of_loss(_ENABLED_IN_DOUBT)
+        elif not is_on and self.is_damaged:
+            self._report.warn_of_loss(
+                "authentication is OFF, and it cannot be verified that it was off before"
+            )
         if is_on or root_hash:
             self._keep_root(backend, stored, root_hash)
 
