@@ -20,6 +20,7 @@ from etcdpy.config.hints import key_hint, meant_keys, value_hint
 from etcdpy.config.protections import PROTECTIONS, Written
 from etcdpy.config.value_types import BOOL, DURATION, BadValue, ConfigError, WrongType, json_type
 from etcdpy.config.yaml_text import SYNTAX_HINT, UNDECODABLE, Document, parse_document, syntax_hint
+from etcdpy.foundation.text_input import decode_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -102,6 +103,9 @@ def _read_bytes(path: str) -> bytes:
         raise ConfigError(f"open {path}: {(error.strerror or str(error)).lower()}", hint=hint) from error
     if len(data) > FILE_BYTES_MAX:
         raise ConfigError(f"read {path}: larger than {FILE_BYTES_MAX} bytes", hint=hint)
+    # An interrupted write leaves an empty file. With the defaults, a member would serve a new, open store.
+    if not decode_text(data, "replace").strip():
+        raise ConfigError("the config file is empty", hint="restore it, or write {} into it for the defaults")
     return data
 
 
@@ -113,7 +117,7 @@ def _read_document(document: Document) -> ConfigFile:
     elif content is not None:
         text = json_error(f"cannot unmarshal {json_type(content)} into Go value of type embed.configYAML")
         raise ConfigError(text, hint=syntax_hint(str(content)))
-    if not content and not document.ignored:
+    if content is None and not document.ignored:
         found.warnings.append(FileWarning(1, "the config file is empty", "all settings have their defaults"))
     found.warnings.extend(FileWarning(line, IGNORED_PART, hint) for line, hint in document.ignored)
     found.warnings.sort(key=lambda warning: warning.line)

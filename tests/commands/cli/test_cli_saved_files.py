@@ -137,6 +137,13 @@ def test_ignored_line_gets_one_warning(text, line, hint):
     assert hint in warning["hint"]
 
 
+@pytest.mark.parametrize("content", [b"", b"\r\n", "\n".encode("utf-8-sig"), "".encode("utf-16")])
+def test_an_empty_file_does_not_give_the_defaults(content):
+    with pytest.raises(ConfigError, match="the config file is empty"):
+        read(content)
+    assert read("{}")[1] == []
+
+
 def test_empty_cors_flag_allows_no_origin():
     assert read(arguments=["--cors="])[0].cors == ("",)
 
