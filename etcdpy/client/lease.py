@@ -11,7 +11,7 @@ import grpc
 from etcdpy.client import lease_stream, rpcs
 from etcdpy.client.arguments import checked_timeout, checked_ttl
 from etcdpy.client.base import Calls
-from etcdpy.client.errors import Cancelled, ForkError, LeaseNotFound
+from etcdpy.client.errors import Cancelled, EtcdError, ForkError, LeaseNotFound, NotHeld
 from etcdpy.client.lease_stream import RENEWALS_PER_TTL, TEXT_NOT_FOUND, WAIT_S_MAX, LeaseHandle, LeaseStream
 from etcdpy.client.op import SupportsLease, lease_id
 from etcdpy.client.sync_async import (
@@ -57,6 +57,7 @@ class BaseLease:
         self._client = client
         self._stream = stream
         self._handle = handle
+        self._has_reported_loss = False
 
     @property
     def id(self) -> int:
@@ -85,6 +86,7 @@ class BaseLease:
     def check(self) -> None:
         """If the lease is lost, raise the error that caused the loss."""
         if (error := self._stream.find_loss(self._handle)) is not None:
+            self._has_reported_loss = True
             raise error
 
     def on_lost(self, callback: Callable[[], object]) -> None:
@@ -112,6 +114,7 @@ class BaseLease:
             return False
         self._stream.expire_if_due(self.id)
         await self._stream.caller.transport.finish_callbacks()
+        self._has_reported_loss = True
         return True
 
     @sync_or_async
@@ -130,9 +133,14 @@ class BaseLease:
         await self._revoke()
 
     async def _exit(self, error: BaseException | None) -> None:
-        await self._revoke()
+        is_relied_on = not (self._handle.is_released or self._handle.is_given_up or self._has_reported_loss)
+        loss = await self._revoke()
+        # A forked child counts its parent's lease as lost.
+        if loss is not None and error is None and is_relied_on and not isinstance(loss, ForkError):
+            raise NotHeld(f"lease {self.id:x} was lost before the end of its block") from loss
 
-    async def _revoke(self, *, repeatable: bool = False) -> None:
+    async def _revoke(self, *, repeatable: bool = False) -> EtcdError | None:
+        """Revoke the lease. Return the error with which it had been lost before, if any."""
         self._handle.is_given_up = True
         self._stream.remove(self._handle)
         error = self._stream.find_loss(self._handle)
@@ -140,20 +148,29 @@ class BaseLease:
         # exit.
         may_exist = error is None or self._handle.is_released or isinstance(error, Cancelled)
         if isinstance(error, ForkError) or not may_exist:
-            return
+            return error
         try:
             await self._client._revoke(self.id, repeatable=repeatable)
-        except LeaseNotFound:
-            pass  # it expired in the meantime
+        except LeaseNotFound as gone:  # it expired or was revoked since the last renewal
+            error = gone
         self._handle.is_revoked = True
+        return error
 
 
 class Lease(BaseLease, SyncResource):
-    """A lease that is renewed in the background. Leaving its `with` block revokes it."""
+    """A lease that is renewed in the background.
+
+    Leaving its `with` block revokes it. If it was lost, and neither `check` nor `wait_lost` has
+    reported that, leaving raises NotHeld.
+    """
 
 
 class AsyncLease(BaseLease, AsyncResource):
-    """A lease that is renewed in the background. Leaving its `async with` block revokes it."""
+    """A lease that is renewed in the background.
+
+    Leaving its `async with` block revokes it. If it was lost, and neither `check` nor `wait_lost` has
+    reported that, leaving raises NotHeld.
+    """
 
 
 class LeaseCalls(Calls):

@@ -62,6 +62,31 @@ def test_the_block_of_what_was_lost_raises(client, other, clock, kind, loss):
         hold()
 
 
+@pytest.mark.parametrize("loss", ["expiry", "revocation"])
+def test_the_block_of_a_lost_lease_raises(client, other, clock, loss):
+    def hold():
+        with client.lease(TTL_S) as lease:
+            client.put("key", "value", lease=lease)
+            LOSSES[loss](other, "key", clock)
+
+    with pytest.raises(NotHeld, match="was lost before the end of its block"):
+        hold()
+
+
+def test_a_block_that_waits_for_the_loss_of_its_lease_ends_normally(client, clock):
+    with client.lease(TTL_S) as lease:
+        clock.advance(TTL_S + 1)
+        assert lease.wait_lost()
+
+
+@pytest.mark.parametrize("method", ["release", "revoke"])
+def test_a_lease_that_its_block_has_given_up_is_not_lost(client, clock, method):
+    with client.lease(TTL_S) as lease:
+        getattr(lease, method)()
+        clock.advance(TTL_S + 1)
+    assert lease.id not in client.leases()
+
+
 @pytest.mark.parametrize("kind", ["lock", "semaphore"])
 def test_the_release_of_what_was_lost_raises_once(client, other, kind):
     holder = HOLDERS[kind](client)

@@ -53,6 +53,21 @@ def test_a_lost_lock_ends_the_children(server, script):
         assert holder.returncode == 1
 
 
+@pytest.mark.parametrize("loss", ["deletion", "revocation"])
+def test_a_lock_that_was_taken_away_fails_although_its_command_succeeds(server, tmp_path, loss):
+    go = tmp_path / "go"
+    os.mkfifo(go)
+    words = command(server, "--ttl=600", "job", "--", "cat", str(go))
+    with server.client() as client, subprocess.Popen(words, env=clean_environment()) as holder:
+        with go.open("w"):  # waits for the command
+            held = client.get(prefix("job/")).kv
+            if loss == "deletion":
+                client.delete(held.key)
+            else:
+                client.revoke(held.lease)
+        assert holder.wait(TIMEOUT_S) == 1
+
+
 def count_children(process):
     count = 0
     for status in Path("/proc").glob("[0-9]*/status"):

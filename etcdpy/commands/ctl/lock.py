@@ -17,7 +17,7 @@ from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError, NotHeld
 from etcdpy.client.recipes.election import Election
 from etcdpy.client.recipes.waiting_line import LineCalls
-from etcdpy.client.sync_async import SyncMixin, iterate_sync
+from etcdpy.client.sync_async import SyncMixin, iterate_sync, run_sync
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CommandError
 from etcdpy.commands.ctl import responses
 from etcdpy.commands.ctl.client import go_error_text, open_client
@@ -84,10 +84,10 @@ class Candidate:
         self.release()
 
     def release(self) -> None:
-        """Delete our key, giving up after `--command-timeout`."""
+        """Delete our key, giving up after `--command-timeout`. It is an error if the key is already gone."""
         self._calls._timeout = self._client.command_timeout
         with _command_errors():
-            self.entry.resign()
+            run_sync(self.entry._release_held())
 
     def _campaign(self, proposal: str) -> None:
         with _command_errors():
