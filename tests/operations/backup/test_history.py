@@ -204,7 +204,7 @@ def test_silence_ends_the_search_if_no_progress_is_sent(scene, monkeypatch):
     monkeypatch.setattr(past_events._Watches, "receive", drop_progress)
     monkeypatch.setattr(past_events, "PROGRESS_INTERVAL_S", 0.01)
     monkeypatch.setattr(past_events, "time", SimpleNamespace(monotonic=lambda: clock.now))
-    found = history(scene, "--limit=1")
+    found = history(scene, "--limit=1", code=1)
     assert (found["rows"], found["notes"]) == ([(written, "put", "a")], [cluster.UNCONFIRMED])
 
 
@@ -214,7 +214,7 @@ def test_early_progress_of_an_old_etcd_hides_nothing(tmp_path, capfd, monkeypatc
         scene = Scene(old.endpoint, client, "/app/", capfd, monkeypatch)
         written = scene.put(a="1")
         scene.clear()
-        found = history(scene, "--command-timeout=10s")
+        found = history(scene, "--command-timeout=10s", code=1)
         assert found["rows"] == [(written + 1, "delete", "a"), (written, "put", "a")]
         assert found["notes"] == [cluster.UNCONFIRMED]
 

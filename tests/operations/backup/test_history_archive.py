@@ -164,6 +164,8 @@ def test_the_cluster_supplies_what_the_archive_lacks(start, url, tmp_path):
     )
     assert f"The history begins after revision {early}." in text
     assert f"--revert={kept} --from-backup=" in text.splitlines()[-1]
+    scene.run(f"--endpoints={scene.endpoint}", *PATIENT, "kube", "deleted", source, code=1)
+    assert f"the list is incomplete, because revisions {lost} to {lost} are missing" in scene.errors
     # A single key's own revision shows that the gap has not changed it.
     assert (
         f"--to-rev={early} --unchanged-since={newest}" in history(scene, source, key="a", code=1)["command"]

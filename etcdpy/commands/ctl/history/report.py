@@ -12,6 +12,7 @@ from etcdpy.commands.ctl.kube.in_history import metadata_lines, read_metadata
 from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.escaping import printable
 from etcdpy.state.usage.labels import hex_label, key_label
+from etcdpy.commands.ctl.history.cluster import UNCONFIRMED
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -36,9 +37,11 @@ def show_history(printer: Printer, found: Findings, options: Options, *, is_limi
 
 
 def check_complete(found: Findings) -> None:
-    """Raise CommandError if the searched revisions have a gap. Call it after the output."""
+    """Raise CommandError if changes may be missing from the list. Call it after the output."""
     if missing := [f"{gap.first} to {gap.last}" for gap in found.gaps if gap.is_missing]:
         raise CommandError(f"the list is incomplete, because revisions {', '.join(missing)} are missing")
+    if UNCONFIRMED in found.notes:
+        raise CommandError("the list may be incomplete; ask a member of etcdpy, or of etcd 3.5.13 or later")
 
 
 def _lines(
