@@ -30,7 +30,7 @@ ETCDCTL = (
 ENTRIES = (("db/port", "MDEw"), ("motd", "Z3LDvMOfCiVVU0VS"), ("none", ""))
 CONSUL = json.dumps([{"key": key, "flags": 0, "value": value} for key, value in ENTRIES], indent="\t")
 SAMPLES = (
-    ("yaml", "# note\n---\ndb:\n  port: 010 # note\nmotd: |-\n  gr\u00fc\u00df\n  %USER\nnone:\n"),
+    ("yaml", "# note\n---\ndb:\n  port: 010 # note\nmotd: |-\n  gr\u00fc\u00df\n  %USER\nnone: ''\n"),
     ("json", '{\n"db": {"port": "010"},\n"motd": "gr\u00fc\u00df\\n%USER", "none": "", "no keys": {}}'),
     ("env", '# note\n\nexport db/port = 010 # note\nmotd="gr\u00fc\u00df\n%USER"\nnone= # note\n'),
     ("etcdctl", ETCDCTL),

@@ -35,10 +35,11 @@ def leaves(node, *path):
     ("syntax", "text"),
     [
         ("yaml", "a: {b: {}, c: [], d: ~, e: [x, null], f: 1}"),
+        ("yaml", "a:\n  b:\n  c: # none\n  d:\n  e:\n  - x\n  -\n  f: 1"),
         ("json", '{"a": {"b": {}, "c": [], "d": null, "e": ["x", null], "f": 1}}'),
         ("toml", '[a]\nc = []\nd = {}\ne = ["x", {}]\nf = 1\n[a.b]'),
     ],
-    ids=["yaml", "json", "toml"],
+    ids=["yaml", "yaml without values", "json", "toml"],
 )
 def test_a_warning_names_what_gives_no_key(syntax, text):
     assert values_of(text, syntax) == {"a/e/0": "x", "a/f": "1"}
@@ -79,7 +80,7 @@ def test_aliases_and_merges_give_what_pyyaml_gives(text):
 
 
 def test_an_alias_has_the_text_of_the_latest_anchor():
-    text = "a: &a 010\nb: *a\nc: &a [&a no]\nd: *a\ne: &e\n  f:\ng: {<<: *e}"
+    text = "a: &a 010\nb: *a\nc: &a [&a no]\nd: *a\ne: &e\n  f: ''\ng: {<<: *e}"
     assert values_of(text) == {"a": "010", "b": "010", "c/0": "no", "d": "no", "e/f": "", "g/f": ""}
 
 

@@ -64,8 +64,8 @@ class FileError(Exception):
 
 
 def is_null(token: Token) -> bool:
-    """Return whether a value is JSON's null, or YAML's `null` or `~`."""
-    return token.kind is Kind.NULL or (token.is_unquoted and token.text in _NULLS)
+    """Return whether a value is JSON's null, or YAML's `null`, `~` or nothing."""
+    return token.kind in (Kind.NULL, Kind.NOTHING) or (token.is_unquoted and token.text in _NULLS)
 
 
 def line_at(text: str, position: int) -> int:

@@ -91,7 +91,7 @@ class _Parser:
             self._show_line(token.line)
 
     def _read_value(self, start: Token) -> bytes:
-        if is_null(start):
+        if is_null(start) and start.kind is not Kind.NOTHING:  # in this format, `name:` is an empty value
             raise FileError(start.line, NULL_PROBLEM)
         if start.kind is not Kind.MAP:
             return token_bytes(start)

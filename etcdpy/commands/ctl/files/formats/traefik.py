@@ -80,7 +80,7 @@ def _add_keys(nodes: Iterator[Node], file: KeyFile) -> None:
         _check_node(node, folded_names)
         if node.start.kind is Kind.LIST:
             file.lists.add(node.name + b"/")
-        if _is_unset(node.start):  # a map with only nulls is empty, and can still be a switch
+        if is_null(node.start):  # a map with only nulls is empty, and can still be a switch
             ignored.append(node.name)
             continue
         empty.pop(node.folder, None)
@@ -102,13 +102,9 @@ def _add_keys(nodes: Iterator[Node], file: KeyFile) -> None:
     file.warn_about("Traefik reads a plugin's list from etcd as one text with commas", plugin_lists)
 
 
-def _is_unset(token: Token) -> bool:
-    return token.kind is Kind.NOTHING or is_null(token)
-
-
 def _check_node(node: Node, folded_names: set[bytes]) -> None:
     own_name = node.name.removeprefix(node.folder)
-    if node.is_item and (node.start.kind is Kind.LIST or _is_unset(node.start)):
+    if node.is_item and (node.start.kind is Kind.LIST or is_null(node.start)):
         problem = "an item cannot be null or a list"
     elif node.is_item and "," in node.start.text:
         problem = "it would split this item at its comma; write several items, or avoid the comma"
