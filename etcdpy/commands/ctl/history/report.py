@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.go_text import json_text
 from etcdpy.commands.ctl.changes.diff import diff_lines, json_diff_lines, text_lines
+from etcdpy.commands.ctl.history.cluster import UNCONFIRMED
 from etcdpy.commands.ctl.kube.in_history import metadata_lines, read_metadata
 from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.escaping import printable
 from etcdpy.state.usage.labels import hex_label, key_label
-from etcdpy.commands.ctl.history.cluster import UNCONFIRMED
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
