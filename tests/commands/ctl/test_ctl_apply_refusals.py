@@ -94,7 +94,7 @@ def test_a_huge_value_is_refused_without_copies_of_it(scene, monkeypatch):
         ("a: [x, y]", "a: [x]"),
         ("a: [{b: 1, c: 2}]", "a: [{b: 1}]"),
         ("a: [x]", "a: []\nnew: 1"),
-        ("a: [x]", "a:\n# - x"),
+        ("a: [x]", "a:\n# - x\nnew: 1"),
         ("a: [x, y]", "a: x"),
         ("a: x\nb: 1", "a: [x]\nb: 1"),
         ("[x, y]", "[x]"),
