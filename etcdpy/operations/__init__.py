@@ -5,6 +5,7 @@
     root_user   `ETCD_ROOT_PASSWORD`: creates root, and enables authentication
     fencing     who stops when a recovered cluster meets the one that it replaces
     doctor      collects what the members report, compares it, and suggests remedies
+    top_report  sums what the members have counted for `etcdpyctl top`
     console     the web console
     audit       the audit log: who has sent which request, and what came of it
     tracing     OpenTelemetry spans for client requests

@@ -260,6 +260,16 @@ USAGE: Final = _command(
     title=MAINTENANCE,
     is_addition=True,
 )
+TOP: Final = _command(
+    "top",
+    "Shows which users, addresses, methods and prefixes cause the load",
+    "top.top",
+    flags.TOP,
+    long=help_texts.TOP,
+    example=help_texts.TOP_EXAMPLES,
+    title=MAINTENANCE,
+    is_addition=True,
+)
 DOCTOR: Final = _command(
     "doctor",
     "Diagnoses cluster problems and suggests remedies",
@@ -467,6 +477,7 @@ ROOT: Final = Command(
         ),
         DOCTOR,
         USAGE,
+        TOP,
         BACKUP,
         ENDPOINT,
         _command(

@@ -317,6 +317,12 @@ TRANSFER: Final = (
     *CONFIRMATION,
 )
 MOVE: Final = (*TRANSFER, ANY_PREFIX)
+TOP: Final = (
+    Flag("duration", Seconds(2), "Count for this long, print one report and exit"),
+    Flag("depth", 2, "Number of levels in a prefix"),
+    Flag("separator", "/", "Separator between the levels of a key"),
+    Flag("rows", 10, "Number of rows in each table, heaviest first"),
+)
 USAGE: Final = (
     Flag("depth", 2, "Number of levels below the prefix to show"),
     Flag("separator", "/", "Separator between the levels of a key"),

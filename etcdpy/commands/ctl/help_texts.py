@@ -72,6 +72,25 @@ USAGE_EXAMPLES: Final = f"""  # The largest prefixes and keys
   # Keys like user:17:name, as JSON
   {NAME} usage --separator=: -w json"""
 
+TOP: Final = """Shows who uses the cluster now, summed over its members, with the heaviest first.
+
+On a terminal, the report refreshes until Ctrl-C. The members count only while the command runs. With
+authentication, it requires the root role. Members that run etcd are listed as not counted.
+
+SHARE estimates the part of all load: a request weighs as much as four events or 4 KiB. FAILED counts the
+requests that ended with an error. IN and OUT are the sizes of protobuf messages, also for the JSON gateway.
+A transaction counts under the key of its first operation. Without a token, the user is the name in the
+client's certificate. Under /registry/, an API group and its resource are one level."""
+
+TOP_EXAMPLES: Final = f"""  # Watch the load
+  {NAME} top
+
+  # Kubernetes' requests by resource and namespace, over five seconds
+  {NAME} top --duration=5s --depth=3
+
+  # Keys like user:17:name, as JSON
+  {NAME} top --separator=: --depth=1 -w json"""
+
 DOCTOR: Final = """Diagnoses problems in an etcdpy or etcd cluster and suggests remedies.
 
 If it cannot connect, it reports the cause: the host name, the port, TLS, a certificate or authentication.

@@ -215,6 +215,7 @@ _BY_SERVICE: Final[dict[str, dict[str, Operation]]] = {
     },
     "etcdpy.Backup": {"MakeBase": _change("backup_base")},
     "etcdpy.Usage": {"Scan": Operation("usage", ALL)},
+    "etcdpy.Top": {"Count": Operation("top", ALL)},
     "etcdpy.Overload": {"SlowedClients": Operation("slowed_clients", ALL)},
 }
 BY_PATH: Final = {

@@ -105,6 +105,7 @@ def parse_metrics(text: str) -> Metrics:
             for labels, time in series["etcdpy_certificate_expiry_timestamp_seconds"]
         ),
         slowed_clients=int(value("etcdpy_clients_slowed")),
+        busy_ratio=value("etcdpy_event_loop_busy_ratio"),
         dropped_audit_lines=int(value(_DROPPED_AUDIT_LINES)) if series[_DROPPED_AUDIT_LINES] else None,
         lost_backup_flags=tuple(
             labels.get("flag", "") for labels, lost in series["etcdpy_backup_protection_lost"] if lost

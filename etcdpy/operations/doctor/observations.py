@@ -167,6 +167,7 @@ class Metrics:
     backup: Backup | None = None
     lost_backup_flags: tuple[str, ...] = ()
     slowed_clients: int = 0
+    busy_ratio: float = 0.0
     dropped_audit_lines: int | None = None
     integrity: Integrity = Integrity()
 

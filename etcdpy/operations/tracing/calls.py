@@ -43,6 +43,7 @@ class TracedCall(Call):
         super().__init__(call.path, call.metadata, call.peer, call.deadline, call.client)
         self.counts = call.counts
         self.observation = call.observation
+        self.flow = call.flow
         self.span = span
         self._call = call
         self._has_ended = False

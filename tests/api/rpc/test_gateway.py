@@ -90,6 +90,7 @@ async def test_every_grpc_method_has_a_path(tmp_path: Path) -> None:
     served = set(ROUTES)
     assert set(router.paths) - served == {
         "/etcdpy.Overload/SlowedClients",
+        "/etcdpy.Top/Count",
         "/etcdpy.Usage/Scan",
         "/etcdserverpb.KV/RangeStream",
         "/grpc.health.v1.Health/Check",

@@ -7,7 +7,7 @@ from unittest.mock import patch
 import pytest
 
 from etcdpy.api.rpc.services import Health, make_router
-from etcdpy.proto import election_pb2, lock_pb2, overload_pb2, usage_pb2
+from etcdpy.proto import election_pb2, lock_pb2, overload_pb2, top_pb2, usage_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.space import volumes
 from tests.api.rpc.fakes import RecordingCall
@@ -169,7 +169,7 @@ def test_a_permitted_write_raises_the_alarm() -> None:
 
 METHODS = {
     f"/{service.full_name}/{method.name}": method
-    for module in (pb, lock_pb2, election_pb2, overload_pb2, usage_pb2)
+    for module in (pb, lock_pb2, election_pb2, overload_pb2, top_pb2, usage_pb2)
     for service in module.DESCRIPTOR.services_by_name.values()
     for method in service.methods
 }

@@ -23,7 +23,9 @@ def test_root_learns_who_is_slowed_down_and_others_only_that_it_happens(candidat
         output = ctl(
             *PATIENT, f"--endpoints={server.endpoint}", f"--user={user}:{PASSWORD}", "doctor", "-wjson"
         )[1]
-        return next(one["text"] for one in json.loads(output)["findings"] if one["code"] == "slowed-client")
+        finding = next(one for one in json.loads(output)["findings"] if one["code"] == "slowed-client")
+        assert finding["command"].endswith(" top")
+        return finding["text"]
 
     async def scenario():
         peer = await GrpcPeer.connect(f"http://{server.endpoint}")

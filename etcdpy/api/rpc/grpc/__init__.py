@@ -12,5 +12,8 @@ size_classes       gives reads of each size their own turn
 errors             the gRPC status and text of each exception
 call_metrics       the `grpc_server_*` metrics
 observation        the hooks through which the audit log follows an RPC
+traffic            counts requests for `etcdpyctl top`, while somebody runs it
+traffic_tables     the sums of one such count
+request_keys       finds the key prefix of a request for it
 request_log        logs slow RPCs, and all of them at the level `debug`
 """

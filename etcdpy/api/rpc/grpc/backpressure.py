@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from etcdpy.api.rpc.grpc.call import Call
+    from etcdpy.api.rpc.grpc.traffic import Traffic
     from etcdpy.net.http2 import Engine
     from etcdpy.proto.overload_pb2 import SlowedClient
     from etcdpy.state.mvcc.watch import WatchConnection
@@ -443,6 +444,7 @@ class Backpressure:
         busiest_user: returns the user who has made most of the given calls, or "" if that is unknown.
         queues: the waiting RPCs.
         slowed: the throttled clients that are reported to the operator; set by `rpc.port.overload_report`.
+        traffic: counts the RPCs while somebody runs `etcdpyctl top`, and is None otherwise.
     """
 
     def __init__(self, scheduler: Scheduler, can_commit: Callable[[], bool]) -> None:
@@ -469,6 +471,7 @@ class Backpressure:
         self.busiest_user: Callable[[Sequence[Call]], str] = _unknown_user
         self.queues = WaitQueues()
         self.slowed: list[SlowedClient] = []
+        self.traffic: Traffic | None = None
         self._lines = list(self.queues.by_need.items())
         self._work = Work("waiting_calls", lambda: sum(map(self.waiting_calls, Need)))
         # The size of each large request being received, and the time when a tick first saw the request.

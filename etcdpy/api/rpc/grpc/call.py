@@ -37,6 +37,7 @@ if TYPE_CHECKING:
 
     from etcdpy.api.rpc.grpc.errors import RpcError
     from etcdpy.api.rpc.grpc.observation import Observation
+    from etcdpy.api.rpc.grpc.traffic_tables import Sums
 
 
 # The low-water mark for `on_writable`. It is small compared with what a fast client reads in one round trip,
@@ -59,12 +60,14 @@ class Call(ABC):
         observation: follows the RPC for a log, or None. The transport reports the end to it.
         started_at: when the handler was invoked, or 0 if RPCs are not timed.
         request, response, response_bytes: kept while an RPC is timed. A response in parts has only a size.
+        flow: the row in which `etcdpyctl top` has last counted the RPC, or None. It also needs `request`.
     """
 
     __slots__ = (
         "client",
         "counts",
         "deadline",
+        "flow",
         "metadata",
         "observation",
         "on_cancel",
@@ -98,6 +101,7 @@ class Call(ABC):
         self.response: bytes | None = None
         self.response_bytes = 0
         self.observation: Observation | None = None
+        self.flow: Sums | None = None
         self.on_message: Callable[[bytes], None] | None = None
         self.on_half_close: Callable[[], None] | None = None
         self.on_cancel: Callable[[], None] | None = None

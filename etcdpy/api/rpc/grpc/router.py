@@ -247,7 +247,7 @@ class Router:
         counts = call.counts
         counts.started += 1
         counts.received_bytes += len(data)
-        if self.clock is not None or self.observe is not None:
+        if self.clock is not None or self.observe is not None or self.backpressure.traffic is not None:
             self.follow(method, call, data)
         try:
             if not member.is_capable:
@@ -285,12 +285,15 @@ class Router:
             _fail(method, call, data, error)
 
     def follow(self, method: Method, call: Call, data: bytes) -> None:
-        """Start to time and to observe a call, as far as that is enabled."""
+        """Start to time, to observe and to count a call, as far as that is enabled."""
         if self.clock is not None:
             call.started_at = self.clock()
             call.request = data
         if self.observe is not None and call.observation is None:
             call.observation = self.observe(method, call, data)
+        traffic = self.backpressure.traffic
+        if traffic is not None and call.flow is None and method.kind is not Kind.BIDI_STREAM:
+            traffic.received(call, data)
 
     def _check_not_aside(self, method: Method) -> None:
         """Raise Unprocessed if this member has stepped aside, so that the client retries on another member.

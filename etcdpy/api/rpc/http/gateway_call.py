@@ -92,6 +92,8 @@ class GatewayCall(Call):
         """Queue one message."""
         if self._status is None:
             self.counts.sent(len(message))
+            if (traffic := self.client.shared.traffic) is not None:
+                traffic.sent(self, len(message))
             self._queue(message)
 
     def _queue(self, message: bytes) -> None:
@@ -140,6 +142,8 @@ class GatewayCall(Call):
         if isinstance(self._long_reply, BytesIO):
             self._long_reply.writelines(parts)
         elif self._long_reply is not None and not self.closed and (chunk := b"".join(parts)):
+            if (traffic := self.client.shared.traffic) is not None:
+                traffic.sent(self, len(chunk))
             self._queue(self._long_reply.convert(chunk))
 
     def finish(self) -> None:
@@ -165,9 +169,12 @@ class GatewayCall(Call):
             self.on_half_close = None
             self.on_cancel = None
             self.on_writable = None
+            error = None if status.code is Code.OK else status
+            if (traffic := self.client.shared.traffic) is not None:
+                traffic.ended(self, error, 0)
             self._count(status.code)
             if self.observation is not None:
-                self.observation.ended(None if status.code is Code.OK else status)
+                self.observation.ended(error)
             self._readable.set()
             self._changed.set()
             if self._timer is not None:
@@ -271,6 +278,8 @@ class GatewayCall(Call):
         if not self.closed and self.on_message is not None:
             self.counts.received += 1
             self.counts.received_bytes += len(data)
+            if (traffic := self.client.shared.traffic) is not None:
+                traffic.received(self, data)
             self.on_message(data)
 
     def half_close(self) -> None:

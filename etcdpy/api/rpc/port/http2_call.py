@@ -118,6 +118,7 @@ class Http2Call(Call):
         self.response = None
         self.response_bytes = 0
         self.observation = None
+        self.flow = None
         self.route = route
         self.stream_id = stream_id
         self.reader: MessageReader | None = None
@@ -254,6 +255,8 @@ class Http2Call(Call):
         elif self.on_message is not None:
             self.counts.received += 1
             self.counts.received_bytes += len(message)
+            if (traffic := self._connection.shared.traffic) is not None:
+                traffic.received(self, message)
             self.on_message(message)
 
     def half_close(self) -> None:
@@ -349,9 +352,9 @@ class Http2Call(Call):
             return
         counts.replied += 1
         counts.reply_bytes += size
+        self.response_bytes = size
         if self.started_at:
             self.response = message
-            self.response_bytes = size
         engine = connection.engine
         prefix = _PREFIXES[size] if size < len(_PREFIXES) else size.to_bytes(PREFIX_BYTES, "big")
         if size <= LARGE_REPLY_BYTES:
@@ -404,7 +407,10 @@ class Http2Call(Call):
     def continue_long_reply(self, parts: Sequence[bytes]) -> None:
         """Send the next parts of the response started by `start_long_reply`."""
         if not self._closed:
-            self._unsent_bytes -= sum(map(len, parts))
+            size = sum(map(len, parts))
+            self._unsent_bytes -= size
+            if (traffic := self._connection.shared.traffic) is not None:
+                traffic.sent(self, size)
             self._connection.engine.sender.send_data(self.stream_id, parts)
             self._connection.schedule_flush()
 
@@ -469,6 +475,8 @@ class Http2Call(Call):
             return
         self.counts.batch_pieces += len(batch)
         self.counts.batch_bytes += size
+        if (traffic := self._connection.shared.traffic) is not None:
+            traffic.sent(self, size)
         engine = self._connection.engine
         if not self._sent_headers:
             self._sent_headers = True
@@ -530,6 +538,9 @@ class Http2Call(Call):
     def _end(self, error: RpcError | None = None) -> None:
         """Mark the call as closed and release its resources."""
         connection = self._connection
+        if (traffic := connection.shared.traffic) is not None:
+            # `_sent_headers` is set only for a response that was sent, and counted, in several parts.
+            traffic.ended(self, error, 0 if self._sent_headers else self.response_bytes)
         if self.started_at:
             clock = connection.router.clock
             if clock is not None:

@@ -5,6 +5,7 @@ Metrics have no per-client labels, and log lines are rate-limited.
 
 from __future__ import annotations
 
+import time
 from collections import Counter
 from enum import Enum
 from math import inf
@@ -57,6 +58,9 @@ class OverloadReport:
         self._logged_at: dict[Reason | Delay | None, float] = {}
         self._were_waiting: set[Client] = set()
         self._slowed_count = 0
+        self._busy_ratio = 0.0
+        self._ticked_at = clock()
+        self._cpu_s = time.thread_time()
 
     def ended(self, reason: Reason, address: str, user: str = "", detail: str = "", count: int = 1) -> None:
         """Count and log that the server has ended a client's RPCs or connection."""
@@ -79,6 +83,7 @@ class OverloadReport:
         Args:
             queued: for each client, the RPCs that are waiting in the scheduler or in the login queue.
         """
+        self._measure_cpu()
         waiting = {client: list(calls) for client, calls in queued.items()}
         for need, clients in self._shared.queues.clients.items():
             for client in clients.keys() - queued.keys():
@@ -98,6 +103,14 @@ class OverloadReport:
                 sizes = {"response-bytes": slowed_client.response_bytes, "slowed-clients": self._slowed_count}
                 self._log.warn("slowing down a client", **fields, **sizes)
 
+    def _measure_cpu(self) -> None:
+        now = self._clock()
+        cpu_s = time.thread_time()
+        if now > self._ticked_at:
+            self._busy_ratio = (cpu_s - self._cpu_s) / (now - self._ticked_at)
+        self._ticked_at = now
+        self._cpu_s = cpu_s
+
     def _is_due(self, topic: Reason | Delay | None) -> bool:
         now = self._clock()
         if now < self._logged_at.get(topic, -inf) + LOG_INTERVAL_S:
@@ -110,6 +123,8 @@ class OverloadReport:
         shared = self._shared
         text = "Clients whose requests have been delayed by backpressure for more than a second."
         yield Family.single("etcdpy_clients_slowed", "gauge", text, self._slowed_count)
+        text = "The part of one core that the event loop has used in the last second."
+        yield Family.single("etcdpy_event_loop_busy_ratio", "gauge", text, round(self._busy_ratio, 3))
         text = "Requests currently delayed by backpressure, by the resource they need."
         waiting = Family("etcdpy_client_waiting_calls", "gauge", text)
         waits = Family("etcdpy_client_waits_total", "counter", "Total number of request delays, by resource.")

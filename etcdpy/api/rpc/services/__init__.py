@@ -3,7 +3,7 @@
     kv, watch, lease, cluster, maintenance, auth    etcd's core API
     lock, election       built on KV, Lease and Watch through `internal_calls`
     health               the standard gRPC health service
-    usage, overload      etcdpy's extensions: database usage and throttled clients
+    usage, top, overload    etcdpy's extensions: database usage, traffic and throttled clients
     base                 response headers, proposals and their results
     range_call           one Range RPC, with backpressure and the range cache
     staged_reads         the waits before a RangeStream or a read-only Txn
@@ -39,6 +39,7 @@ from etcdpy.api.rpc.services.lease import Lease
 from etcdpy.api.rpc.services.lock import Lock
 from etcdpy.api.rpc.services.maintenance import Maintenance
 from etcdpy.api.rpc.services.overload import Overload
+from etcdpy.api.rpc.services.top import Top
 from etcdpy.api.rpc.services.usage import Usage
 from etcdpy.api.rpc.services.watch import Watch
 
@@ -64,15 +65,18 @@ def make_router(
         further: additional gRPC methods from other packages.
     """
     maintenance = Maintenance(member, health if stops_on_defragment else None)
-    services = (KV(member), Watch(member), Lease(member), Cluster(member), maintenance, Auth(member))
+    watch = Watch(member)
+    top = Top(member, watch.streams)
+    services = (KV(member), watch, Lease(member), Cluster(member), maintenance, Auth(member))
     methods = [method for service in services for method in service.methods()]
     if tracing is not None:
         methods = [tracing.trace_method(method) for method in methods]
     client = InternalClient(methods, member.work)
     methods += [*health.methods(), *Lock(client).methods(), *Election(client).methods()]
-    methods += [*Usage(member).methods(), *Overload(member).methods(), *further]
+    methods += [*Usage(member).methods(), *top.methods(), *Overload(member).methods(), *further]
     router = Router(member, methods) if tracing is None else tracing.make_router(member, methods)
     router.backpressure.busiest_user = partial(busiest_user, member)
+    top.paths = router.paths
     router.checks.append(health.notify)
     return router
 

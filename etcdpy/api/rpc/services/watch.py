@@ -79,6 +79,7 @@ class Watch(Service):
     def __init__(self, member: MemberView) -> None:
         super().__init__(member)  # mypyc leaks instances that inherit `__init__`
         self._checks = RightsChecks(member)
+        self.streams = self._checks.streams
 
     def methods(self) -> list[Method]:
         return [Method("/etcdserverpb.Watch/Watch", Kind.BIDI_STREAM, self.watch)]
@@ -143,28 +144,36 @@ class WatchStream:
             self._close()
             self._call.fail(to_rpc_error(error, in_stream=True))
             return
+        is_refused = False
         match request.WhichOneof("request_union"):
             case "create_request":
-                self._create(request.create_request)
+                is_refused = not self._create(request.create_request)
             case "cancel_request":
                 self._cancel(request.cancel_request.watch_id)
             case "progress_request":
                 self._send_progress()
             case _:
                 pass
+        if (traffic := self._shared.traffic) is not None:
+            created = request.create_request
+            account = self._rights.account
+            traffic.watch_requested(
+                self._call, account, created.key, created.range_end, len(data), is_refused
+            )
         pending_max = WRITABLE_BYTES if self._shared.is_short else self._pending_bytes_max()
         if self._is_reading and self._call.pending_bytes > pending_max:
             self._is_reading = False
             self._call.pause_reading()
 
-    def _create(self, request: WatchCreateRequest) -> None:
+    def _create(self, request: WatchCreateRequest) -> bool:
+        """Create a watch or refuse it. Return whether it was created."""
         if request.start_revision < 0:
             self._reject(request, NEGATIVE_START)
-            return
+            return False
         refusal = self._rights.admit(request.key, request.range_end)
         if refusal is not None:
             self._reject(request, str(refusal), refusal)
-            return
+            return False
         watch_id = request.watch_id or self._free_id()
         try:
             # As in etcd, an empty range is reported before a duplicate ID, and does not consume a watch ID.
@@ -182,11 +191,11 @@ class WatchStream:
             )
         except EmptyWatchRange:
             self._reject(request, EMPTY_RANGE)
-            return
+            return False
         if watch_id in self._watchers:
             self._hub.cancel(watcher)
             self._reject(request, DUPLICATE_ID)
-            return
+            return False
         if not request.watch_id:
             self._next_id = watch_id + 1
         self._watchers[watch_id] = watcher
@@ -196,6 +205,7 @@ class WatchStream:
         if self._reads_packs:
             created.MergeFromString(encode_user_label(self._user_label()))
         self._send_created(created)
+        return True
 
     def _user_label(self) -> str:
         """Return the label for a watch that has just been admitted. See `watch_packs`."""
@@ -219,8 +229,13 @@ class WatchStream:
     def _cancel(self, watch_id: int) -> None:
         watcher = self._watchers.pop(watch_id, None)
         if watcher is not None:
-            self._hub.cancel(watcher)
+            self._remove(watcher)
             self._send(WatchResponse(watch_id=watch_id, canceled=True), self._hub.revision)
+
+    def _remove(self, watcher: Watcher) -> None:
+        self._hub.cancel(watcher)
+        if (traffic := self._shared.traffic) is not None:
+            traffic.collect(self._call, self._rights.account, watcher, None)
 
     def _send_progress(self) -> None:
         self._progress_requests += 1
@@ -276,6 +291,9 @@ class WatchStream:
         watch_id = watcher.watch_id
         is_small = 0 <= watch_id < len(_ID_FIELDS)
         id_field = _ID_FIELDS[watch_id] if is_small else _WATCH_ID + encode_varint(watch_id)
+        if shared.traffic is not None:
+            watcher.counted_events += len(events)
+            watcher.counted_bytes += len(events.header) + len(id_field) + events.size
         if events.size > COPIED_BYTES_MAX:
             self._send_large(watcher, events.header + id_field, events)
         elif self._reads_packs:
@@ -388,7 +406,7 @@ class WatchStream:
         for _ in range(STEP_WATCHERS_MAX):
             if not self._watchers:
                 return
-            self._hub.cancel(self._watchers.popitem()[1])
+            self._remove(self._watchers.popitem()[1])
         self._member.work.add(self._cancel_watchers, self._checks.lane)
 
 

@@ -87,9 +87,9 @@ class StreamRights:
         self, member: MemberView, call: Call, checks: RightsChecks, watchers: dict[int, Watcher]
     ) -> None:
         self._member = member
-        self._call = call
+        self.call = call
         self._checks = checks
-        self._watchers = watchers
+        self.watchers = watchers
         self.checked_at = checks.withdrawals
         self.account: Account | None = None
         self._session: Session | None = None
@@ -105,7 +105,7 @@ class StreamRights:
         A simple token expires after its TTL, but a client can send a token only when it opens a stream.
         Without the session, a long-lived stream could no longer create watches.
         """
-        token = token_of(self._call)
+        token = token_of(self.call)
         if self._session is None and token is not None:
             self._session = self._member.state.auth.session_of(token)
 
@@ -118,7 +118,7 @@ class StreamRights:
         # session, so look again.
         self._find_session()
         try:
-            info = auth_info(self._member, self._call, self._session)
+            info = auth_info(self._member, self.call, self._session)
             # An empty key means the smallest key. Pass `range_end` exactly as the client sent it: an
             # open-ended range must not be checked as a single key (CVE-2026-73499).
             auth.check_read(info, key or b"\0", range_end)
@@ -127,7 +127,7 @@ class StreamRights:
         except AuthError:
             return to_rpc_error(PermissionDenied())
         # A certificate also fits a later user of the same name, who must not inherit the open watches.
-        if self.account is None or not self._watchers:
+        if self.account is None or not self.watchers:
             self.account = auth.account_of(info.username)
         return None
 
@@ -146,14 +146,14 @@ class StreamRights:
         unchecked = self._unchecked
         if not unchecked:
             self._check_began_at = self._checks.withdrawals
-            unchecked.extend(self._watchers.values())
+            unchecked.extend(self.watchers.values())
         for _ in range(min(len(unchecked), STEP_WATCHERS_MAX)):
             watcher = unchecked.pop()
             if watcher.state is not WatcherState.CLOSED and not self.allows(watcher):
                 break
         if self._has_ended:
             unchecked.clear()
-            self._call.abort(RpcError(Code.UNAVAILABLE, WITHDRAWN))
+            self.call.abort(RpcError(Code.UNAVAILABLE, WITHDRAWN))
         elif not unchecked:
             self.checked_at = self._check_began_at
         return bool(unchecked)

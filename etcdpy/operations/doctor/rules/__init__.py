@@ -119,6 +119,7 @@ def judge(seen: Observations) -> Report:
             *security.describe_ports(seen),
             *members.describe_replicas(seen),
             *network.describe_ignored_peer_urls(seen),
+            *overload.describe_busy_members(seen),
         ),
         unarchived_age_s=backup.unarchived_age_s(seen),
         members=tuple(_row(member, quorum) for member in seen.members),

@@ -1,4 +1,4 @@
-"""The rule about clients that a member throttles. Only etcdpy reports such clients."""
+"""The rules about busy members, and about clients that a member throttles. Only etcdpy reports these."""
 
 from __future__ import annotations
 
@@ -15,8 +15,11 @@ if TYPE_CHECKING:
 
 _REMEDY: Final = (
     "Its requests are delayed, not rejected, and other clients go first. If that is too slow, make it "
-    "send fewer requests at a time, paginate its lists, or use other members too."
+    "send fewer requests at a time, paginate its lists, or use other members too. See all that it "
+    "does, and who else causes load: etcdpyctl top"
 )
+# One thread serves all requests, so they start to queue well before it uses a whole core.
+BUSY_RATIO_MIN: Final = 0.5
 
 
 def check_slowed_clients(seen: Observations) -> Iterator[Finding]:
@@ -30,6 +33,17 @@ def check_slowed_clients(seen: Observations) -> Iterator[Finding]:
             "Its log names them; so does doctor for root."
         ]
         yield Finding(Severity.WARNING, "slowed-client", " ".join([text, *names]), _REMEDY, (member.id,))
+
+
+def describe_busy_members(seen: Observations) -> Iterator[str]:
+    """Yield a note on the busy members. It is no warning, because a short peak of load needs no action."""
+    busy = [
+        f"{member.label} ({member.metrics.busy_ratio:.0%} of a core)"
+        for member in seen.members
+        if member.metrics is not None and member.metrics.busy_ratio >= BUSY_RATIO_MIN
+    ]
+    if busy:
+        yield f"Busy in the last second: {', '.join(busy)}. `etcdpyctl top` shows who causes the load."
 
 
 def _describe(client: SlowedClient) -> str:

@@ -192,10 +192,13 @@ class Watcher:
             because the hub deferred a revision or the server is short of memory.
         is_quiet: whether there was no response since the last progress tick.
         served_turn: the hub's last catch-up step in which the sink has accepted past events for it.
+        counted_events, counted_bytes: what it has received while `etcdpyctl top` runs. Its sink sets them.
     """
 
     __slots__ = (
         "connection",
+        "counted_bytes",
+        "counted_events",
         "filters",
         "fragment",
         "group_key",
@@ -243,6 +246,8 @@ class Watcher:
         self.may_merge = False
         self.is_quiet = True
         self.served_turn = 0
+        self.counted_events = 0
+        self.counted_bytes = 0
         self.hold: ReadHold | None = None
 
     @property

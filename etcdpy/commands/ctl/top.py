@@ -1,0 +1,161 @@
+"""The command `top`, which shows who uses the cluster now.
+
+Each report is one Count RPC to every member. Members are reached as by doctor: at the given endpoints, and at
+the URLs that they advertise if those protect the token as well.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+import sys
+import threading
+from concurrent.futures import as_completed
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.client import rpcs
+from etcdpy.client.errors import TEXT_PERMISSION_DENIED, TEXT_USER_EMPTY, EtcdError, Unimplemented
+from etcdpy.client.settings import BadEndpoint
+from etcdpy.commands.commandline.errors import (
+    EXIT_BAD_ARGUMENTS,
+    CommandError,
+    check_argument_count,
+    value_errors,
+)
+from etcdpy.commands.ctl.client import go_error_text, open_quiet_client
+from etcdpy.commands.ctl.printer import write
+from etcdpy.commands.ctl.top_text import report_text, screen_text
+from etcdpy.foundation.redaction import hide_in_setting
+from etcdpy.foundation.text_input import text_bytes
+from etcdpy.operations.doctor import threads
+from etcdpy.operations.doctor.gathering import WITHHELD, may_receive_token
+from etcdpy.operations.doctor.sockets import is_local
+from etcdpy.operations.doctor.sources import Access
+from etcdpy.operations.top_report import CANNOT_COUNT, MemberCount, count_rpc, report_json
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.proto.load import REPORTED_ROWS_MAX, check_request
+from etcdpy.proto.top_pb2 import TopRequest, TopResponse
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.ctl.client import CommandClient
+
+NEEDS_ROOT: Final = "top needs a user with the role root"
+
+
+def top(arguments: Sequence[str], options: Options) -> None:
+    """Print one report, or on a terminal one after the other."""
+    check_argument_count(arguments, 0, "top command accepts no arguments")
+    request = TopRequest(
+        duration_ms=round(1000 * options.seconds("duration")),
+        depth=options.number("depth"),
+        separator=text_bytes(options.text("separator")),
+    )
+    with value_errors():
+        check_request(request)
+    rows_max = options.number("rows")
+    if not 1 <= rows_max <= REPORTED_ROWS_MAX:
+        raise CommandError(f"the number of rows must be from 1 to {REPORTED_ROWS_MAX}", EXIT_BAD_ARGUMENTS)
+    client = open_quiet_client(options)
+    printer = client.printer
+    printer.require_format("simple", "table", "json")
+    members = _list_members(client)
+    counts = _Round(client, request, members).run()
+    if all(isinstance(count.result, str) for count in counts):
+        reasons = "".join(f"\n  {count.name or format(count.id, 'x')}: {count.result}" for count in counts)
+        raise CommandError(f"no member has counted:{reasons}")
+    if printer.format == "json":
+        write(json.dumps(report_json(counts, rows_max), separators=(",", ":")) + "\n")
+    elif printer.format == "table" or "duration" in options.given or not sys.stdout.isatty():
+        write(report_text(report_json(counts, rows_max), has_borders=printer.format == "table"))
+    else:
+        while True:  # until Ctrl-C
+            write(screen_text(report_json(counts, rows_max), shutil.get_terminal_size()))
+            members = _list_members(client, members)
+            counts = _Round(client, request, members).run()
+
+
+def _list_members(client: CommandClient, known: Sequence[pb.Member] = ()) -> Sequence[pb.Member]:
+    """Return the members, which needs no quorum. If that fails, return the known ones, or else raise."""
+    try:
+        members = client.call(rpcs.MEMBER_LIST, pb.MemberListRequest()).members
+    except CommandError:
+        if not known:
+            raise
+        return known
+    return sorted(members, key=lambda member: (len(member.name), member.name))
+
+
+class _Round:
+    """The counts for one report. All URLs are tried at once, and the first of a member that works is used."""
+
+    def __init__(self, client: CommandClient, request: TopRequest, members: Sequence[pb.Member]) -> None:
+        self._client = client
+        self._request = request
+        self._members = members
+        self._access = Access(client.settings)
+        self._given = [self._access.dialer(endpoint).url for endpoint in client.settings.endpoints]
+        self._turns = {member.ID: threading.Lock() for member in members}
+        self._results: dict[int, TopResponse | str] = {}  # by member; a text is why it has refused
+        self._problems: dict[str, str] = {}  # by URL
+
+    def run(self) -> list[MemberCount]:
+        given = self._client.settings.endpoints
+        advertised = [url for member in self._members for url in member.clientURLs if self._is_safe(url)]
+        futures = [threads.start(self._count_at, url) for url in dict.fromkeys([*given, *advertised])]
+        for future in as_completed(futures):
+            future.result()
+            if all(isinstance(self._results.get(member.ID), TopResponse) for member in self._members):
+                break  # the remaining URLs may be unreachable from here, and take until their timeout
+        return [MemberCount(member.ID, member.name, self._result_of(member)) for member in self._members]
+
+    def _is_safe(self, url: str) -> bool:
+        """Return whether to call an advertised URL. If not, note the reason."""
+        settings = self._client.settings
+        try:
+            full_url = self._access.dialer(url).url
+        except BadEndpoint:
+            self._problems[url] = "it is not valid"
+            return False
+        if is_local(full_url) and not any(map(is_local, self._given)):
+            self._problems[url] = "it is local to the member's machine"
+        elif (settings.password or settings.token) and not may_receive_token(full_url, self._given):
+            self._problems[url] = WITHHELD
+        return url not in self._problems
+
+    def _count_at(self, url: str) -> None:
+        client = self._client
+        try:
+            member_id = client.try_call(rpcs.STATUS, pb.StatusRequest(), endpoint=url).header.member_id
+        except EtcdError as error:
+            self._problems[url] = _reason(error)
+            return
+        self._problems[url] = f"member {member_id:x} responds there"
+        if member_id not in self._turns:
+            return
+        with self._turns[member_id]:
+            if isinstance(self._results.get(member_id), TopResponse):
+                return
+            timeout_s = self._request.duration_ms / 1000 + client.command_timeout
+            try:
+                response = client.try_call(count_rpc(), self._request, timeout=timeout_s, endpoint=url)
+            except EtcdError as error:
+                self._results[member_id] = _reason(error)
+            else:
+                self._results[response.member_id] = response  # a load balancer may have chosen another
+
+    def _result_of(self, member: pb.Member) -> TopResponse | str:
+        if member.ID in self._results:
+            return self._results[member.ID]
+        problems = [f"{hide_in_setting(url)}: {self._problems[url]}" for url in member.clientURLs]
+        if not problems:
+            return "it has not published its client URLs"
+        return "; ".join([*problems, "if it has another address from here, add that to --endpoints"])
+
+
+def _reason(error: EtcdError) -> str:
+    if isinstance(error, Unimplemented):
+        return CANNOT_COUNT
+    return NEEDS_ROOT if error.text in (TEXT_PERMISSION_DENIED, TEXT_USER_EMPTY) else go_error_text(error)
