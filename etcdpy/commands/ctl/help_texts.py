@@ -112,7 +112,8 @@ The cluster has the changes since its last compaction. With --from-backup, the c
 archive on this machine. That adds the time, the user and the member of each change, and reaches further back.
 
 A deletion of over ten keys is one row. The output ends with the command that undoes the newest change.
-The exit code is 1 if the searched revisions have a gap that neither the archive nor the cluster can fill."""
+The exit code is 1 if the searched revisions have a gap that neither the archive nor the cluster can fill,
+or if a proxy or etcd before 3.5.13 cannot confirm that the list is complete."""
 
 HISTORY_EXAMPLES: Final = f"""  # Show the last changes of a key, with their values
   {NAME} history /app/color --values
