@@ -43,7 +43,9 @@ def start_secure(project: Clone) -> None:
 def test_up_refuses_after_the_loss_of_all_volumes_and_its_command_restores_everything(project: Clone) -> None:
     project.set("ETCD_BACKUP_URL=file:///backup")
     start_secure(project)
-    project.ctl("user add alice:secret")
+    for arguments in ("user add alice:secret", "user grant-role alice root"):
+        project.ctl(arguments)
+    project.login = f"{WITH_CA} ETCDCTL_USER=alice ETCDCTL_PASSWORD=secret"
     send = project.start_application()
     send("load")
     project.put("kept")
@@ -57,9 +59,7 @@ def test_up_refuses_after_the_loss_of_all_volumes_and_its_command_restores_every
     printed = re.search(r"`(sh deploy/compose/restore[^`]+)`", project.run("docker compose logs --no-color"))
     project.run(printed[1])
     project.check_members()
-    assert project.ctl("user list")["users"] == ["alice", "root"]
-    project.set("ETCD_ROOT_PASSWORD=secret")  # the application's
-    project.run("sh deploy/compose/update.sh m1")
+    project.run("docker compose exec m2 etcdctl --user=root:newer-than-the-backup get kept")
     send("check")
     send("kept")
 
