@@ -27,6 +27,7 @@ x-member: &member
   env_file: [{path: .env, required: false}]
   environment: &environment
     ETCDPY_MEMBERS: ${ETCDPY_MEMBERS:-m1,m2,m3}
+    ETCDPY_PROJECT: ${COMPOSE_PROJECT_NAME}
     ETCD_COMPACT_ON_QUOTA: ${ETCD_COMPACT_ON_QUOTA:-true}
     # For the health check. Only the container itself reaches this port.
     ETCD_LISTEN_METRICS_URLS: ${ETCD_LISTEN_METRICS_URLS:-http://127.0.0.1:2381}

@@ -1,6 +1,7 @@
 """Makes a container a member of `docker-compose.yml`: derives its URLs and TLS flags from a few variables.
 
     ETCDPY_MEMBERS     the names of all members. The first three create the cluster
+    ETCDPY_PROJECT     the project's name, which gives a new cluster other ids than those of other projects
     ETCDPY_TLS         `true` serves clients only with TLS, and `optional` also without
     ETCDPY_PUBLISH_IP  the host's address at which Compose publishes the client port
 
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
     from etcdpy.config.settings import Config
 
 MEMBERS: Final = "ETCDPY_MEMBERS"
+PROJECT: Final = "ETCDPY_PROJECT"
 TLS: Final = "ETCDPY_TLS"
 PUBLISH_IP: Final = "ETCDPY_PUBLISH_IP"
 CLIENT_CERT_AUTH: Final = "ETCD_CLIENT_CERT_AUTH"
@@ -72,7 +74,7 @@ class ComposeMember:
         founders = (f"{name}={self.peer_scheme}://{name}:2380" for name in self.members[:FOUNDERS])
         flags = {
             "initial-cluster": ",".join(founders),
-            "initial-cluster-token": "etcdpy-compose",
+            "initial-cluster-token": f"etcdpy-compose-{self._environment.get(PROJECT, '')}",
             "join": ",".join(f"{scheme}://{name}:2379" for name in self.members),
             "listen-client-urls": ",".join(f"{served}://0.0.0.0:2379" for served in self._client_schemes),
             "advertise-client-urls": f"{scheme}://{self.name}:2379",

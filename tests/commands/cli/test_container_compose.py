@@ -16,6 +16,7 @@ from etcdpy.config.logs.logger import Logger
 from etcdpy.config.sources import load
 from etcdpy.config.validation import check
 from etcdpy.config.value_types import ConfigError
+from etcdpy.operations.join.founding import founding_cluster
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.auth import passwords
 from etcdpy.state.cluster import MemberRecord
@@ -82,6 +83,10 @@ def test_new_member_has_mutual_tls_with_its_peers_and_plain_clients(prepare):
     assert config.join == tuple(f"http://m{number}:2379" for number in (1, 2, 3, 4))
     assert config.peer_client_cert_auth
     assert config.peer_cert_allowed_cn == ("etcdpy member",)
+
+
+def test_projects_create_different_clusters(prepare):
+    assert len({founding_cluster(prepare({"ETCDPY_PROJECT": name})).id for name in ("one", "other")}) == 2
 
 
 @pytest.mark.parametrize(
