@@ -96,39 +96,43 @@ class _Round:
         self._request = request
         self._members = members
         self._access = Access(client.settings)
-        self._given = [self._access.dialer(endpoint).url for endpoint in client.settings.endpoints]
+        self._given = {self._full_url(endpoint): endpoint for endpoint in client.settings.endpoints}
         self._turns = {member.ID: threading.Lock() for member in members}
         self._results: dict[int, TopResponse | str] = {}  # by member; a text is why it has refused
-        self._problems: dict[str, str] = {}  # by URL
+        self._problems: dict[str, str] = {}  # by full URL
 
     def run(self) -> list[MemberCount]:
-        given = self._client.settings.endpoints
-        advertised = [url for member in self._members for url in member.clientURLs if self._is_safe(url)]
-        futures = [threads.start(self._count_at, url) for url in dict.fromkeys([*given, *advertised])]
+        advertised = {self._full_url(url): url for member in self._members for url in member.clientURLs}
+        endpoints = {url: text for url, text in advertised.items() if self._is_safe(url)} | self._given
+        futures = [threads.start(self._count_at, url, endpoint) for url, endpoint in endpoints.items()]
         for future in as_completed(futures):
             future.result()
             if all(isinstance(self._results.get(member.ID), TopResponse) for member in self._members):
                 break  # the remaining URLs may be unreachable from here, and take until their timeout
         return [MemberCount(member.ID, member.name, self._result_of(member)) for member in self._members]
 
+    def _full_url(self, endpoint: str) -> str:
+        """Return an endpoint with its scheme and port, or "" if it is invalid."""
+        try:
+            return self._access.dialer(endpoint).url
+        except BadEndpoint:
+            return ""
+
     def _is_safe(self, url: str) -> bool:
         """Return whether to call an advertised URL. If not, note the reason."""
         settings = self._client.settings
-        try:
-            full_url = self._access.dialer(url).url
-        except BadEndpoint:
+        if not url:
             self._problems[url] = "it is not valid"
-            return False
-        if is_local(full_url) and not any(map(is_local, self._given)):
+        elif is_local(url) and not any(map(is_local, self._given)):
             self._problems[url] = "it is local to the member's machine"
-        elif (settings.password or settings.token) and not may_receive_token(full_url, self._given):
+        elif (settings.password or settings.token) and not may_receive_token(url, list(self._given)):
             self._problems[url] = WITHHELD
         return url not in self._problems
 
-    def _count_at(self, url: str) -> None:
+    def _count_at(self, url: str, endpoint: str) -> None:
         client = self._client
         try:
-            member_id = client.try_call(rpcs.STATUS, pb.StatusRequest(), endpoint=url).header.member_id
+            member_id = client.try_call(rpcs.STATUS, pb.StatusRequest(), endpoint=endpoint).header.member_id
         except EtcdError as error:
             self._problems[url] = _reason(error)
             return
@@ -140,7 +144,7 @@ class _Round:
                 return
             timeout_s = self._request.duration_ms / 1000 + client.command_timeout
             try:
-                response = client.try_call(count_rpc(), self._request, timeout=timeout_s, endpoint=url)
+                response = client.try_call(count_rpc(), self._request, timeout=timeout_s, endpoint=endpoint)
             except EtcdError as error:
                 self._results[member_id] = _reason(error)
             else:
@@ -149,7 +153,9 @@ class _Round:
     def _result_of(self, member: pb.Member) -> TopResponse | str:
         if member.ID in self._results:
             return self._results[member.ID]
-        problems = [f"{hide_in_setting(url)}: {self._problems[url]}" for url in member.clientURLs]
+        problems = [
+            f"{hide_in_setting(url)}: {self._problems[self._full_url(url)]}" for url in member.clientURLs
+        ]
         if not problems:
             return "it has not published its client URLs"
         return "; ".join([*problems, "if it has another address from here, add that to --endpoints"])

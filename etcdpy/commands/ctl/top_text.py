@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import textwrap
-from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from etcdpy.commands.commandline.table import columns_text, table_text
+from etcdpy.commands.commandline.table import table_text
 from etcdpy.foundation.systems.terminal import clear_screen_text
 from etcdpy.operations.top_report import TABLES
 from etcdpy.proto.sizes import human_bytes
 
 if TYPE_CHECKING:
     import os
-    from collections.abc import Mapping
+    from collections.abc import Mapping, Sequence
 
 HEADINGS: Final = ("share", "req/s", "failed/s", "in/s", "out/s", "watchers", "events/s")
+# All tables have the same columns. They are narrow, to leave room for the names on a terminal.
+WIDTHS: Final = (5, 7, 8, 6, 6, 8, 9)
 # A name that is empty has a meaning, and so has the prefix of a range over all keys.
 SPECIAL_NAMES: Final = {
     ("user", ""): "(no user)",
@@ -26,7 +27,7 @@ SPECIAL_NAMES: Final = {
 
 def report_text(report: Mapping[str, Any], *, has_borders: bool = False, rows_max: int | None = None) -> str:
     """Return the members, then each table that has rows."""
-    table = table_text if has_borders else partial(columns_text, is_numeric=True)
+    table = table_text if has_borders else _columns_text
     counted = [member for member in report["members"] if "not_counted" not in member]
     rows = [[*_cells(member), member["name"]] for member in counted]
     if len(rows) != 1:
@@ -52,6 +53,11 @@ def screen_text(report: Mapping[str, Any], size: os.terminal_size) -> str:
         if len(lines) < size.lines:
             break
     return clear_screen_text() + "".join(f"{line}\n" for line in lines)
+
+
+def _columns_text(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
+    lines = [[heading.upper() for heading in headings], *rows]
+    return "".join(f"{' '.join(map(str.rjust, line, WIDTHS))}  {line[-1]}\n" for line in lines)
 
 
 def _wrapped(line: str, columns: int) -> list[str]:
