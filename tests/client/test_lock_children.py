@@ -19,6 +19,7 @@ TIMEOUT_S = 30.0
 # The child keeps the pipe open, so the output ends only when the child has ended.
 CHILD = "sh -c 'echo started; exec sleep 100' & wait"
 STUBBORN_CHILD = "sh -c 'trap \"\" TERM; echo started; exec sleep 100' & wait"
+NEW_SESSION = f"exec {sys.executable} -c 'import os, sys; os.setsid(); os.system(sys.argv[1])' \"{CHILD}\""
 # An interactive shell, with the terminal in its first argument.
 SHELL = "import os, sys; os.login_tty(os.open(sys.argv[1], os.O_RDWR)); os.execvp('sh', ['sh', '-im'])"
 
@@ -45,7 +46,9 @@ def holding(server, script):
             holder.kill()
 
 
-@pytest.mark.parametrize("script", [CHILD, STUBBORN_CHILD], ids=["child", "ignores SIGTERM"])
+@pytest.mark.parametrize(
+    "script", [CHILD, STUBBORN_CHILD, NEW_SESSION], ids=["child", "ignores SIGTERM", "new session"]
+)
 def test_a_lost_lock_ends_the_children(server, script):
     with server.client() as client, holding(server, script) as holder:
         client.revoke(client.get(prefix("job/")).kv.lease)
@@ -68,6 +71,12 @@ def test_a_lock_that_was_taken_away_fails_although_its_command_succeeds(server, 
         assert holder.wait(TIMEOUT_S) == 1
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="needs setsid")
+def test_setsid_keeps_the_lock_until_its_job_ends(server):
+    words = command(server, "job", "--", "setsid", "sh", "-c", "exit 7")
+    assert subprocess.run(words, env=clean_environment(), timeout=TIMEOUT_S, check=False).returncode == 7
+
+
 def count_children(process):
     count = 0
     for status in Path("/proc").glob("[0-9]*/status"):
@@ -80,7 +89,7 @@ def count_children(process):
 @pytest.mark.parametrize("name", ["SIGINT", "SIGTERM", "SIGKILL"])
 def test_a_signal_to_the_holder_ends_the_children(server, name):
     with holding(server, CHILD) as holder:
-        eventually(lambda: count_children(holder) == 2)  # the command can print before its guard has started
+        eventually(lambda: count_children(holder) == 3)  # the command can print before its guard has started
         holder.send_signal(signal.Signals[name])
         holder.communicate(timeout=TIMEOUT_S)
         assert holder.returncode != 0
