@@ -1,6 +1,7 @@
 """A watch of one key from an old revision reads that key's records, not the store's history."""
 
 import random
+from contextlib import suppress
 
 import pytest
 
@@ -79,21 +80,41 @@ def test_a_key_with_many_versions_is_read_in_steps(store, sink):
         assert [event.kv.version for _, one in responses for event in one.events] == list(range(1, 3001))
 
 
+def assert_nothing_is_hidden(store, start):
+    expected = [row for row in read(store, start, store.revision) if row[0] == b"a"]
+    with suppress(BackendCorrupt):
+        assert [row for row in read(store, start, store.revision, b"a") if row[0] == b"a"] == expected
+
+
 @pytest.mark.parametrize("revision", range(4, 20, 2))
 @pytest.mark.parametrize("damage", ["missing", "leads to another key"])
 def test_a_damaged_link_hides_no_event(store, revision, damage):
     for _ in range(9):
         write(store, b"a")
         write(store, b"b")
-    expected = [row for row in read(store, 2, store.revision) if row[0] == b"a"]
     link = encode_revision(revision)
     row = store.backend.get(Bucket.LINKS, link)
     if damage == "missing":
         store.backend.delete(Bucket.LINKS, link)
     else:
         store.backend.put(Bucket.LINKS, link, encode_revision(3) + row[len(link) :])
-    try:
-        found = read(store, 2, store.revision, b"a")
-    except BackendCorrupt:
-        return
-    assert [row for row in found if row[0] == b"a"] == expected
+    assert_nothing_is_hidden(store, 2)
+
+
+@pytest.mark.parametrize("start", [2, 6, 10])
+@pytest.mark.parametrize("revision", range(5, 13))
+def test_an_entry_that_leads_to_an_older_version_hides_no_event(store, revision, start):
+    for _ in range(10):
+        write(store, b"a")
+    bucket, name = (Bucket.INDEX, b"a") if revision > 11 else (Bucket.LINKS, encode_revision(revision))
+    older = encode_revision(revision - 3)
+    store.backend.put(bucket, name, older + store.backend.get(bucket, name)[len(older) :])
+    assert_nothing_is_hidden(store, start)
+
+
+def test_a_missing_link_hides_no_earlier_life_of_a_key(store):
+    write(store, b"a")
+    write(store, delete=b"a")
+    write(store, b"a")
+    store.backend.delete(Bucket.LINKS, encode_revision(store.revision))
+    assert_nothing_is_hidden(store, 2)
