@@ -4,11 +4,14 @@ import asyncio
 import socket
 from contextlib import suppress
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
 from etcdpy import embed
 from etcdpy.config.logs.logger import Logger
+from etcdpy.operations.join import cluster_api, joiner
+from etcdpy.operations.join.decision import Found
 from etcdpy.state.cluster.urls import Url
 from etcdpy.testing.ports import free_ports
 from tests.support.inprocess import configurations, run
@@ -70,3 +73,45 @@ def test_port_closes_if_the_start_is_cancelled(tmp_path, waits_for):
         assert not is_accepting(port)
 
     run(main())
+
+
+def test_a_founder_does_not_wait_for_the_client_port_of_one_that_needs_it(tmp_path, monkeypatch):
+    monkeypatch.setattr(cluster_api, "LIST_TIMEOUT_S", 3600)
+    ports = free_ports(2)
+    first, second = map(at_port, configurations(tmp_path, 2, unsafe_no_fsync=True), ports)
+    second = replace(second, join=first.advertise_client_urls + second.advertise_client_urls)
+
+    async def main():
+        starting = asyncio.create_task(embed.start(first, Logger.silent()))
+        await wait_until(lambda: is_accepting(ports[0]))
+        try:
+            async with asyncio.timeout(30):
+                assert isinstance(await joiner.find_place(second, Logger.silent(), None, ""), Found)
+        finally:
+            starting.cancel()
+            await asyncio.wait([starting])
+
+    run(main())
+
+
+def test_a_learner_does_not_ask_its_own_port_for_the_promotion(tmp_path, monkeypatch):
+    config = at_port(configurations(tmp_path, 1)[0], 1)
+    other = Url("http://127.0.0.1:2")
+    learner = SimpleNamespace(
+        config=replace(config, join=(*config.advertise_client_urls, other)),
+        state=SimpleNamespace(membership={}),
+        is_learner=True,
+        leader_id=0,
+        cluster_id=1,
+        member_id=2,
+    )
+    asked = []
+
+    async def list_at(_, url):
+        asked.append(url)
+        learner.is_learner = False
+        return cluster_api.Listing(url)
+
+    monkeypatch.setattr(cluster_api.ClusterApi, "list_at", list_at)
+    run(joiner.promote(learner, Logger.silent(), ""))
+    assert asked == [other]

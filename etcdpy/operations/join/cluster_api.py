@@ -105,9 +105,10 @@ class ClusterApi:
 
     async def list_members(self, urls: Iterable[Url]) -> list[Listing]:
         """Request the member list at all URLs in parallel. The lists need no quorum and may be stale."""
-        return await asyncio.gather(*map(self._list_at, dict.fromkeys(urls)))
+        return await asyncio.gather(*map(self.list_at, dict.fromkeys(urls)))
 
-    async def _list_at(self, url: Url) -> Listing:
+    async def list_at(self, url: Url) -> Listing:
+        """Request the member list at one URL."""
         if flaw := find_flaw(url):
             return Listing(url, error=OSError(flaw), is_answered=False)
         listing = await self._list_with(self._client_at(url), url)

@@ -109,13 +109,15 @@ async def promote(member: Member, log: Logger, root_password: str) -> None:
     check_replica(member.config)
     waiting = _Waiting(log, "waiting for the promotion to a voter")
     api = ClusterApi(member.config, root_password, log)
+    # This member's own port accepts connections, but answers only after the promotion.
+    other_urls = [url for url in api.join_urls if url not in member.config.client_urls]
     try:
         while member.is_learner:
             # The leader is preferred, because etcd before 3.7 forwards a promotion without the credentials.
             leader = member.state.membership.get(member.leader_id)
             listings = await api.list_members(api.usable_urls([leader] if leader else []))
             if all(listing.view is None for listing in listings):
-                listings += await api.list_members(api.join_urls)
+                listings += await api.list_members(other_urls)
             try:
                 # Retrying is harmless: the cluster refuses to promote a member that is already a voter.
                 await api.client_for(member.cluster_id, listings).member_promote(member.member_id)

@@ -16,7 +16,7 @@ from etcdpy.api.peer.calls import try_urls
 from etcdpy.api.peer.initial_cluster import fetch_members
 from etcdpy.net.name_lookups import find_addresses
 from etcdpy.operations.join.addresses import is_elsewhere, means_own_machine
-from etcdpy.operations.join.cluster_api import describe_denial, describe_failures, is_denial
+from etcdpy.operations.join.cluster_api import Listing, describe_denial, describe_failures, is_denial
 from etcdpy.operations.join.decision import MemberList, Seen
 from etcdpy.operations.join.waiting_port import EMPTY_URLS
 from etcdpy.state.cluster.founding import FOUNDING_PATH, FoundingReport, Stage
@@ -26,10 +26,11 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
     from etcdpy.net.http1.client import HttpClient
-    from etcdpy.operations.join.cluster_api import ClusterApi, Listing
+    from etcdpy.operations.join.cluster_api import ClusterApi
     from etcdpy.operations.join.decision import Applicant
     from etcdpy.operations.join.waiting_port import WaitingPort
     from etcdpy.state.cluster import MemberRecord
+    from etcdpy.state.cluster.urls import Url
 
     Urls = tuple[str, ...]
 
@@ -89,9 +90,8 @@ class Survey:
             member for member in known if not member.is_learner and own_urls.isdisjoint(member.peer_urls)
         ]
         peers = list(dict.fromkeys([*self._listed, *(voter.peer_urls for voter in voters)]))
-        self.listings, answers, taken = await asyncio.gather(
-            self._api.list_members([*self._api.join_urls, *self._api.usable_urls(known)]),
-            asyncio.gather(*map(self._ask_peer, peers)),
+        (self.listings, answers), taken = await asyncio.gather(
+            self._ask_ports([*self._api.join_urls, *self._api.usable_urls(known)], peers),
             asyncio.gather(*map(self._is_taken, self._applicant.peer_urls)),
         )
         by_urls = dict(zip(peers, answers, strict=True))
@@ -123,6 +123,28 @@ class Survey:
             space=space,
             remote_url=remote_url,
         )
+
+    async def _ask_ports(self, urls: Sequence[Url], peers: list[Urls]) -> tuple[list[Listing], list[_Answer]]:
+        """Query client URLs and peer ports in parallel.
+
+        A founder accepts connections before its first quorum, but answers none, and may be waiting for this
+        member. So its client URLs are given up as soon as its peer port reports that stage.
+        """
+        lists = {url: asyncio.create_task(self._api.list_at(url)) for url in dict.fromkeys(urls)}
+        try:
+            answers = await asyncio.gather(*map(self._ask_peer, peers))
+            silent = {url for pair in zip(peers, answers, strict=True) for url in _silent_urls(*pair)}
+            listings = [
+                Listing(url, error=OSError("the member waits for a quorum"), is_answered=False)
+                if url in silent and not task.done()
+                else await task
+                for url, task in lists.items()
+            ]
+            return listings, answers
+        finally:
+            for task in lists.values():
+                task.cancel()
+            await asyncio.gather(*lists.values(), return_exceptions=True)
 
     async def _find_remote_url(self, voters: Iterable[MemberRecord]) -> str:
         """If this member advertises a local peer URL, return the peer URL of a voter on another machine."""
@@ -195,6 +217,14 @@ class Survey:
                 and served.isdisjoint((host, url.port) for host in await _addresses([url.host]))
             ]
         )
+
+
+def _silent_urls(peer_urls: Urls, answer: _Answer) -> list[Url]:
+    """Return a founder's client URLs if it has had no quorum yet. Its loopback may not be ours."""
+    if answer.report is None or answer.report.stage is not Stage.FOUNDED:
+        return []
+    is_here = all(map(means_own_machine, valid_urls(peer_urls)))
+    return [url for url in valid_urls(answer.report.client_urls) if is_here or not means_own_machine(url)]
 
 
 def _confirmed_views(
