@@ -30,6 +30,8 @@ slowest read of another client in these phases, and the watches that are left af
     all       all watchers lose their permission, and one of their keys is written
 
 The exit code is 1 if a figure misses its limit. A median delay in the grid may be 1.1 times etcd's.
+Its p99 may be 1.1 times etcd's plus 1 ms; with more than ten watches on a connection, --baseline takes the
+place of etcd. A crowded load gets half of etcd's p99.
 A rate must be 1.5 times etcd's with 100 watchers and equal to it with 1,000, for 0.6 of its CPU
 time. A change of accounts may delay a read by 50 ms, and must leave no watch.
 """
@@ -66,6 +68,7 @@ if TYPE_CHECKING:
 GRPCIO_WATCHES = 100
 GRPCIO_PUTS = 500
 KEYS_MAX = 100
+FEW_WATCHES_MAX = 10
 # With more watchers of one key, puts time out unless they wait for the events of the previous one.
 FAN_OUT_MAX = 10_000
 RANDOM_EVENTS_PER_S = 4000
@@ -248,7 +251,12 @@ def is_within_limit(figure: str, row: dict[str, float]) -> bool:
         return ours >= RATE_LOADS[int(details[0])][1] * row["etcd"]
     if kind == "cpu":
         return ours <= 0.6 * row["etcd"]
-    return load in ("rate", *CROWDS) or kind != "p50" or ours <= 1.1 * row["etcd"]
+    if load in ("rate", *CROWDS):
+        return kind != "p99" or ours <= row["etcd"] / 2
+    if kind == "p50":
+        return ours <= 1.1 * row["etcd"]
+    has_few_watches = int(load.partition("x")[2]) <= FEW_WATCHES_MAX
+    return ours <= 1.1 * row.get("etcd" if has_few_watches else "baseline", inf) + 1
 
 
 def main() -> int:
