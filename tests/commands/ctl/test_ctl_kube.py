@@ -13,6 +13,7 @@ from unittest.mock import Mock
 import pytest
 
 from etcdpy.commands.ctl.changes.history import History
+from etcdpy.commands.ctl.history.past_events import PastEvents
 from etcdpy.commands.ctl.kube import controllers, live
 from etcdpy.commands.ctl.kube.archive import MAPPED_RECORDS_MAX, _StoreReader
 from tests.commands.ctl import kube_scene
@@ -48,6 +49,13 @@ scene = kube_scene.scene
 class Terminal(io.StringIO):
     def isatty(self):
         return True
+
+
+@ETCDPY
+def test_an_undelete_from_an_unconfirmed_history_is_no_success(scene, monkeypatch):
+    scene.delete_shop()
+    monkeypatch.setattr(PastEvents, "is_confirmed", property(lambda _: False, lambda *_: None), raising=False)
+    assert "objects may be missing" in scene.refused("ns/shop --dry-run")
 
 
 @BOTH_SERVERS

@@ -9,6 +9,7 @@ from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.table import columns_text
 from etcdpy.commands.ctl.changes.plan import KeyState
 from etcdpy.commands.ctl.changes.report import PlanReport, count_text
+from etcdpy.commands.ctl.history.cluster import UNCONFIRMED
 from etcdpy.commands.ctl.kube.controllers import START_COMMAND
 from etcdpy.commands.ctl.kube.kinds import BUILT_IN, SECRETS
 from etcdpy.commands.ctl.kube.request import kube_command, source_flags
@@ -81,6 +82,8 @@ class UndeleteReport(PlanReport):
             return CommandError(f"left out {count_text(len(failures), 'object')}, {printable(first)}")
         if self._past.needs_second_run and self._decision.create:
             return CommandError("some dependents need the second run that the warning describes")
+        if UNCONFIRMED in self._past.notes:
+            return CommandError("objects may be missing; ask a member of etcdpy, or of etcd 3.5.13 or later")
         return None
 
     def result_lines(self, revisions: Collection[int]) -> Iterator[str]:
