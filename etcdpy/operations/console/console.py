@@ -25,6 +25,7 @@ from etcdpy.operations.console.password_check import check_password
 from etcdpy.operations.console.usage import scan_usage
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.kv_requests import DecodedRange
+from etcdpy.state.auth import InvalidAuthToken
 from etcdpy.state.cluster.urls import is_loopback
 
 if TYPE_CHECKING:
@@ -186,9 +187,12 @@ class Console:
 
     def _require_login(self, call: Call) -> str | None:
         """Require a logged-in user. Return the token, or None if authentication is disabled."""
-        if not self._member.state.auth.is_enabled:
+        auth = self._member.state.auth
+        if not auth.is_enabled:
             return None
-        user_info(self._member, call)
+        # A JWT still names its user after that user's deletion.
+        if not auth.has_user(user_info(self._member, call).username):
+            raise InvalidAuthToken
         return token_of(call)
 
     def _check_session(self, call: Call) -> None:

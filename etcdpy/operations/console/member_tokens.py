@@ -47,7 +47,9 @@ class MemberTokens:
         has_ended = asyncio.Event()
 
         def keep(result: Result) -> None:
-            if isinstance(result.response, AuthenticateResponse):
+            # A new password or the user's deletion may precede this login in the log. The login checks no
+            # password, so it succeeds anyway, even for a new user with the same name.
+            if isinstance(result.response, AuthenticateResponse) and not session.is_revoked:
                 self._renewed[token] = result.response.token
                 if len(self._renewed) > TOKENS_MAX:
                     del self._renewed[next(iter(self._renewed))]

@@ -279,6 +279,9 @@ class AuthStore:
         """Return True if the user has the root role or if auth is disabled."""
         return not self.is_enabled or info.username in self._admins
 
+    def has_user(self, username: str) -> bool:
+        return username in self._users
+
     def has_role(self, username: str, role: str) -> bool:
         user = self._users.get(username)
         return user is not None and encode_name(role) in user.roles
