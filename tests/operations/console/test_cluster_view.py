@@ -149,6 +149,26 @@ def test_an_alarm_is_explained_and_disarmed(page: Page, etcd_client: Client) -> 
     assert etcd_client.alarms() == []
 
 
+def test_disarming_corrupt_needs_its_name_and_leaves_other_alarms(page, etcd_client):
+    member_id = etcd_client.member_list()[0].id
+    for alarm in (pb.NOSPACE, pb.CORRUPT):
+        request = pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, memberID=member_id, alarm=alarm)
+        etcd_client.call(rpcs.ALARM, request)
+    page.clock.fast_forward(3000)
+    page.get_by_role("button", name="Disarm CORRUPT").click()
+    dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text("clients may read wrong values")
+    dialog.get_by_label("Type CORRUPT to confirm").fill("yes")
+    dialog.get_by_role("button", name="Disarm").click()
+    expect(dialog.get_by_role("alert")).to_have_text("The text differs.")
+    assert len(etcd_client.alarms()) == 2
+    dialog.get_by_label("Type CORRUPT to confirm").fill("CORRUPT")
+    dialog.get_by_role("button", name="Disarm").click()
+    expect(page.get_by_text("Disarmed.", exact=True)).to_be_visible()
+    left = etcd_client.call(rpcs.ALARM, pb.AlarmRequest(action=pb.AlarmRequest.GET)).alarms
+    assert [one.alarm for one in left] == [pb.NOSPACE]
+
+
 def test_a_snapshot_is_downloaded(page: Page, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     page.evaluate("window.showSaveFilePicker = undefined")
     with page.expect_download() as started:

@@ -75,6 +75,44 @@ def test_a_lost_response_is_an_unknown_result(console, etcd_client, then):
         expect(dialog.get_by_role("alert")).to_contain_text("Your earlier attempt may have been applied")
 
 
+@pytest.mark.parametrize(
+    ("status", "body"),
+    [
+        (504, {"message": "The upstream server is timing out"}),
+        (502, {"code": 502, "message": "Bad Gateway"}),
+        (429, {"code": 8, "message": "etcdserver: mvcc: database space exceeded"}),
+    ],
+)
+def test_an_error_that_can_follow_a_write_is_an_unknown_result(console, etcd_client, status, body):
+    def fail_afterwards(route):
+        route.fetch()
+        route.fulfill(status=status, json=body)
+
+    intercept_changes(console, fail_afterwards)
+    start_editing(console)
+    console.get_by_role("button", name="New key").click()
+    dialog = console.get_by_role("dialog")
+    dialog.get_by_label("Key", exact=True).fill("k")
+    dialog.get_by_label("TTL in seconds").fill("600")
+    dialog.get_by_role("button", name="Review").click()
+    dialog.get_by_role("button", name="Save").click()
+    expect(dialog.get_by_role("alert")).to_contain_text(body["message"])
+    assert "The result is unknown" in dialog.get_by_role("alert").inner_text()
+    assert etcd_client.get("k") is not None  # the page has not revoked its lease
+
+
+def test_a_failed_read_before_a_change_is_a_refusal(console, etcd, etcd_client):
+    etcd_client.lease(600, id=7)
+    console.goto(f"{etcd.url}/console/#/leases?id=7")
+    start_editing(console)
+    console.get_by_role("button", name="Revoke").click()
+    dialog = console.get_by_role("dialog")
+    expect(dialog).to_be_visible()
+    etcd.kill()
+    dialog.get_by_role("button", name="Revoke").click()
+    expect(dialog.get_by_role("alert")).to_have_text("The member does not respond. Nothing was changed.")
+
+
 @pytest.mark.parametrize(("address", "label"), [("leases?id=7", "Revoke"), ("keys?prefix=a", "this prefix")])
 def test_an_action_that_cannot_start_says_why(console, etcd, etcd_client, address, label):
     etcd_client.put("a", "", lease=etcd_client.lease(600, id=7))

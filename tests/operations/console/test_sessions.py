@@ -1,10 +1,13 @@
 """Nothing of a session outlives it, and only the serving member can end it."""
 
+from contextlib import closing
+from http.client import HTTPConnection
+
 import pytest
 
 from etcdpy.client import Client, prefix
 from tests.operations.console.keys_view import open_key, review_edit, start_editing, value
-from tests.support.console import PASSWORD, enable_auth, expect, sign_in
+from tests.support.console import PASSWORD, enable_auth, expect, read_token, sign_in
 
 pytestmark = pytest.mark.etcd("--bcrypt-cost=4")
 SECRET = "alice's secret"
@@ -42,6 +45,18 @@ def end_token(root, user="alice"):
     root.user_change_password(user, PASSWORD)
 
 
+def end_token_at(page, root, text):
+    """End alice's token when a request has this text. Any earlier, a late read could open the prompt."""
+    pending = [end_token]
+
+    def handle(route):
+        if text in route.request.post_data and pending:
+            pending.pop()(root)
+        route.continue_()
+
+    page.route("**/v3/kv/*", handle)
+
+
 def answer(page, user):
     """Sign in as a user after the prompt has appeared, or cancel it for None."""
     expect(page.get_by_text("You are no longer signed in.")).to_be_visible()
@@ -57,13 +72,20 @@ def answer(page, user):
 
 @pytest.mark.parametrize("successor", [None, "bob"])
 def test_a_value_ends_with_its_session(page, root, successor):
-    end_token(root)
+    end_token_at(page, root, '"limit":100}')
     page.get_by_role("button", name="Download as JSON").click()
     page.get_by_role("dialog").get_by_role("button", name="Download").click()
     answer(page, successor)
-    expect(page.get_by_label("Selected key").get_by_role("button", name="Try again")).to_be_visible()
+    expect(page.get_by_role("button", name="Try again")).to_be_visible()
     expect(page.locator("dialog")).to_have_count(0)
     assert SECRET not in page.content()
+    assert "/allowed/" not in page.url + page.content()
+
+
+def test_signing_out_clears_the_address(page):
+    page.get_by_role("button", name="Sign out alice").click()
+    expect(page.get_by_role("dialog", name="Sign in")).to_be_visible()
+    assert page.url.endswith("#/keys")
 
 
 @pytest.mark.etcd("--bcrypt-cost=4", "--auth-token-ttl=15")
@@ -76,11 +98,12 @@ def test_an_idle_page_is_cleared_when_its_token_expires(page):
 @pytest.mark.parametrize("successor", ["alice", "root"])
 def test_only_its_author_continues_a_change(page, root, successor):
     dialog = review_edit(page, "/allowed/a", "typed by alice")
-    end_token(root)
+    end_token_at(page, root, '"compare"')
     dialog.get_by_role("button", name="Save").click()
     answer(page, successor)
     if successor == "root":
         expect(page.get_by_role("alert")).to_contain_text("The session has ended. Nothing was changed.")
+        open_key(page, "/allowed/a")
     stored = "typed by alice" if successor == "alice" else SECRET
     expect(value(page)).to_have_text(stored)
     expect(page.locator("dialog")).to_have_count(0)
@@ -134,6 +157,27 @@ def test_a_stale_jwt_ends_the_session(etcd_servers, new_page, tmp_path):
         expect(page.get_by_role("alert")).to_contain_text("You are not signed in.")
         assert SECRET not in page.content()
         page.close()
+
+
+def test_the_jwt_of_a_deleted_user_is_no_session(etcd_servers, tmp_path):
+    (tmp_path / "key").write_text("k" * 32)
+    flag = f"--auth-token=jwt,sign-method=HS256,priv-key={tmp_path / 'key'}"
+    with etcd_servers.single("--bcrypt-cost=4", flag) as etcd:
+        with etcd.client() as client:
+            enable_auth(client)
+        token = read_token(HTTPConnection(etcd.host, etcd.port, timeout=60), "alice")
+
+        def status(name):
+            with closing(HTTPConnection(etcd.host, etcd.port, timeout=60)) as connection:
+                connection.request("POST", f"/console/{name}", "{}", {"Authorization": token})
+                return connection.getresponse().status
+
+        with etcd.client(user="root", password=PASSWORD) as root:
+            root.role_add("unrelated")
+            assert status("session") == 200
+            root.user_delete("alice")
+        for name in ("session", "activity", "findings", "members/1/maintenance/status"):
+            assert status(name) == 401
 
 
 def test_a_member_that_has_forgotten_the_token_is_still_shown(etcd_cluster, new_page):

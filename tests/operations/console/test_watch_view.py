@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.support.console import enable_auth, expect, sign_in
+from tests.support.console import PASSWORD, enable_auth, expect, sign_in
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -125,3 +125,32 @@ def test_watches_in_seven_tabs_leave_connections_free(console: Page, etcd: Etcd,
     etcd_client.put("key", "")
     console.reload()
     expect(console.get_by_role("treeitem", name="key")).to_be_visible()
+
+
+# What a page sees if a reverse proxy refuses the upgrade. A real refusal would also log an error.
+REFUSE_WEBSOCKETS = """window.WebSocket = class extends EventTarget {
+  constructor() {
+    super();
+    setTimeout(() => this.dispatchEvent(new Event("close")));
+  }
+  close() {}
+}"""
+
+
+@pytest.mark.etcd("--bcrypt-cost=4")
+def test_a_watch_works_without_websockets(new_page, etcd, etcd_client):
+    enable_auth(etcd_client)
+    page = new_page()
+    page.add_init_script(REFUSE_WEBSOCKETS)
+    page.goto(f"{etcd.url}/console/#/watch")
+    sign_in(page, "root")
+    expect(page.get_by_text("Watching from revision")).to_be_visible()
+    etcd.stop()
+    etcd.start()
+    with etcd.client(user="root", password=PASSWORD) as root:
+        root.user_change_password("root", PASSWORD)  # the token may have survived the restart
+        root.put("key", "afterwards")
+    sign_in(page, "root")
+    expect(page.get_by_role("grid").get_by_role("row")).to_contain_text("afterwards")
+    with page.expect_event("requestfailed", lambda request: request.url.endswith("/v3/watch")):
+        page.get_by_role("button", name="Sign out root").click()

@@ -1,7 +1,7 @@
 // Calls the member's JSON gateway with the permissions of the current session.
 
 import {prefixEnd} from "./bytes.js";
-import {CallError, DEADLINE_EXCEEDED, UNAUTHENTICATED, UNAVAILABLE, UnknownResult, isAborted, sentences} from "./errors.js";
+import {CallError, DEADLINE_EXCEEDED, UNAUTHENTICATED, UNAVAILABLE, UnknownResult, isAborted} from "./errors.js";
 import {currentSession, renewSession} from "./session.js";
 
 /** Browsers allow 6 connections per server. Views that read in bulk must leave some free for other calls. */
@@ -17,6 +17,7 @@ const NEEDS_LEADER = {"Grpc-Metadata-Hasleader": "true"};
 // A request that is refused in this way is repeated for longer than an election takes.
 const LEADER_ATTEMPTS = 8;
 const LEADER_PAUSE_MS = 500;
+const GRPC_CODE_MAX = 16;
 
 /**
  * Call a method of the gateway that changes nothing, for example `kv/range`, and return its response.
@@ -54,7 +55,6 @@ export async function change(method, request = {}, {memberId = null, timeoutMs =
     return await post(path, request, {timeoutMs, headers: needsLeader ? NEEDS_LEADER : {}});
   } catch (error) {
     if (error.isRefusal) {
-      error.message = sentences(error.message, "Nothing was changed.");
       throw error;
     }
     throw new UnknownResult(isAborted(error) ? "The session has ended before the response." : error.message);
@@ -185,12 +185,15 @@ async function readError(response) {
   const text = await response.text();
   try {
     const {code, message} = JSON.parse(text);
-    return new CallError(code, message);
+    if (code > 0 && code <= GRPC_CODE_MAX) {
+      return new CallError(code, message);
+    }
   } catch {
-    // A reverse proxy responds with 502 or 504 even if it has passed the request on.
-    const code = response.status >= 500 ? UNAVAILABLE : 0;
-    return new CallError(code, text.trim() || `The server responded with status ${response.status}.`);
+    // The response is not the gateway's.
   }
+  // A reverse proxy responds with 502 or 504 even if it has passed the request on. Some send JSON of their own.
+  const code = response.status >= 500 ? UNAVAILABLE : 0;
+  return new CallError(code, text.trim() || `The server responded with status ${response.status}.`);
 }
 
 /** Encode a byte string for a request. */

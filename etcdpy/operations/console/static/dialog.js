@@ -4,7 +4,7 @@
 
 import {fromLabel} from "./bytes.js";
 import {button, element, field} from "./dom.js";
-import {UnknownResult, isAborted, sentences} from "./errors.js";
+import {CallError, UnknownResult, isAborted, sentences} from "./errors.js";
 import {notify, warn} from "./notices.js";
 import {currentSession, sessionEvents, whenResumed} from "./session.js";
 
@@ -72,6 +72,10 @@ export async function confirmChange({content, action, typed = null, shown = null
     } catch (error) {
       if (isAborted(error)) {
         throw error;
+      }
+      // Either the change was refused, or a read before it has failed.
+      if (error instanceof CallError) {
+        error.message = sentences(error.message, "Nothing was changed.");
       }
       if (outcome.isUnknown && !(error instanceof UnknownResult)) {
         error.message = sentences(error.message, EARLIER_ATTEMPT);

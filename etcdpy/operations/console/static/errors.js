@@ -15,6 +15,8 @@ const UNCERTAIN_CODES = [CANCELLED, UNKNOWN, DEADLINE_EXCEEDED, INTERNAL, UNAVAI
 // These errors have such a code, but are raised before the change is proposed.
 const EARLY_REFUSAL = /^(?:etcdserver: (?:no leader|too many requests)|raft proposal dropped|bcrypt:)/;
 const NO_LEADER = "etcdserver: no leader";
+// As in etcd, the write that exceeds the quota may be applied, and gets the same error as those that are refused.
+const NO_SPACE = "etcdserver: mvcc: database space exceeded";
 
 /** What to add to the messages that do not name their cause, by the start of the message. */
 const EXPLANATIONS = {
@@ -48,7 +50,8 @@ export class CallError extends Error {
 
   /** Whether the request has certainly had no effect. */
   get isRefusal() {
-    return !UNCERTAIN_CODES.includes(this.code) || EARLY_REFUSAL.test(this.message);
+    const isUncertain = UNCERTAIN_CODES.includes(this.code) || this.message.startsWith(NO_SPACE);
+    return !isUncertain || EARLY_REFUSAL.test(this.message);
   }
 }
 

@@ -79,6 +79,8 @@ function followSession() {
     clearNotices();
   });
   sessionEvents.addEventListener("resume", () => document.querySelector("header").after(container));
+  // The parameters name keys, users and searches. A visitor's link stays, so that it opens after the sign-in.
+  sessionEvents.addEventListener("leave", () => window.history.replaceState(null, "", link(current.name)));
   sessionEvents.addEventListener("change", () => {
     clearNotices();
     reopenView();

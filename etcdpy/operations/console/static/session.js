@@ -2,7 +2,10 @@
 //
 // The token is kept in memory only: it is gone when the page is reloaded.
 
-/** Events: `suspend` when the token is rejected, `resume` when the prompt has closed, and `change` for a new session. */
+/**
+ * Events: `suspend` when the token is rejected, `resume` when the prompt has closed, and `change` for a new session.
+ * `leave` precedes a `change` if a user was signed in, and the new session is not theirs.
+ */
 export const sessionEvents = new EventTarget();
 
 /** A user with a token, or nobody. `roles` is null if they are unknown. `signal` is aborted when the session ends. */
@@ -33,6 +36,9 @@ export function startSession(login = {}) {
   const ended = current;
   current = new Session(login);
   ended.end();
+  if (ended.name && ended.name !== current.name) {
+    sessionEvents.dispatchEvent(new Event("leave"));
+  }
   sessionEvents.dispatchEvent(new Event("change"));
 }
 

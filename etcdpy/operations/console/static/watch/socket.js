@@ -1,19 +1,41 @@
-// Runs a watch over a WebSocket.
+// Runs a watch over a WebSocket, or over HTTP behind a reverse proxy that passes no WebSockets on.
 //
 // Browsers open at most 6 HTTP/1.1 connections to a server, for all tabs together. Six watches over HTTP would take
 // them all, and every other request would hang. WebSockets do not count towards that limit.
 
-import {parseStreamMessage} from "../api.js";
-import {CallError, UNAVAILABLE, watchError} from "../errors.js";
+import {parseStreamMessage, stream} from "../api.js";
+import {CallError, UNAVAILABLE, isAborted, watchError} from "../errors.js";
 import {currentSession, sessionEvents} from "../session.js";
-
-const NOT_OPENED = "The WebSocket cannot be opened. A reverse proxy must pass WebSockets on.";
 
 /** Create a watch and yield its responses. It ends only with an error, which is transient if the connection drops. */
 export async function* watchResponses(request, signal) {
-  const {token, signal: sessionSignal} = currentSession();
-  const stopped = AbortSignal.any([signal, sessionSignal]);
+  const stopped = AbortSignal.any([signal, currentSession().signal]);
+  const ending = new AbortController();
+  sessionEvents.addEventListener("suspend", () => ending.abort(), {signal: ending.signal});
+  const interrupted = AbortSignal.any([stopped, ending.signal]);
+  try {
+    const wasOpen = yield* overSocket({create_request: request}, interrupted);
+    if (!wasOpen) {
+      for await (const response of stream("watch", {create_request: request}, interrupted)) {
+        yield checked(response);
+      }
+    }
+  } catch (error) {
+    // A response that breaks off throws a TypeError.
+    if (!isAborted(error) && !(error instanceof TypeError)) {
+      throw error;
+    }
+  } finally {
+    ending.abort();
+  }
   stopped.throwIfAborted();
+  throw new CallError(UNAVAILABLE, "The connection was lost.");
+}
+
+/** Yield the responses to a request until the WebSocket closes. Return whether it was ever open. */
+async function* overSocket(request, signal) {
+  signal.throwIfAborted();
+  const {token} = currentSession();
   // A WebSocket has no headers, so the gateway takes the token from the subprotocols.
   const socket = new WebSocket(`${window.location.origin.replace(/^http/, "ws")}/v3/watch`, token ? ["Bearer", token] : []);
   const messages = [];
@@ -24,33 +46,29 @@ export async function* watchResponses(request, signal) {
     isClosed = true;
     wake();
   };
-  const ending = new AbortController();
-  const listen = (target, type, listener) => target.addEventListener(type, listener, {signal: ending.signal});
-  listen(socket, "open", () => {
+  socket.addEventListener("open", () => {
     wasOpen = true;
-    socket.send(JSON.stringify({create_request: request}));
+    socket.send(JSON.stringify(request));
   });
-  listen(socket, "message", ({data}) => {
+  socket.addEventListener("message", ({data}) => {
     messages.push(data);
     wake();
   });
-  listen(socket, "close", close);
-  listen(stopped, "abort", close);
-  listen(sessionEvents, "suspend", close);
+  socket.addEventListener("close", close);
+  signal.addEventListener("abort", close);
   try {
     while (messages.length || !isClosed) {
       for (const text of messages.splice(0)) {
-        stopped.throwIfAborted();
+        signal.throwIfAborted();
         yield checked(parseStreamMessage(text));
       }
       if (!messages.length && !isClosed) {
         await new Promise((resolve) => (wake = resolve));
       }
     }
-    stopped.throwIfAborted();
-    throw new CallError(UNAVAILABLE, wasOpen ? "The connection was lost." : NOT_OPENED);
+    signal.throwIfAborted();
+    return wasOpen;
   } finally {
-    ending.abort();
     socket.close();
   }
 }
