@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 from base64 import b64decode
-from typing import TYPE_CHECKING, Final
+from functools import partial
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from etcdpy.api.rpc.grpc.backpressure import UNLIMITED
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error
@@ -18,10 +19,11 @@ from etcdpy.net.http1.messages import Response
 from etcdpy.net.http1.responses import JSON, error_response, method_not_allowed, not_found, redirect
 from etcdpy.operations.console.activity import INTERVAL_S, Activity
 from etcdpy.operations.console.findings import Findings
-from etcdpy.operations.console.member_calls import MemberCalls
+from etcdpy.operations.console.member_calls import COUNT, MemberCalls
 from etcdpy.operations.console.member_tokens import MemberTokens
 from etcdpy.operations.console.pages import find_page
 from etcdpy.operations.console.password_check import check_password
+from etcdpy.operations.console.top import count_traffic
 from etcdpy.operations.console.usage import scan_usage
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.kv_requests import DecodedRange
@@ -29,7 +31,7 @@ from etcdpy.state.auth import InvalidAuthToken
 from etcdpy.state.cluster.urls import is_loopback
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Awaitable, Callable, Iterable
 
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
@@ -38,6 +40,8 @@ if TYPE_CHECKING:
     from etcdpy.config.settings import Config
     from etcdpy.foundation.metrics import Family
     from etcdpy.net.http1.messages import Handler, Request
+
+T = TypeVar("T")
 
 PREFIX: Final = "/console/"
 BODY_BYTES_MAX = 1 << 20
@@ -143,7 +147,7 @@ class Console:
             # learn which members exist or are up.
             token = self._require_login(call)
             member_id, _, method = name.removeprefix(_MEMBERS).partition("/")
-            return await self._forward(member_id, method, body, token)
+            return await self._forward(partial(self._member_calls.forward, member_id, method, body), token)
         if name == "activity":
             self._require_login(call)
             response: dict[str, object] = {"samples": list(self._activity.samples)}
@@ -161,16 +165,21 @@ class Console:
         elif name == "usage":
             self._log_as(call, "/etcdpy.Usage/Scan", b"")
             response = await scan_usage(self._member, request, call, body)
+        elif name == "top" and self._router is not None:
+            send = partial(self._forward_count, body, self._require_login(call))
+            response = await count_traffic(self._member, self._router, call, body, send)
         else:
             raise RpcError(Code.NOT_FOUND, "Not Found")
         return Response(200, json.dumps(response), JSON)
 
-    async def _forward(self, member_id: str, method: str, body: bytes, token: str | None) -> Response:
+    async def _forward_count(self, body: bytes, token: str | None, member_id: str) -> tuple[object, float]:
+        return await self._forward(partial(self._member_calls.send, member_id, COUNT, body), token)
+
+    async def _forward(self, send: Callable[[str | None], Awaitable[T]], token: str | None) -> T:
         """Forward a call to another member. If that rejects the token, try once more with a new one."""
         for is_last in (False, True):
             try:
-                sent = self._member_tokens.for_others(token)
-                return await self._member_calls.forward(member_id, method, body, sent)
+                return await send(self._member_tokens.for_others(token))
             except RpcError as error:
                 if error.code is not Code.UNAUTHENTICATED:
                     raise

@@ -10,15 +10,18 @@ from __future__ import annotations
 import asyncio
 import time
 from importlib import import_module
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.permissions import GATEWAY_MARK
 from etcdpy.api.rpc.http.gateway_json import decode, encode
 from etcdpy.net.http1.messages import Response
 from etcdpy.net.http1.responses import JSON
+from etcdpy.operations.top_report import count_rpc
 
 if TYPE_CHECKING:
+    from google.protobuf.message import Message
+
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.client import Tls
     from etcdpy.client.transport.async_transport import AsyncTransport
@@ -33,6 +36,9 @@ METHODS: Final = {
 STATUS_S = 2.0
 # A generous timeout, because defragmenting a large database is slow.
 CALL_S = 600.0
+# The method of `console.top`, which has no gateway path. It counts for a few seconds.
+COUNT: Final = "top"
+COUNT_S = 10.0
 
 
 class _MayRepeat(RpcError):
@@ -63,6 +69,13 @@ class MemberCalls:
         """
         if method not in METHODS:
             raise RpcError(Code.NOT_FOUND, "Not Found")
+        response, took_ms = await self.send(member_id, method, body, token)
+        return Response(200, encode(response), JSON, {"Server-Timing": f"member;dur={took_ms:.1f}"})
+
+    async def send(
+        self, member_id: str, method: str, body: bytes, token: str | None
+    ) -> tuple[Message, float]:
+        """Like `forward`, also for `COUNT`. Return the response, and the duration in milliseconds."""
         urls = next(
             (member.clientURLs for member in self._member.member_list() if str(member.ID) == member_id), None
         )
@@ -73,33 +86,34 @@ class MemberCalls:
         for url in urls:
             begin = time.perf_counter()
             try:
-                text = await self._call(url, method, body, token)
+                response = await self._call(url, method, body, token)
             except _MayRepeat as raised:
                 reason = raised.message
                 continue
-            took_ms = 1000 * (time.perf_counter() - begin)
-            return Response(200, text, JSON, {"Server-Timing": f"member;dur={took_ms:.1f}"})
+            return response, 1000 * (time.perf_counter() - begin)
         raise RpcError(Code.UNAVAILABLE, reason)
 
-    async def _call(self, url: str, method: str, body: bytes, token: str | None) -> str:
-        """Send the RPC to `url` and return the response as JSON. Raises RpcError."""
+    async def _call(self, url: str, method: str, body: bytes, token: str | None) -> Message:
+        """Send the RPC to `url` and return the response. Raises RpcError."""
         import grpc
 
         from etcdpy.client import EtcdError, rpcs
         from etcdpy.client.errors import NotSent, error_from_rpc
         from etcdpy.client.settings import Endpoint
 
-        rpc = getattr(rpcs, METHODS[method])
+        rpc: Any = count_rpc() if method == COUNT else getattr(rpcs, METHODS[method])
         request = rpc.request()
         decode(body, request)
         # The gateway marker keeps the member from using our certificate's common name as the user.
         metadata = ((GATEWAY_MARK, JSON), *(() if token is None else (("token", token),)))
-        timeout_s = STATUS_S if method == "maintenance/status" else CALL_S
+        timeout_s = {"maintenance/status": STATUS_S, COUNT: COUNT_S}.get(method, CALL_S)
         transport = self._transport(url)
         try:
-            return encode(await transport.send(Endpoint.parse(url), rpc, request, timeout_s, metadata))
+            response: Message = await transport.send(Endpoint.parse(url), rpc, request, timeout_s, metadata)
         except (grpc.RpcError, EtcdError) as raised:
             error = raised.with_traceback(None) if isinstance(raised, EtcdError) else error_from_rpc(raised)
+        else:
+            return response
         if error.code is grpc.StatusCode.UNAVAILABLE and self._transports.get(url) is transport:
             # Drop the transport, so that the next RPC reconnects without backoff and reloads certificates.
             del self._transports[url]

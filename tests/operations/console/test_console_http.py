@@ -129,6 +129,8 @@ def test_only_the_files_of_the_console_are_served(server: Etcd, path: str) -> No
         ("POST", "nothing", b"{}", 404),
         ("POST", "members/1/kv/put", b"{}", 404),
         ("POST", "members/1/maintenance/status", b"{}", 404),
+        ("POST", "top", b"[", 400),
+        ("POST", "top", b'{"duration_ms":60000,"depth":2,"separator":"Lw=="}', 400),
         ("POST", "usage", b"[", 400),
         ("POST", "usage", b'{"separator":"Lw==","depth":-1}', 400),
         ("POST", "versions", b"", 400),
@@ -168,7 +170,7 @@ def test_versions_are_listed_in_pages(etcd: Etcd, etcd_client: Client) -> None:
 def test_calls_need_the_rights_of_a_user(etcd: Etcd, etcd_client: Client) -> None:
     enable_auth(etcd_client)
     allowed, secret = ({"key": b64encode(key).decode()} for key in (b"/allowed/a", b"secret"))
-    for name in ("activity", "findings", "usage", "versions", "members/1/maintenance/status"):
+    for name in ("activity", "findings", "top", "usage", "versions", "members/1/maintenance/status"):
         page = send(etcd, "POST", f"/console/{name}", allowed)
         assert json.loads(page.body)["message"] == "etcdserver: user name is empty"
     token = read_token(HTTPConnection(etcd.host, etcd.port, timeout=60), "alice")

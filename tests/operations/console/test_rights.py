@@ -70,6 +70,7 @@ RIGHTS = {
     "maintenance/transfer-leadership": PERMITTED,
     "password": PERMITTED,
     "session": USERS,
+    "top": PERMITTED,
     "usage": PERMITTED,
     "versions": PERMITTED,
     "watch": PERMITTED,
@@ -180,6 +181,12 @@ def use_leases(page: Page) -> None:
     page.get_by_text("No key has this lease").wait_for()
 
 
+def use_top(page: Page) -> None:
+    """Count the traffic once."""
+    page.get_by_role("region", name="Members").wait_for()
+    page.get_by_label("Pause").check()
+
+
 def use_usage(page: Page) -> None:
     """Scan all keys."""
     page.get_by_role("region", name="Prefixes").wait_for()
@@ -236,6 +243,7 @@ VIEWS: dict[str, Callable[[Page], None]] = {
     "Watch": use_watch,
     "Leases": use_leases,
     "Usage": use_usage,
+    "Top": use_top,
     "Users": use_users,
 }
 

@@ -12,6 +12,7 @@ const VIEWS = {
   watch: {title: "Watch", load: () => import("./watch/view.js")},
   leases: {title: "Leases", load: () => import("./leases/view.js")},
   usage: {title: "Usage", load: () => import("./usage/view.js")},
+  top: {title: "Top", load: () => import("./top/view.js")},
   cluster: {title: "Cluster", load: () => import("./cluster/view.js")},
   users: {title: "Users", load: () => import("./users/view.js")},
 };
