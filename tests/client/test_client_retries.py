@@ -183,13 +183,13 @@ def test_call_is_retried_if_the_auth_revision_has_changed(
 ) -> None:
     """This includes clients without a user name, because a certificate may name the user."""
 
-    def refuse_once(server: ScriptedServer, name: str, context: grpc.ServicerContext) -> None:
-        if len(server.calls) == 1:
+    def refuse_ten_times(server: ScriptedServer, name: str, context: grpc.ServicerContext) -> None:
+        if len(server.calls) <= 10:
             context.abort(Code.INVALID_ARGUMENT, "etcdserver: revision of auth store is old")
 
-    server = start_server(refuse_once)
+    server = start_server(refuse_ten_times)
     connect([server.endpoint]).put("k", "v")
-    assert server.calls == ["Put", "Put"]
+    assert server.calls == ["Put"] * 11
 
 
 def test_only_reads_are_retried_if_the_server_stops_during_the_call(

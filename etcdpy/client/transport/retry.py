@@ -60,6 +60,9 @@ _LIMIT_TEXTS: Final = (TEXT_TOO_MANY_OPERATIONS, "request is too large", "messag
 _TOKEN_TEXTS: Final = (TEXT_INVALID_TOKEN, TEXT_OLD_AUTH_REVISION, TEXT_USER_EMPTY)
 # Give up after the server has rejected this many new tokens in a row.
 AUTHENTICATIONS_MAX: Final = 3
+# Each change of an account can overtake a request, and `auth apply` makes many in a row. etcd's client has
+# the same limit.
+OLD_REVISIONS_MAX: Final = 100
 
 
 class Decision(Enum):
@@ -85,13 +88,19 @@ class Attempts:
         self._repeatable = repeatable
         self._has_user = has_user
         self._authentications_left = AUTHENTICATIONS_MAX
+        self._old_revisions_left = OLD_REVISIONS_MAX
         self.maybe_executed = False
 
     def decide(self, error: EtcdError) -> Decision:
         """Decide what to do about an error, and record whether the attempt may have taken effect."""
         if isinstance(error, NotSent):
             return Decision.NEXT_ENDPOINT
-        if self._authentications_left and self._is_new_token_accepted(error):
+        if error.text.endswith(TEXT_OLD_AUTH_REVISION):
+            # A client with a certificate has no token. Its retry is checked against the new accounts too.
+            if self._old_revisions_left:
+                self._old_revisions_left -= 1
+                return Decision.AUTHENTICATE
+        elif self._authentications_left and self._has_user and is_token_refused(error):
             self._authentications_left -= 1
             return Decision.AUTHENTICATE
         self.maybe_executed |= may_have_been_applied(error)
@@ -102,14 +111,6 @@ class Attempts:
     def decide_unprocessed(self, *, has_other_endpoint: bool) -> Decision:
         """Decide what to do about an attempt that the member has refused before it had any effect."""
         return Decision.NEXT_ENDPOINT if has_other_endpoint or self._repeatable else Decision.RAISE
-
-    def _is_new_token_accepted(self, error: EtcdError) -> bool:
-        """Return whether the server would accept the same request with a new token.
-
-        A client that authenticates with its certificate has no token. If the auth store changed during its
-        request, a retry is checked against the new state.
-        """
-        return is_token_refused(error) if self._has_user else error.text.endswith(TEXT_OLD_AUTH_REVISION)
 
 
 class Backoff:
