@@ -8,10 +8,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from etcdpy.foundation.key_prefixes import UNBOUNDED as UNBOUNDED
+from etcdpy.foundation.key_prefixes import prefix_end as prefix_end
+
 Key = str | bytes
 
-# The special `range_end` that selects all keys from the start key onward.
-UNBOUNDED: Final = b"\0"
 # The lowest key. A request must not have an empty key.
 FIRST_KEY: Final = b"\0"
 _BYTES_LIKE: Final = (bytes, bytearray, memoryview)
@@ -39,12 +40,6 @@ def prefix(start: Key) -> KeyRange:
     """
     first = as_bytes(start)
     return KeyRange(first or FIRST_KEY, prefix_end(first))
-
-
-def prefix_end(start: bytes) -> bytes:
-    """Return the first key after all keys with this prefix, or `UNBOUNDED` if there is none."""
-    kept = start.rstrip(b"\xff")
-    return kept[:-1] + bytes([kept[-1] + 1]) if kept else UNBOUNDED
 
 
 def between(start: Key, end: Key) -> KeyRange:

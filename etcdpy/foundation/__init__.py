@@ -7,6 +7,7 @@
     collector       hides large data from the garbage collector
     metrics         histograms and the Prometheus text format
     durations       Go's syntax for durations
+    key_prefixes    the end of the keys with a prefix
     text_input      encodings, quotes and lists in user input
     advice          what errors say about data that cannot be used
     escaping        makes untrusted text safe to print

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
-from etcdpy.client.errors import Unimplemented
+from etcdpy.client.errors import PermissionDenied, Unimplemented
 from etcdpy.client.sync_async import iterate_sync
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, value_errors
 from etcdpy.commands.commandline.progress import Progress
@@ -48,10 +48,14 @@ def usage(arguments: Sequence[str], options: Options) -> None:
     client = open_quiet_client(options)
     client.printer.require_format("simple", "table", "json")
     # The scan has no timeout by default, so use a Status RPC to find a responsive endpoint first.
-    client.call(rpcs.STATUS, pb.StatusRequest())
-    endpoint = client.caller.current_endpoint.text
     with command_errors():
-        report = _scan(client, endpoint, request)
+        with suppress(PermissionDenied):  # some releases of etcd restrict Status to root
+            client.try_call(rpcs.STATUS, pb.StatusRequest())
+        endpoint = client.caller.current_endpoint.text
+        try:
+            report = _scan(client, endpoint, request)
+        except PermissionDenied:
+            raise CommandError("permission denied: name a prefix that this user may read") from None
     program = partial(_advised_command, client, report.database.member_id)
     if client.printer.format == "json":
         client.printer.show(Output(json=lambda: {"endpoint": endpoint, **report_json(report, program)}))

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import re
 from bisect import bisect_left
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
-from etcdpy.client.errors import CompactedError, EtcdError
+from etcdpy.client.errors import CompactedError, EtcdError, PermissionDenied
 from etcdpy.client.keys import FIRST_KEY
 from etcdpy.commands.ctl.range_pages import read_pages
 from etcdpy.proto import rpc_pb2 as pb
@@ -43,16 +44,19 @@ def report_from_ranges(
             sums.add(pair.key, pair.ByteSize(), 0, 0, pair.version)
         show_progress(sums.scanned_keys)
     report = sums.finish()
-    _describe_database(report.database, client.try_call(rpcs.STATUS, pb.StatusRequest(), endpoint=endpoint))
     key = request.prefix or FIRST_KEY
-    report.database.compact_revision = _find_compact_revision(read, key, report.database.revision)
-    report.database.members = _count_members(client, endpoint)
+    header = read(pb.RangeRequest(key=key, count_only=True)).header
+    database = report.database
+    database.member_id = header.member_id
+    database.revision = header.revision
+    database.compact_revision = _find_compact_revision(read, key, header.revision)
+    with suppress(PermissionDenied):  # some releases of etcd restrict Status to root
+        _describe_database(database, client.try_call(rpcs.STATUS, pb.StatusRequest(), endpoint=endpoint))
+        database.members = _count_members(client, endpoint)
     return report
 
 
 def _describe_database(database: DatabaseUsage, status: pb.StatusResponse) -> None:
-    database.member_id = status.header.member_id
-    database.revision = status.header.revision
     database.size_bytes = status.dbSize
     database.in_use_bytes = status.dbSizeInUse or status.dbSize
     if status.dbSizeQuota:

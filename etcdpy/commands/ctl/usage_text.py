@@ -10,7 +10,7 @@ from etcdpy.commands.commandline.table import columns_text, table_text
 from etcdpy.foundation.escaping import printable
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.proto.usage_pb2 import PrefixUsage
-from etcdpy.state.usage.advice import advise, limitations
+from etcdpy.state.usage.advice import advise, has_sizes, limitations
 from etcdpy.state.usage.labels import hex_label, key_label
 
 if TYPE_CHECKING:
@@ -45,15 +45,18 @@ def report_text(
             parts.append(table(["writes", *sizes, title], rows))
     if notes := limitations(report):
         parts.append(_lines(_wrap("Note: ", note) for note in notes))
-    parts.append(_lines(_advice_lines(report, program)))
+    if has_sizes(report.database):
+        parts.append(_lines(_advice_lines(report, program)))
     return "\n".join(parts)
 
 
 def _database_lines(database: DatabaseUsage, endpoint: str) -> Iterator[str]:
     size = database.size_bytes
     in_use = database.in_use_bytes
+    free = size - in_use
     yield f"Member:    {database.member_id:x} at {printable(endpoint)}"
-    yield f"Database:  {human_bytes(size)}: {human_bytes(in_use)} in use, {human_bytes(size - in_use)} free"
+    if has_sizes(database):
+        yield f"Database:  {human_bytes(size)}: {human_bytes(in_use)} in use, {human_bytes(free)} free"
     if database.quota_bytes > 0:
         yield f"Quota:     {human_bytes(database.quota_bytes)}, {_share(size, database.quota_bytes)} used"
     elif database.quota_bytes < 0:

@@ -48,6 +48,8 @@ class Step:
 def advise(report: UsageReport) -> list[Step]:
     """Return the recommended steps, in the order in which they should be taken."""
     database = report.database
+    if not has_sizes(database):
+        return []
     alarms = [alarm.member_id for alarm in database.alarms if alarm.name == "NOSPACE"]
     quota = database.quota_bytes
     if not database.HasField("quota_bytes"):
@@ -94,13 +96,20 @@ def limitations(report: UsageReport) -> list[str]:
             "This server reports only current values. History, stored versions and deleted keys are not "
             "counted; they are part of the bytes in use."
         )
-    if not database.HasField("quota_bytes"):
+    if has_sizes(database) and not database.HasField("quota_bytes"):
         notes.append("This server does not report its quota. Without an alarm, the advice assumes 2 GiB.")
     if database.is_compacting:
         notes.append("A compaction ran during the scan, so the history is inexact. Run the scan again.")
-    if report.prefixes[0].prefix:
+    if not has_sizes(database):
+        notes.append("The size of the whole database and the advice need the role root.")
+    elif report.prefixes[0].prefix:
         notes.append("Keys outside the prefix are not counted, so the advice ignores their history.")
     return notes
+
+
+def has_sizes(database: DatabaseUsage) -> bool:
+    """Return whether the caller was allowed to see the figures of the whole database."""
+    return database.size_bytes > 0
 
 
 def _live_bytes(report: UsageReport) -> int:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from base64 import b64encode
 from typing import TYPE_CHECKING
 
-from etcdpy.state.usage.advice import advise, limitations
+from etcdpy.state.usage.advice import advise, has_sizes, limitations
 from etcdpy.state.usage.labels import key_label
 
 if TYPE_CHECKING:
@@ -40,17 +40,21 @@ def report_json(report: UsageReport, program: Callable[..., str]) -> dict[str, o
 
 
 def _database_json(database: DatabaseUsage) -> dict[str, object]:
+    sizes = {
+        "size_bytes": database.size_bytes,
+        "in_use_bytes": database.in_use_bytes,
+        "free_bytes": database.size_bytes - database.in_use_bytes,
+    }
+    alarms = [{"member_id": f"{alarm.member_id:x}", "alarm": alarm.name} for alarm in database.alarms]
     return {
         "member_id": f"{database.member_id:x}",
         "revision": database.revision,
         "compact_revision": database.compact_revision,
-        "size_bytes": database.size_bytes,
-        "in_use_bytes": database.in_use_bytes,
-        "free_bytes": database.size_bytes - database.in_use_bytes,
+        **(sizes if has_sizes(database) else dict.fromkeys(sizes)),
         "quota_bytes": database.quota_bytes if database.HasField("quota_bytes") else None,
         "file_bytes": database.file_bytes if database.HasField("file_bytes") else None,
         "volume_free_bytes": database.volume_free_bytes if database.HasField("volume_free_bytes") else None,
-        "alarms": [{"member_id": f"{alarm.member_id:x}", "alarm": alarm.name} for alarm in database.alarms],
+        "alarms": alarms if has_sizes(database) else None,
     }
 
 

@@ -311,6 +311,23 @@ def test_a_call_that_waits_on_a_watch_ends(path):
     assert scene.hub.streams == 0
 
 
+def test_a_usage_scan_ends_with_the_right_to_read_its_prefix():
+    scene, waiting = Scene("simple"), []
+    scene.member.scan_usage = lambda _, caller: waiting.append(caller)
+    calls = [scene.call(user) for user in ("alice", "bob", "root")]
+    for call in calls:
+        request = usage_pb2.UsageRequest(prefix=b"b", separator=b"/")
+        Usage(scene.member).scan(call, request.SerializeToString())
+    scene.auth.user_delete(pb.AuthUserDeleteRequest(name="alice"))
+    report = usage_pb2.UsageReport(database={"size_bytes": 9, "revision": 2})
+    waiting[0].progress(1)
+    for caller in waiting:
+        caller.finish(report)
+    assert (calls[0].sent, calls[0].error.code) == ([], Code.PERMISSION_DENIED)
+    shown = [usage_pb2.UsageResponse.FromString(call.sent[0]).report.database for call in calls[1:]]
+    assert [(database.revision, database.size_bytes) for database in shown] == [(2, 0), (2, 9)]
+
+
 @pytest.mark.parametrize("method", ["snapshot", "usage"])
 def test_a_call_of_root_that_has_waited_is_checked_again(method):
     scene, waiting = Scene("simple"), []

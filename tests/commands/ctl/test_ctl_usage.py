@@ -81,9 +81,29 @@ def test_a_full_database_of_etcdpy(ctl, candidate, tmp_path):
         assert r"\xff\x0a" in ctl(*command, "--keys=20")
         assert "/registry/leases/" not in ctl(*command, "/registry/pods/", "-w", "table")
         enable_auth(client)
-        assert "permission denied" in ctl(*command, "/allowed/", f"--user=alice:{PASSWORD}", code=1)
+        assert "permission denied" in ctl(*command, f"--user=alice:{PASSWORD}", code=1)
         assert "user name is empty" in ctl(*command, code=1)
         assert "Nothing needs to be done." in ctl(*command, f"--user=root:{PASSWORD}")
+
+
+@pytest.mark.parametrize("kind", ["candidate", "reference"])
+def test_a_team_sees_only_its_prefix(ctl, request, kind, tmp_path):
+    with Server(request.getfixturevalue(kind), tmp_path, FLAGS) as server, Client(server.endpoint) as client:
+        for key in ("/allowed", "/allowed/a/1", "/allowed/a/1", "/allowed0", "/secret/1"):
+            client.put(key, "value")
+        enable_auth(client)
+        command = (f"--endpoints={server.endpoint}", f"--user=alice:{PASSWORD}", "usage")
+        report = json.loads(ctl(*command, "/allowed/", "-wjson"))
+        text = ctl(*command, "/allowed/")
+        for prefix in ("", "/", "/allowed", "/secret/"):
+            assert "name a prefix that this user may read" in ctl(*command, prefix, code=1)
+    assert [(row["key"], row["writes"]) for row in report["largest_keys"]] == [("/allowed/a/1", 2)]
+    assert (report["total"]["keys"], report["advice"]) == (1, [])
+    assert "/allowed/a/1" in text
+    if kind == "candidate":
+        known = {name for name, value in report["database"].items() if value is not None}
+        assert known == {"member_id", "revision", "compact_revision"}
+        assert (report["total"]["versions"], "Database:" in text) == (2, False)
 
 
 def test_a_full_database_of_etcd(ctl, reference, tmp_path):

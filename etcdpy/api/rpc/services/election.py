@@ -18,9 +18,9 @@ from etcdpy.api.rpc.services.internal_calls import (
     created_at,
     key_of_lease,
     key_prefix,
-    prefix_end,
     prefix_range,
 )
+from etcdpy.foundation.key_prefixes import prefix_end
 from etcdpy.proto import kv_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.election_pb2 import (

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from etcdpy.api.rpc.grpc.call import Call
 from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError
+from etcdpy.foundation.key_prefixes import prefix_end
 from etcdpy.proto import kv_pb2
 from etcdpy.proto import rpc_pb2 as pb
 
@@ -264,12 +265,6 @@ def prefix_range(prefix: bytes, order: pb.RangeRequest.SortOrder) -> pb.RangeReq
         sort_target=pb.RangeRequest.CREATE,
         limit=1,
     )
-
-
-def prefix_end(prefix: bytes) -> bytes:
-    """Return the `range_end` for a key prefix. The prefix must end with a slash."""
-    assert prefix.endswith(b"/"), prefix
-    return prefix[:-1] + b"0"
 
 
 def created_at(key: bytes, revision: int) -> pb.Compare:

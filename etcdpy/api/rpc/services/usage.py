@@ -5,17 +5,21 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error
-from etcdpy.api.rpc.grpc.permissions import auth_info, check_admin
+from etcdpy.api.rpc.grpc.permissions import check_read, user_info
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method, OnLearner
 from etcdpy.api.rpc.services.base import Service
-from etcdpy.proto.usage_pb2 import UsageReport, UsageRequest, UsageResponse
-from etcdpy.state.auth import NO_USER, PermissionDenied
+from etcdpy.foundation.key_prefixes import prefix_end
+from etcdpy.proto.usage_pb2 import DatabaseUsage, UsageReport, UsageRequest, UsageResponse
+from etcdpy.proto.wire.kv_requests import DecodedRange
+from etcdpy.state.auth import PermissionDenied
+from etcdpy.state.auth.store import ROOT
 from etcdpy.state.usage.sums import check_request
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
+    from etcdpy.state.auth.store import Account
 
 
 class Usage(Service):
@@ -27,36 +31,64 @@ class Usage(Service):
     def scan(self, call: Call, data: bytes) -> None:
         """Run a scan. Stream progress updates, followed by the report."""
         request = decode_request(UsageRequest, data)
-        check_admin(self._member, call)
+        responses = _Responses(self._member, call, request.prefix)
         try:
             check_request(request)
         except ValueError as error:
             raise RpcError(Code.INVALID_ARGUMENT, f"etcdserver: {error}") from None
-        self._member.scan_usage(request, _Responses(self._member, call))
+        self._member.scan_usage(request, responses)
 
 
 class _Responses:
-    """Sends the results of a scan to a call. Implements `UsageCaller`."""
+    """Sends the results of a scan to a call. Implements `UsageCaller`.
 
-    def __init__(self, member: MemberView, call: Call) -> None:
+    The caller must have the role root, or be allowed to read the prefix. Otherwise this raises an AuthError.
+    """
+
+    def __init__(self, member: MemberView, call: Call, prefix: bytes) -> None:
         self._member = member
         self._call = call
-        self._user = auth_info(member, call) if member.state.auth.is_enabled else NO_USER
+        self._keys = (prefix or b"\0", prefix_end(prefix))
+        self._account: Account | None = None
+        auth = member.state.auth
+        if auth.is_enabled:
+            info = user_info(member, call)
+            if not auth.is_admin(info):
+                check_read(member, call, DecodedRange(*self._keys, None))
+            self._account = auth.account_of(info.username)
 
     @property
     def is_gone(self) -> bool:
         return self._call.closed
 
     def progress(self, scanned_keys: int) -> None:
-        if not self._call.pending_bytes:
+        if not self._call.pending_bytes and self._may_read():
             self._call.send(UsageResponse(scanned_keys=scanned_keys).SerializeToString())
 
     def finish(self, result: UsageReport | Exception) -> None:
-        # The report can name keys that were written during the scan, after its user has lost the root role.
-        if not self._member.state.auth.is_admin(self._user):
+        # The report can name keys that were written during the scan, after its user has lost the permission.
+        if not self._may_read():
             result = PermissionDenied()
         if isinstance(result, UsageReport):
-            self._call.send(UsageResponse(report=result).SerializeToString())
+            response = UsageResponse(report=result)  # a copy, because callers share a scan
+            auth = self._member.state.auth
+            if auth.is_enabled and not (self._account and auth.has_role(self._account.username, ROOT)):
+                response.report.database.CopyFrom(_without_sizes(result.database))
+            self._call.send(response.SerializeToString())
             self._call.finish()
         else:
             self._call.fail(to_rpc_error(result))
+
+    def _may_read(self) -> bool:
+        auth = self._member.state.auth
+        return not auth.is_enabled if self._account is None else auth.may_read(self._account, *self._keys)
+
+
+def _without_sizes(database: DatabaseUsage) -> DatabaseUsage:
+    """Return only what a reader of any key can find out. The sizes would tell about other keys."""
+    return DatabaseUsage(
+        member_id=database.member_id,
+        revision=database.revision,
+        compact_revision=database.compact_revision,
+        is_compacting=database.is_compacting,
+    )
