@@ -60,15 +60,15 @@ GO_SPACES = re.compile(r"(memberID:\d+) +alarm")
 ADDED_COMMAND = re.compile(
     r"^  (doctor +Diagnoses|usage +Shows what|rollback +Undoes changes|backup +Manages the"
     r"| +--proxy-from-env\S*\s+connect|edit +Changes the value|kube +Finds deleted"
-    r"| +--context string\s+take all"
+    r"| +--context string\s+take all|dump +Prints all users,|apply +Makes users,|top +Shows which"
     r"|find +Searches keys|cp +Copies a key|mv +Renames a key| +--ttl string\s+attach the key"
     r"|history +Lists the changes|ls +Lists one level|dump +Prints the keys|apply +Writes the keys) .*\n",
     re.MULTILINE,
 )
-# `ls`, `cp` and `mv` are similar to most short words, and are suggested for them, sometimes alone.
+# `ls`, `cp`, `mv` and `top` are similar to most short words, and are suggested for them, sometimes alone.
 # `edit` and `kube` are suggested for their abbreviations.
 SUGGESTED_LS = re.compile(
-    r"\nDid you mean this\?\n(?:\t(?:ls|cp|mv)\n)+\n|^\t(?:ls|cp|mv|edit|kube)\n", re.MULTILINE
+    r"\nDid you mean this\?\n(?:\t(?:ls|cp|mv|top)\n)+\n|^\t(?:ls|cp|mv|top|edit|kube)\n", re.MULTILINE
 )
 # The parts of a help page that etcdpyctl words differently.
 PROSE = re.compile(r"\A(?:.*\n)*?(?=Usage:)|(?<=\nExamples:\n)(?:.+\n|\n(?= ))*")

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 OWN_COMMANDS: Final = {
     "etcdpyctl": (
         *("apply", "backup now", "cp", "doctor", "dump", "edit", "find", "history"),
-        *("kube deleted", "kube undelete", "ls", "mv", "rollback", "usage"),
+        *("kube deleted", "kube undelete", "ls", "mv", "rollback", "top", "usage"),
     ),
     "etcdpyutl": (
         *("backup export", "backup list", "backup restore", "backup verify"),

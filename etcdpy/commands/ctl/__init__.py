@@ -16,6 +16,7 @@ alarm, check, snapshot  the commands of the same names
 usage, top, doctor      etcdpy's reports; `usage_text`, `top_text` and `doctor_text` format them
 backup, rollback/       etcdpy's `backup now` and `rollback`
 files/, listing         etcdpy's `dump` and `apply`; `ls`
+access/                 etcdpy's `auth dump` and `auth apply`
 changes/                previews and writes the changes of `rollback`, `apply`, `cp` and `mv`
 history/, edit/         etcdpy's `history` and `edit`
 find, transfer/         etcdpy's `find`; `cp` and `mv`

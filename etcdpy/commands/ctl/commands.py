@@ -168,6 +168,23 @@ AUTH: Final = _group(
     _command("auth enable", "Enables authentication", "auth.auth_enable"),
     _command("auth disable", "Disables authentication", "auth.auth_disable"),
     _command("auth status", "Returns authentication status", "auth.auth_status"),
+    _command(
+        "auth dump",
+        "Prints all users, roles and permissions as YAML or JSON",
+        "access.command.dump",
+        (flags.OUTPUT_FILE,),
+        long=help_texts.AUTH_DUMP,
+        is_addition=True,
+    ),
+    _command(
+        "auth apply <file>",
+        "Makes users, roles and permissions match a file",
+        "access.command.apply",
+        flags.AUTH_APPLY,
+        long=help_texts.AUTH_APPLY,
+        example=help_texts.AUTH_APPLY_EXAMPLES,
+        is_addition=True,
+    ),
 )
 
 USER: Final = _group(

@@ -60,8 +60,7 @@ def _read_context(name: str) -> dict[str, str]:
         }
         if not any(variables.get(variable_name(flag)) for flag in ("endpoints", "discovery-srv")):
             raise FileError(None, "it names no cluster; set ETCDCTL_ENDPOINTS in it")
-    # The environment has the locale's encoding, which may lack a letter of a password.
-    return {variable: os.fsdecode(text.encode()) for variable, text in variables.items()}
+    return variables
 
 
 def _find_file(name: str) -> Path:

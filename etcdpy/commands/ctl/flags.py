@@ -232,11 +232,11 @@ HISTORY: Final = (
 SKIP_SPACE_CHECK: Final = Flag(
     "skip-space-check", False, "Write even if the changes may not fit into the quota"
 )
-CONFIRMATION: Final = (
-    SKIP_SPACE_CHECK,
+_PREVIEW: Final = (
     Flag("dry-run", False, "Show the changes without making them"),
     Flag("yes", False, "Make the changes without asking for confirmation", short="y"),
 )
+CONFIRMATION: Final = (SKIP_SPACE_CHECK, *_PREVIEW)
 ANY_PREFIX: Final = Flag(
     "allow-any-prefix", False, "Delete keys even if the prefix looks mistyped, such as /app for /app/"
 )
@@ -281,10 +281,10 @@ KUBE_UNDELETE: Final = (
     *CONFIRMATION,
 )
 _READ_REVISION: Final = Flag("rev", 0, "Revision to read (default: current revision)")
-DUMP: Final = (
-    Flag("output", "", "File to write, with mode 0600; the suffix .json chooses JSON", short="o"),
-    _READ_REVISION,
+OUTPUT_FILE: Final = Flag(
+    "output", "", "File to write, with mode 0600; the suffix .json chooses JSON", short="o"
 )
+DUMP: Final = (OUTPUT_FILE, _READ_REVISION)
 APPLY: Final = (
     Flag("diff", False, "Show how the values differ"),
     Flag("prune", False, "Delete the keys under the prefix that the file lacks"),
@@ -299,6 +299,11 @@ APPLY: Final = (
     Flag("unchanged-since", 0, "Write nothing if that would overwrite a change after this revision"),
     Flag("check", False, "Write nothing, and exit with 6 if the keys differ from the file"),
     *CONFIRMATION,
+)
+AUTH_APPLY: Final = (
+    Flag("prune", False, "Delete the users and roles that the file lacks"),
+    Flag("check", False, "Change nothing, and exit with 6 if the accounts differ from the file"),
+    *_PREVIEW,
 )
 FIND: Final = (
     Flag("values", False, "Search the values instead of the keys"),

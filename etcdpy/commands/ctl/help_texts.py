@@ -59,7 +59,9 @@ USAGE: Final = """Shows what uses space in one member's database, and suggests c
 LIVE is the size of the current keys and values. HISTORY is the size of older values and deletions, which
 compaction removes. VERSIONS counts stored values and deletions. WRITES counts puts since a key was created.
 
-An etcdpy member scans its database in short steps, which requires the root role if authentication is enabled.
+An etcdpy member scans its database in short steps. A user without the root role can scan a prefix that it
+may read, and gets no figures of the whole database.
+
 With etcd, the command fetches all values with the prefix page by page and cannot report history. The scan has
 no timeout unless --command-timeout is given; with etcd, the timeout applies to each page."""
 
@@ -228,6 +230,28 @@ APPLY_EXAMPLES: Final = f"""  # Make the file's prefix match the file
 
   # Copy a prefix
   {NAME} dump /staging/ | {NAME} apply - --dest-prefix=/production/ --yes"""
+
+AUTH_DUMP: Final = """Prints all users, roles and permissions as YAML, or as JSON with -w json.
+
+The output has no password and no hash. With authentication, the command needs the role root."""
+
+AUTH_APPLY: Final = """Makes the users and roles of a file match it. The file - is standard input.
+
+  roles:
+    payments:
+      - {allow: readwrite, prefix: /payments/}
+  users:
+    alice: {roles: [payments], password_env: ALICE_PASSWORD}
+
+A permission allows read, write or readwrite. It has a prefix, a key, or from with an optional to.
+A new user's password is in password_file, relative to the file, or in the variable password_env. Without
+them, the user can log in only with a certificate. Existing users keep their passwords.
+
+The command lists the changes and asks for confirmation. Nothing is changed if the file is invalid, or would
+lock out root or the caller. If the command is interrupted, run it again."""
+
+AUTH_APPLY_EXAMPLES: Final = f"""  # Make all accounts match the file
+  {NAME} auth apply access.yaml --prune"""
 
 EDIT: Final = """Opens the value of a key in $VISUAL or $EDITOR, and writes it when the editor exits.
 

@@ -5,30 +5,32 @@ from __future__ import annotations
 import os
 import signal
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from etcdpy.commands.ctl.changes.writer import PlanWriter
-
 # Windows has only the first two, and SIGBREAK.
 _NAMES: Final = ("SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGALRM", "SIGBREAK")
-_ABORTED: Final = (
-    b"\nError: interrupted again, so the outcome is unknown; `etcdpyctl history` shows what was written\n"
-)
+_SEE_HISTORY: Final = "`etcdpyctl history` shows what was written"
+
+
+class Stoppable(Protocol):
+    """Work that checks a flag between its steps."""
+
+    is_stopping: bool
 
 
 @contextmanager
-def stopping_on_signals(writer: PlanWriter) -> Iterator[None]:
-    """Set `writer.is_stopping` when a signal arrives. A repeated signal ends the process."""
+def stopping_on_signals(writer: Stoppable, advice: str = _SEE_HISTORY) -> Iterator[None]:
+    """Set `writer.is_stopping` when a signal arrives. A repeated signal ends the process with `advice`."""
     received: set[int] = set()
 
     def stop(number: int, _frame: object) -> None:
         # A terminal and its shell can each send SIGHUP.
         if number in received and signal.Signals(number).name != "SIGHUP":
             with suppress(OSError):
-                os.write(2, _ABORTED)
+                os.write(2, f"\nError: interrupted again, so the outcome is unknown; {advice}\n".encode())
             signal.signal(number, signal.SIG_DFL)
             signal.raise_signal(number)
         received.add(number)

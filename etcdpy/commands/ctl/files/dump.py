@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
 
     from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.ctl.client import CommandClient
     from etcdpy.commands.ctl.files.output import Fields
     from etcdpy.proto.kv_pb2 import KeyValue
 
@@ -41,24 +42,29 @@ def dump(arguments: Sequence[str], options: Options) -> None:
     if options.number("rev") < 0:
         raise CommandError("--rev must be a revision, 1 or higher", EXIT_BAD_ARGUMENTS)
     prefix = text_bytes(arguments[0])
-    path = _check_output(options)
-    if options.text("write-out") == "yaml":
-        options = replace(options, values={**options.values, "write-out": "simple"})
-    client = open_quiet_client(options)
-    with closing(client):
-        client.printer.require_format("simple", "json")
+    path = check_output(options)
+    with closing(open_dumping_client(options)) as client:
         warn_about_open_end(prefix)
         is_json = client.printer.format == "json"
         store = partial(_store, syntax_of(path, "dump") or ("json" if is_json else "yaml"), not path)
         history = History(client, Selection(prefix, is_prefix=True))
-        leased, size = print_scan(history, "dump", store, partial(_save, path) if path else None)
+        leased, size = print_scan(history, "dump", store, partial(save_dump, path) if path else None)
     if leased:
         sys.stderr.write(f"Left out, because of a lease: {count_text(leased, 'key')}.\n")
     if size > FILE_BYTES_MAX:
         sys.stderr.write(f"Warning: `apply` reads at most {FILE_BYTES_MAX >> 20} MiB; dump longer prefixes\n")
 
 
-def _check_output(options: Options) -> str:
+def open_dumping_client(options: Options) -> CommandClient:
+    """Return a client whose format is `json`, or `simple` for YAML. Raises CommandError."""
+    if options.text("write-out") == "yaml":
+        options = replace(options, values={**options.values, "write-out": "simple"})
+    client = open_quiet_client(options)
+    client.printer.require_format("simple", "json")
+    return client
+
+
+def check_output(options: Options) -> str:
     """Return the file of `--output`, or "" for standard output. Raises CommandError."""
     path = options.text("output")
     if "output" not in options.given or path == "-":
@@ -74,7 +80,7 @@ def _check_output(options: Options) -> str:
     raise CommandError(problem, EXIT_BAD_ARGUMENTS)
 
 
-def _save(path: str, text: IO[bytes]) -> None:
+def save_dump(path: str, text: IO[bytes]) -> None:
     """Replace a file in one step by one that only its owner can read. Raises CommandError."""
     target = Path(os.path.realpath(path))
     try:

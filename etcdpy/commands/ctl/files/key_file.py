@@ -59,6 +59,11 @@ def syntax_of(path: str, format_name: str) -> str:
     return syntax if syntax in SYNTAXES.get(format_name, ()) else ""
 
 
+def syntax_of_dump(text: str) -> str:
+    """Return the syntax of a dump whose file has no suffix."""
+    return "json" if _JSON_DUMP.match(text) else "yaml"
+
+
 def _suffix(path: str) -> str:
     name = PurePath(path.lower())
     return name.suffix or name.name  # `.env` has no suffix
@@ -86,7 +91,7 @@ def parse_key_file(data: bytes, format_name: str = "dump", syntax: str = "", doc
     text = decode_source(data)
     del data  # frees a large file early
     if format_name == "dump" and not syntax:
-        syntax = "json" if _JSON_DUMP.match(text) else "yaml"
+        syntax = syntax_of_dump(text)
     try:
         with Progress("Reading the file", text.count("\n"), in_bytes=False) as progress:
             if format_name == "dump":

@@ -35,21 +35,32 @@ _LINE: Final = re.compile(r"[^\n]*\n|[^\n]+")
 
 def yaml_parts(prefix: bytes, fields: Fields) -> Iterator[str]:
     """Yield the parts of the text."""
-    text = as_text(prefix)
-    yield f"{BEGIN_MARK}; keep the last line, which shows that the file is complete\n"
-    yield f"prefix: {_binary(prefix) if text is None else _one_line(text)}\n"
+    yield begin_line(BEGIN_MARK)
+    yield f"prefix: {yaml_line(prefix)}\n"
     for field, entries in fields:
         yield f"{field}:"
         start = "\n"
         for name, value in entries:
-            yield f"{start}  {_name(name)}: {_value(value)}\n"
+            yield f"{start}  {yaml_name(name)}: {_value(value)}\n"
             start = ""
         if start:
             yield " {}\n"
     yield f"{END_MARK}\n"
 
 
-def _name(name: str) -> str:
+def begin_line(mark: str) -> str:
+    """Return the first line of a dump."""
+    return f"{mark}; keep the last line, which shows that the file is complete\n"
+
+
+def yaml_line(data: bytes) -> str:
+    """Format bytes as a value in one line."""
+    text = as_text(data)
+    return _binary(data) if text is None else _one_line(text)
+
+
+def yaml_name(name: str) -> str:
+    """Format a name in a map that is indented by two spaces."""
     text = _one_line(name)
     return text if len(text.encode()) <= _NAME_BYTES_MAX else f"? {text}\n  "
 

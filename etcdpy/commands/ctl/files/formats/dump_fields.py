@@ -36,10 +36,15 @@ def parse_dump(text: str, show_line: Callable[[int], None], syntax: str) -> KeyF
     """Parse the fields `prefix`, `keys` and `base64_keys`, in YAML or JSON. Raises FileError."""
     if syntax == "json":
         return _Parser(json_tokens(text), show_line).parse()
-    if _has_line(text, BEGIN_MARK) and not _has_line(text, END_MARK):
+    check_complete(text, BEGIN_MARK)
+    return _Parser(yaml_tokens(text), show_line).parse()
+
+
+def check_complete(text: str, begin_mark: str) -> None:
+    """Raise FileError if a YAML dump has its first line, but not its last."""
+    if _has_line(text, begin_mark) and not _has_line(text, END_MARK):
         problem = f'the dump is truncated: its last line, "{END_MARK}", is missing'
         raise FileError(None, f"{problem}; dump it again, or add that line if you have removed it")
-    return _Parser(yaml_tokens(text), show_line).parse()
 
 
 def _has_line(text: str, start: str) -> bool:

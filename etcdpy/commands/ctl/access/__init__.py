@@ -1,0 +1,14 @@
+"""`etcdpyctl auth dump` and `auth apply`, which keep users, roles and permissions in a file.
+
+Both use only etcd's API. It has no transaction for accounts, so the order of the requests must make each
+state in between safe.
+
+    command     runs both commands; read it first
+    accounts    the model of users and roles, and of one change to them
+    document    writes the file; `parsing` reads it
+    passwords   reads the passwords of new users
+    plan        finds the changes, and refuses a lockout
+    order       orders the changes
+    cluster     reads the accounts, and turns changes into requests
+    report      prints the preview and the result
+"""

@@ -1,0 +1,189 @@
+"""Reads the accounts of a cluster, and turns changes into requests."""
+
+from __future__ import annotations
+
+import ssl
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Final
+
+from etcdpy.client import rpcs
+from etcdpy.client.errors import EtcdError, PermissionDenied
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.ctl.access.accounts import RIGHTS, RIGHTS_NAMES, ROOT, Accounts, Change, Keys
+from etcdpy.commands.ctl.access.order import NoSafeOrder
+from etcdpy.commands.ctl.client import command_errors
+from etcdpy.proto import auth_pb2 as auth
+from etcdpy.proto import rpc_pb2 as pb
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+    from etcdpy.client.settings import Settings
+    from etcdpy.commands.ctl.client import CommandClient
+
+    Request = tuple[rpcs.UnaryRpc[Any, Any], Any]
+
+# Maximum number of reads if other clients keep changing the accounts.
+ATTEMPTS_MAX: Final = 3
+# Each read goes through Raft, and concurrent ones share a flush.
+CONCURRENT_READS: Final = 32
+
+
+@dataclass(frozen=True, slots=True)
+class Reading:
+    """The accounts at one auth revision.
+
+    Attributes:
+        starts: how many stored permissions each role has with each start key, including duplicates.
+    """
+
+    accounts: Accounts
+    status: pb.AuthStatusResponse
+    starts: Counter[tuple[str, bytes]] = field(default_factory=Counter)
+
+    def add_role(self, role: str, permissions: Iterable[auth.Permission]) -> None:
+        granted = self.accounts.roles.setdefault(role, {})
+        for permission in permissions:
+            keys = Keys(permission.key, permission.range_end)
+            self.starts[role, keys.key] += 1
+            # etcd stores any number as a type. An unknown one allows nothing.
+            if permission.permType in auth.Permission.Type.values():
+                rights = RIGHTS[auth.Permission.Type.Name(permission.permType).lower()]
+                granted[keys] = granted.get(keys, 0) | rights
+
+
+def read_accounts(client: CommandClient) -> Reading:
+    """Read all users and roles at one auth revision. Raises CommandError."""
+    with command_errors():
+        for _ in range(ATTEMPTS_MAX):
+            status = None
+            try:
+                status = client.try_call(rpcs.AUTH_STATUS, pb.AuthStatusRequest())
+                reading = _read(client, status)
+            except PermissionDenied:
+                raise CommandError("permission denied: only the role root may read the accounts") from None
+            except EtcdError:  # an account may have been deleted after it was listed
+                if status is None or is_current(client, status):
+                    raise
+            else:
+                if is_current(client, status):
+                    return reading
+    raise CommandError("another client keeps changing the accounts; try again when it has finished")
+
+
+def is_current(client: CommandClient, status: pb.AuthStatusResponse) -> bool:
+    """Return whether no account has changed since `status`. Raises CommandError."""
+    now = client.call(rpcs.AUTH_STATUS, pb.AuthStatusRequest())
+    return (now.authRevision, now.enabled) == (status.authRevision, status.enabled)
+
+
+def _read(client: CommandClient, status: pb.AuthStatusResponse) -> Reading:
+    def get_user(name: str) -> frozenset[str]:
+        return frozenset(client.try_call(rpcs.USER_GET, pb.AuthUserGetRequest(name=name)).roles)
+
+    def get_role(name: str) -> Sequence[auth.Permission]:
+        return () if name == ROOT else client.try_call(rpcs.ROLE_GET, pb.AuthRoleGetRequest(role=name)).perm
+
+    users = client.try_call(rpcs.USER_LIST, pb.AuthUserListRequest()).users
+    roles = client.try_call(rpcs.ROLE_LIST, pb.AuthRoleListRequest()).roles
+    reading = Reading(Accounts(), status)
+    with ThreadPoolExecutor(CONCURRENT_READS) as pool:
+        reading.accounts.users.update(zip(users, pool.map(get_user, users), strict=True))
+        for role, permissions in zip(roles, pool.map(get_role, roles), strict=True):
+            reading.add_role(role, permissions)
+    return reading
+
+
+def find_callers(settings: Settings, reading: Reading) -> set[str]:
+    """Return the users that may be running this command. With a bare token, that is each administrator."""
+    from etcdpy.net.tls.identity import common_name
+
+    name = settings.user
+    tls = settings.tls
+    if (
+        name is None
+        and not settings.token
+        and tls is not None
+        and isinstance(chain := tls.load().cert, bytes)
+    ):
+        first, footer, _ = chain.decode().partition(ssl.PEM_FOOTER)
+        name = common_name(ssl.PEM_cert_to_DER_cert(first[first.index(ssl.PEM_HEADER) :] + footer))
+    administrators = {user for user, roles in reading.accounts.users.items() if ROOT in roles}
+    if name is not None and name in administrators:
+        return {name}
+    return administrators if reading.status.enabled else set()
+
+
+def build_requests(
+    reading: Reading, changes: Sequence[Change], passwords: Mapping[str, str]
+) -> Iterator[list[Request]]:
+    """Yield the requests of each change. Raises NoSafeOrder."""
+    state = reading.accounts.copy()
+    starts = reading.starts.copy()
+    for change in changes:
+        action, user, role, keys, _ = change
+        if keys is None:
+            state.apply(change)
+            yield [_account_request(change, passwords.get(user))]
+            continue
+        granted = state.roles[role]
+        starts[role, keys.key] += keys not in granted
+        state.apply(change)
+        if keys not in granted:
+            yield [_revoke(role, keys)]
+        elif action == "revoke" and starts[role, keys.key] > 1:
+            yield _narrow(change, keys, granted)
+        else:
+            yield [_grant(role, keys, granted[keys])]
+
+
+def _narrow(change: Change, keys: Keys, granted: Mapping[Keys, int]) -> list[Request]:
+    """Return the requests that take one right from a permission whose start key is not unique in its role.
+
+    A grant replaces only the first permission with its start key. So this one must be revoked and granted
+    again, while other ranges cover the same keys.
+    """
+    role = change.role
+    rights = granted[keys]
+    second = keys.key + b"\0"
+    if keys.end == second:
+        cover = [Keys(keys.key)]
+    else:
+        cover = [Keys(keys.key, second), *([Keys(second, keys.end)] if keys.end else [])]
+    cover = [part for part in cover if rights & ~granted.get(part, 0)]
+    if any(part in granted for part in cover):
+        raise NoSafeOrder(f"cannot revoke {change.label} without a gap; give the role a new name")
+    return [
+        *(_grant(role, part, rights) for part in cover),
+        _revoke(role, keys),
+        _grant(role, keys, rights),
+        *(_revoke(role, part) for part in cover),
+    ]
+
+
+def _grant(role: str, keys: Keys, rights: int) -> Request:
+    permission = auth.Permission(permType=RIGHTS_NAMES[rights].upper(), key=keys.key, range_end=keys.end)
+    return rpcs.ROLE_GRANT_PERMISSION, pb.AuthRoleGrantPermissionRequest(name=role, perm=permission)
+
+
+def _revoke(role: str, keys: Keys) -> Request:
+    request = pb.AuthRoleRevokePermissionRequest(role=role, key=keys.key, range_end=keys.end)
+    return rpcs.ROLE_REVOKE_PERMISSION, request
+
+
+def _account_request(change: Change, password: str | None) -> Request:
+    action, user, role, *_ = change
+    if action == "grant":
+        return rpcs.USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user=user, role=role)
+    if action == "revoke":
+        return rpcs.USER_REVOKE_ROLE, pb.AuthUserRevokeRoleRequest(name=user, role=role)
+    if action == "create" and user:
+        options = auth.UserAddOptions(no_password=password is None)
+        return rpcs.USER_ADD, pb.AuthUserAddRequest(name=user, password=password, options=options)
+    if action == "create":
+        return rpcs.ROLE_ADD, pb.AuthRoleAddRequest(name=role)
+    if user:
+        return rpcs.USER_DELETE, pb.AuthUserDeleteRequest(name=user)
+    return rpcs.ROLE_DELETE, pb.AuthRoleDeleteRequest(role=role)

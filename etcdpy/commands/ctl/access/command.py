@@ -1,0 +1,198 @@
+"""Runs `auth dump` and `auth apply`."""
+
+from __future__ import annotations
+
+import io
+import time
+from contextlib import closing
+from typing import TYPE_CHECKING, Final, NoReturn
+
+from etcdpy.client.errors import EtcdError
+from etcdpy.commands.commandline.errors import EXIT_INTERRUPTED, CommandError, check_argument_count
+from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.ctl.access.cluster import build_requests, find_callers, is_current, read_accounts
+from etcdpy.commands.ctl.access.document import json_document, yaml_lines
+from etcdpy.commands.ctl.access.order import NoSafeOrder, order_changes
+from etcdpy.commands.ctl.access.parsing import read_access_file
+from etcdpy.commands.ctl.access.passwords import read_passwords
+from etcdpy.commands.ctl.access.plan import find_changes, find_problems, find_target
+from etcdpy.commands.ctl.access.report import AccessReport
+from etcdpy.commands.ctl.changes.problems import Problem
+from etcdpy.commands.ctl.changes.report import count_text
+from etcdpy.commands.ctl.changes.signals import stopping_on_signals
+from etcdpy.commands.ctl.changes.steps import (
+    UNCHANGED,
+    ask,
+    before_writing,
+    has_terminal,
+    open_writing_client,
+)
+from etcdpy.commands.ctl.client import go_error_text
+from etcdpy.commands.ctl.files.apply import EXIT_DIFFERENT
+from etcdpy.commands.ctl.files.dump import check_output, open_dumping_client, save_dump
+from etcdpy.commands.ctl.files.key_file import syntax_of
+from etcdpy.commands.ctl.files.prefixes import warn_about_open_end
+from etcdpy.commands.ctl.files.request import check_needs_no_input
+from etcdpy.commands.ctl.files.source import STANDARD_INPUT
+from etcdpy.commands.ctl.printer import write
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from etcdpy.commands.commandline.parser import Options
+    from etcdpy.commands.ctl.access.accounts import Accounts, Change
+    from etcdpy.commands.ctl.access.cluster import Request
+    from etcdpy.commands.ctl.access.parsing import AccessFile
+    from etcdpy.commands.ctl.client import CommandClient
+
+_CONTINUE: Final = "The file is not in force. Run the command again to continue"
+# Each change makes all JWTs stale, so a steady series would starve their clients. A pause after each burst is
+# long enough for a login and a request.
+BURST_S: Final = 0.5
+PAUSE_S: Final = 0.5
+
+
+def dump(arguments: Sequence[str], options: Options) -> None:
+    """Print or save all users, roles and permissions."""
+    check_argument_count(arguments, 0, "auth dump command takes no arguments; --output names a file")
+    path = check_output(options)
+    with closing(open_dumping_client(options)) as client:
+        accounts = read_accounts(client).accounts
+    is_json = (syntax_of(path, "dump") or client.printer.format) == "json"
+    text = json_document(accounts) if is_json else "".join(yaml_lines(accounts))
+    if path:
+        save_dump(path, io.BytesIO(text.encode()))
+    else:
+        write(text)
+
+
+def apply(arguments: Sequence[str], options: Options) -> None:
+    """Make the users and roles of a file match it."""
+    check_argument_count(
+        arguments, 1, "auth apply command needs one argument: a file, or - for standard input"
+    )
+    path = arguments[0]
+    if path == STANDARD_INPUT:
+        check_needs_no_input(options)
+    file = read_access_file(path, prunes=options.is_set("prune"))
+    with closing(open_writing_client(options)) as client:
+        with before_writing():
+            run = _Run(client, path, file)
+        if options.is_set("check"):
+            run.check()
+            return
+        with before_writing():
+            requests = run.prepare()
+            is_asking = bool(requests) and not (options.is_set("yes") or options.is_set("dry-run"))
+            run.report.show_preview(is_asking=is_asking and has_terminal())
+        if options.is_set("dry-run"):
+            run.report.show_result("dry-run")
+            return
+        if is_asking:
+            ask(options)
+        run.write(requests)
+
+
+class _Run:
+    """One run of `auth apply`. Its methods raise CommandError.
+
+    Attributes:
+        is_stopping: whether a signal has arrived.
+    """
+
+    def __init__(self, client: CommandClient, path: str, file: AccessFile) -> None:
+        self.is_stopping = False
+        self._client = client
+        self._path = path
+        self._file = file
+        self._burst_end = 0.0
+        self._reading = read_accounts(client)
+        current = self._reading.accounts
+        self._target = self._target_of(current)
+        self.report = AccessReport(client, find_changes(current, self._target))
+
+    def check(self) -> None:
+        """Print the differences, and exit with EXIT_DIFFERENT if there are any. This needs no passwords."""
+        self.report.show_preview()
+        self.report.show_result("different" if self.report.changes else "same")
+        if self.report.changes:
+            raise CommandError("", EXIT_DIFFERENT)
+
+    def prepare(self) -> list[list[Request]]:
+        """Order the changes, and return the requests of each. Refuse a plan that could not be finished."""
+        report = self.report
+        current = self._reading.accounts
+        callers = find_callers(self._client.settings, self._reading)
+        if problems := list(find_problems(current, self._target, callers)):
+            self._refuse(problems)
+        new_users = sorted(self._target.users.keys() - current.users.keys())
+        passwords = read_passwords(self._path, self._file.passwords, new_users)
+        report.notes += self._notes(len(new_users) - len(passwords))
+        for change in report.changes:
+            if change.action == "grant" and change.keys:
+                warn_about_open_end(change.keys.fields.get("prefix", b""))
+        try:
+            report.changes = order_changes(current, self._target, report.changes)
+            return list(build_requests(self._reading, report.changes, passwords))
+        except NoSafeOrder as error:
+            self._refuse([Problem("order", str(error))])
+
+    def write(self, requests: list[list[Request]]) -> None:
+        """Send the requests one by one, and print the result."""
+        with before_writing():
+            if requests and not is_current(self._client, self._reading.status):
+                raise CommandError("the accounts have changed since the preview; run the command again")
+        status = "incomplete"
+        self._burst_end = time.monotonic() + BURST_S
+        with stopping_on_signals(self, "`etcdpyctl auth apply --check` shows what differs"):
+            try:
+                with Progress("Writing", len(requests), in_bytes=False) as progress:
+                    for change, group in zip(self.report.changes, requests, strict=True):
+                        self._send(change, group)
+                        progress.advance(1)
+                if requests:
+                    self._verify()
+                status = "done"
+            finally:
+                self.report.show_result(status)
+
+    def _send(self, change: Change, requests: list[Request]) -> None:
+        if self._reading.status.enabled and time.monotonic() > self._burst_end:
+            time.sleep(PAUSE_S)
+            self._burst_end = time.monotonic() + BURST_S
+        if self.is_stopping:
+            raise CommandError(f"interrupted. {_CONTINUE}", EXIT_INTERRUPTED)
+        for rpc, request in requests:
+            try:
+                self._client.try_call(rpc, request)
+            except EtcdError as error:
+                if error.maybe_applied:
+                    self.report.outcome = "unknown"
+                ending = UNCHANGED if self.report.outcome == "unchanged" else _CONTINUE
+                text = f"cannot {change.action} {change.label}: {go_error_text(error)}. {ending}"
+                raise CommandError(text) from error
+            self.report.outcome = "changed"
+        self.report.applied += 1
+
+    def _verify(self) -> None:
+        current = read_accounts(self._client).accounts
+        if find_changes(current, self._target_of(current)):
+            raise CommandError(f"another client has changed the accounts meanwhile. {_CONTINUE}")
+
+    def _target_of(self, current: Accounts) -> Accounts:
+        return find_target(current, self._file.accounts, prunes=self._client.options.is_set("prune"))
+
+    def _refuse(self, problems: list[Problem]) -> NoReturn:
+        self.report.problems = problems
+        self.report.show_preview()
+        self.report.show_result("refused")
+        raise CommandError("; ".join(problem.text for problem in problems))
+
+    def _notes(self, without_password: int) -> Iterator[str]:
+        if without_password:
+            users = count_text(without_password, "new user")
+            yield f"{users} will have no password, and cannot get one later. Such a user needs a certificate."
+        if self._file.passwords.keys() & self._reading.accounts.users.keys():
+            yield "Existing users keep their passwords; `user passwd` changes them."
+        if not self._reading.status.enabled:
+            yield "Authentication is off, so everyone may do everything until `auth enable`."

@@ -1,0 +1,164 @@
+"""Reads and validates the file of `auth apply`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final
+
+from etcdpy.client.keys import UNBOUNDED, prefix_end
+from etcdpy.commands.ctl.access.accounts import ALL_KEYS, RIGHTS, ROOT, Accounts, Keys
+from etcdpy.commands.ctl.access.document import BEGIN_MARK
+from etcdpy.commands.ctl.access.passwords import PASSWORD_FIELDS, PasswordSource
+from etcdpy.commands.ctl.files.formats.dump_fields import check_complete
+from etcdpy.commands.ctl.files.formats.tree import nested_tokens
+from etcdpy.commands.ctl.files.key_file import syntax_of, syntax_of_dump
+from etcdpy.commands.ctl.files.source import decode_source, file_errors, read_source
+from etcdpy.commands.ctl.files.tokens import (
+    FileError,
+    Kind,
+    Token,
+    base64_bytes,
+    is_null,
+    map_entries,
+    quote_name,
+    token_bytes,
+)
+from etcdpy.storage.bolt.page import KEY_BYTES_MAX
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterator
+
+_SECTIONS: Final = ("roles", "users")
+_PERMISSION_FIELDS: Final = ("allow", "prefix", "key", "from", "to")
+
+
+@dataclass(slots=True)
+class AccessFile:
+    """The content of a file.
+
+    Attributes:
+        passwords: by user, for those that have one of `PASSWORD_FIELDS`.
+    """
+
+    accounts: Accounts = field(default_factory=Accounts)
+    passwords: dict[str, PasswordSource] = field(default_factory=dict)
+
+
+def read_access_file(path: str, *, prunes: bool) -> AccessFile:
+    """Read a file, or standard input for `-`. Raises CommandError."""
+    with file_errors(path):
+        text = decode_source(read_source(path))
+        check_complete(text, BEGIN_MARK)
+        tokens = nested_tokens(text, syntax_of(path, "dump") or syntax_of_dump(text), 0)
+        return _Parser(tokens).parse(prunes)
+
+
+class _Parser:
+    """Checks the structure while the tokens are produced. Its methods raise FileError."""
+
+    def __init__(self, tokens: Iterator[Token]) -> None:
+        self._tokens = tokens
+        self._file = AccessFile()
+
+    def parse(self, prunes: bool) -> AccessFile:
+        root = next(self._tokens, None)
+        if root is None:
+            raise FileError(1, "the file is empty; it needs the fields roles and users")
+        missing = set(_SECTIONS)
+        for section, start in self._entries(root, "the file", _SECTIONS):
+            missing.remove(section)
+            read = self._read_role if section == "roles" else self._read_user
+            for name, value in self._entries(start, section):
+                read(name, value)
+        next(self._tokens, None)  # raises an error for whatever follows the map
+        if prunes and missing:
+            raise FileError(None, f"the field {min(missing)} is missing, so --prune would delete all of them")
+        return self._file
+
+    def _read_role(self, role: str, start: Token) -> None:
+        granted = self._file.accounts.roles.setdefault(role, {})
+        for item in self._items(start, "a role's permissions"):
+            if role == ROOT:
+                raise FileError(item.line, "the role root allows everything; write root: []")
+            keys, rights = self._read_permission(item)
+            granted[keys] = granted.get(keys, 0) | rights
+
+    def _read_permission(self, start: Token) -> tuple[Keys, int]:
+        fields = {
+            name: self._read_bytes(name, value)
+            for name, value in self._entries(start, "a permission", _PERMISSION_FIELDS)
+        }
+        rights = RIGHTS.get(fields.pop("allow", b"").decode("latin-1").lower())
+        if rights is None:
+            raise FileError(start.line, "a permission needs the field allow, with read, write or readwrite")
+        match sorted(fields):
+            case ["prefix"]:
+                prefix = fields["prefix"]
+                return Keys(prefix, prefix_end(prefix)) if prefix else ALL_KEYS, rights
+            case ["key"]:
+                return Keys(fields["key"]), rights
+            case ["from"]:
+                return Keys(fields["from"], UNBOUNDED), rights
+            case ["from", "to"] if fields["to"]:
+                return Keys(fields["from"], fields["to"]), rights
+        raise FileError(start.line, "a permission needs one of: prefix, key, from, or from with an end in to")
+
+    def _read_user(self, user: str, start: Token) -> None:
+        for name, value in self._entries(start, "a user", ("roles", *PASSWORD_FIELDS)):
+            if name == "roles":
+                roles = frozenset(map(_name, self._items(value, "a user's roles")))
+                self._file.accounts.users[user] = roles
+            elif user in self._file.passwords:
+                raise FileError(value.line, f"a user has only one of {', '.join(PASSWORD_FIELDS)}")
+            elif not (text := _text(name, value)) or (name == "no_password" and text.lower() != "true"):
+                raise FileError(value.line, f"{name} needs {PASSWORD_FIELDS[name]}")
+            else:
+                self._file.passwords[user] = PasswordSource(name, text, value.line)
+        if user not in self._file.accounts.users:
+            raise FileError(start.line, "a user needs the field roles; write roles: [] for none")
+
+    def _read_bytes(self, name: str, start: Token) -> bytes:
+        if start.kind is not Kind.MAP:
+            return _text(name, start).encode()
+        found = [value for _, value in self._entries(start, name, ("base64",)) if _text("base64", value)]
+        if not found:
+            raise FileError(start.line, f"{name} needs text or {{base64: ...}}")
+        return base64_bytes(found[0])
+
+    def _entries(self, start: Token, what: str, known: Collection[str] = ()) -> Iterator[tuple[str, Token]]:
+        """Yield the names of a map, each with the first token of its value."""
+        expected = f"the fields {', '.join(known)}" if known else "names, or {} for none"
+        if start.kind is not Kind.MAP:
+            raise FileError(start.line, f"{what} must be a map with {expected}")
+        seen = set()
+        for token, value in map_entries(self._tokens):
+            name = _name(token)
+            if known and name not in known:
+                raise FileError(token.line, f"unknown field {quote_name(name.encode())}; expected {expected}")
+            if name in seen:
+                raise FileError(token.line, f"duplicate name {quote_name(name.encode())}")
+            seen.add(name)
+            yield name, value
+
+    def _items(self, start: Token, what: str) -> Iterator[Token]:
+        """Yield the first token of each item of a list."""
+        if start.kind is not Kind.LIST:
+            raise FileError(
+                start.line, f"{what} must be a list; begin each with a dash, or write [] for none"
+            )
+        while (item := next(self._tokens)).kind is not Kind.END:
+            yield item
+
+
+def _text(what: str, token: Token) -> str:
+    # A value that a template has not filled in must not become the prefix of all keys.
+    if token.kind is not Kind.TEXT or is_null(token):
+        raise FileError(token.line, f"{what} needs text; put it in quotes if it is empty or special in YAML")
+    return token_bytes(token).decode()
+
+
+def _name(token: Token) -> str:
+    name = _text("a name", token)
+    if not 0 < len(name.encode()) <= KEY_BYTES_MAX:
+        raise FileError(token.line, f"a name must have 1 to {KEY_BYTES_MAX:,} bytes")
+    return name

@@ -1,0 +1,180 @@
+"""The file of `auth apply`, and the order of its changes, without a server."""
+
+import random
+
+import pytest
+
+from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.ctl.access.accounts import ALL_KEYS, READ, WRITE, Accounts, Keys
+from etcdpy.commands.ctl.access.cluster import Reading, build_requests
+from etcdpy.commands.ctl.access.document import yaml_lines
+from etcdpy.commands.ctl.access.order import NoSafeOrder, order_changes
+from etcdpy.commands.ctl.access.parsing import read_access_file
+from etcdpy.commands.ctl.access.plan import find_changes
+from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.state.auth import AuthInfo, PermissionDenied
+from etcdpy.state.auth.store import AuthStore
+from etcdpy.state.auth.tokens import Tokens
+from tests.support.memory_buckets import MemoryBuckets
+
+A, B = Keys(b"a", b"b"), Keys(b"b", b"c")
+RANGES = (A, B, Keys(b"a"), Keys(b"a", b"c"), Keys(b"b", b"\0"), ALL_KEYS)
+PROBES = (b"0", b"a", b"a\0", b"a1", b"b", b"b\0", b"c")
+USERS = ("u", "v", "w")
+
+
+@pytest.fixture
+def read(tmp_path):
+    def parse(text, *, prunes=False, encoding="utf-8"):
+        (tmp_path / "access.yaml").write_bytes(text.encode(encoding))
+        return read_access_file(str(tmp_path / "access.yaml"), prunes=prunes).accounts
+
+    return parse
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_file_as_people_write_it(read, encoding):
+    text = (
+        "roles:\r\n  no: &team\r\n  - {allow: Read, prefix: a}\r\n  - {allow: write, from: a, to: b}\r\n"
+        "  010: *team\r\nusers: {ö: {roles: [no, 010], password_env: PW}}"
+    )
+    team = {A: READ | WRITE}
+    assert read(text, encoding=encoding) == Accounts({"no": team, "010": team}, {"ö": {"no", "010"}})
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        ("", "the file is empty"),
+        ("prefix: /a/\nkeys: {}", 'line 1: unknown field "prefix"'),
+        ("users:\n", "users must be a map"),
+        ("roles:\n  a: []\n  a: []", 'line 3: duplicate name "a"'),
+        ("roles:\n  a:\n", "must be a list"),
+        ('roles: {"": []}', "a name must have 1 to"),
+        ("roles: {root: [{allow: read, key: a}]}", "root allows everything"),
+        ("roles: {a: [{allow: all, key: a}]}", "read, write or readwrite"),
+        ("roles: {a: [{allow: read}]}", "needs one of"),
+        ("roles: {a: [{allow: read, key: a, prefix: a}]}", "needs one of"),
+        ('roles: {a: [{allow: read, from: a, to: ""}]}', "needs one of"),
+        ("roles:\n  a:\n  - allow: read\n    prefix:\n", "line 4: prefix needs text"),
+        ("roles: {a: [{allow: read, prefix: ~}]}", "prefix needs text"),
+        ("roles: {a: [{allow: read, prefix: {}}]}", "prefix needs text or"),
+        ("users: {a: {password_env: A}}", "needs the field roles"),
+        ("users: {a: {roles: b}}", "must be a list"),
+        ("users: {a: {roles: [], password: secret}}", 'unknown field "password"'),
+        ("users: {a: {roles: [], no_password: false}}", "no_password needs the value true"),
+        ("users: {a: {roles: [], password_env: A, password_file: a}}", "only one of"),
+        ("users: {}\n---\nroles: {}", "second document"),
+    ],
+)
+def test_an_invalid_file_is_refused(read, text, problem):
+    with pytest.raises(CommandError, match=problem) as error:
+        read(text)
+    assert (error.value.code, "secret" in str(error.value)) == (3, False)
+
+
+def test_no_truncated_dump_is_accepted(read):
+    accounts = Accounts({"team": {Keys(b"/team/", b"/team0"): READ}}, {"a": frozenset(), "b": {"team"}})
+    text = "".join(yaml_lines(accounts))
+    assert read(text.removesuffix("\n")) == accounts
+    for length in range(len(text) - 1):
+        with pytest.raises(CommandError):
+            read(text[:length])
+
+
+def test_a_prune_needs_both_fields(read):
+    assert read("users: {}") == Accounts()
+    with pytest.raises(CommandError, match="the field roles is missing"):
+        read("users: {}", prunes=True)
+
+
+def plan(current, target):
+    return order_changes(current, target, find_changes(current, target))
+
+
+def test_a_user_that_leaves_a_role_never_gets_its_new_permission():
+    current = Accounts({"old": {A: READ}}, {"u": frozenset({"old"})})
+    target = Accounts({"old": {B: READ}, "new": {A: READ}}, {"u": frozenset({"new"})})
+    steps = [f"{change.action} {change.label}" for change in plan(current, target)]
+    order = ("grant user u: role new", "revoke user u: role old", "grant role old: read, prefix b")
+    assert [step for step in steps if step in order] == list(order)
+
+
+def test_changes_without_a_safe_order_are_refused():
+    current = Accounts({"x": {A: READ}, "y": {B: READ}}, {"u": frozenset("x"), "v": frozenset("y")})
+    target = Accounts({"y": {A: READ}, "x": {B: READ}}, {"u": frozenset("y"), "v": frozenset("x")})
+    with pytest.raises(NoSafeOrder, match="new names"):
+        plan(current, target)
+
+
+def random_accounts(rng):
+    roles = {
+        role: {keys: rng.randint(1, 3) for keys in rng.sample(RANGES, rng.randint(0, 3))}
+        for role in rng.sample("xyz", rng.randint(2, 3))
+    }
+    users = rng.sample(USERS, rng.randint(2, 3))
+    return Accounts(roles, {user: frozenset(rng.sample(sorted(roles), rng.randint(0, 2))) for user in users})
+
+
+class Store:
+    """The server's own accounts, which have etcd's quirks."""
+
+    def __init__(self):
+        self.auth = AuthStore(MemoryBuckets(), Tokens())
+        self.auth.is_enabled = True
+
+    def read(self):
+        reading = Reading(Accounts(), pb.AuthStatusResponse())
+        for user in self.auth.user_list(None).users:
+            reading.accounts.users[user] = frozenset(
+                self.auth.user_get(pb.AuthUserGetRequest(name=user)).roles
+            )
+        for role in self.auth.role_list(None).roles:
+            reading.add_role(role, self.auth.role_get(pb.AuthRoleGetRequest(role=role)).perm)
+        return reading
+
+    def requests(self, target):
+        reading = self.read()
+        groups = build_requests(reading, plan(reading.accounts, target), {})
+        return [request for group in groups for request in group]
+
+    def send(self, rpc, request):
+        name = "".join(
+            f"_{letter.lower()}" if letter.isupper() else letter for letter in type(request).__name__
+        )
+        getattr(self.auth, name.removeprefix("_auth_").removesuffix("_request"))(request)
+
+    def rights(self):
+        found = set()
+        for user, key in ((user, key) for user in USERS for key in PROBES):
+            for check in (self.auth.check_read, self.auth.check_write):
+                try:
+                    check(AuthInfo(user, self.auth.revision), key)
+                except PermissionDenied:
+                    continue
+                found.add((user, key, check.__name__))
+        return found
+
+
+def test_each_state_between_two_requests_is_safe_and_can_be_continued():
+    rng = random.Random(1)
+    store = Store()
+    finished = 0
+    for _ in range(300):
+        target = random_accounts(rng)
+        try:
+            requests = store.requests(target)
+        except NoSafeOrder:
+            continue
+        states = [store.rights()]
+        interruption = rng.choice([len(requests), rng.randint(0, len(requests))])
+        for request in requests[:interruption]:
+            store.send(*request)
+            states.append(store.rights())
+        for request in store.requests(target):
+            store.send(*request)
+            states.append(store.rights())
+        assert store.read().accounts == target
+        assert all(states[0] & states[-1] <= state <= states[0] | states[-1] for state in states)
+        finished += 1
+    assert finished > 200
