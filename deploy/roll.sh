@@ -17,6 +17,15 @@ fail() {
 namespace=$1
 name=$2
 shift 2
+# Only the first step gets the arguments. The later ones would really run, and in the current context.
+for argument; do
+    case $argument in
+        --dry-run*) fail "it has no dry run. Give $argument to helm or kubectl itself" ;;
+        --context* | --kube-context* | --kubeconfig* | --namespace* | -n*)
+            fail "it cannot use $argument. It acts on the namespace $namespace in kubectl's current context"
+            ;;
+    esac
+done
 
 kube() {
     kubectl -n "$namespace" "$@"

@@ -28,6 +28,7 @@ def roll(directory, *arguments, release="", down="none", replicas=3):
         (directory / name).write_text(PROGRAM)
         (directory / name).chmod(0o755)
     (directory / "replicas").write_text(str(replicas))
+    (directory / "log").touch()
     variables = {"PATH": f"{directory}{os.pathsep}{os.environ['PATH']}", "RELEASE": release, "DOWN": down}
     command = ["sh", DEPLOY / "roll.sh", "space", "store", *arguments]
     done = subprocess.run(command, cwd=directory, env=variables, capture_output=True, text=True)
@@ -65,6 +66,13 @@ def test_no_pod_is_stopped_while_another_is_down(tmp_path, down, released):
     assert done.returncode == 1
     assert f"{down} is not ready" in done.stderr
     assert partitions(changes) == released
+
+
+@pytest.mark.parametrize("flag", ["--dry-run", "--dry-run=server", "--kube-context=other", "--context", "-n"])
+def test_a_flag_that_only_the_first_step_would_obey_is_refused(tmp_path, flag):
+    done, changes = roll(tmp_path, flag, release="mine")
+    assert (done.returncode, changes) == (1, [])
+    assert flag in done.stderr
 
 
 def test_a_failed_change_releases_no_pod(tmp_path):
