@@ -365,7 +365,8 @@ class Recovery:
         words += ["--recover"] if options.takes_volume else []
         words += ["--snapshot=snapshot"] if options.snapshot else []
         words += ["--without=archive"] if options.no_backup else []
-        words += [f"--without={pod}" for pod in pods if options.volume not in (None, pod)]
+        if options.takes_volume and options.volume:
+            words += [f"--without={pod}" for pod in pods if pod != options.volume]
         return [*words, *more, *format_flags(options, [*PASSED_ON, "bump-revision"]), self._resume]
 
     def _set_aside(self, pods: list[str], plan: Json) -> None:

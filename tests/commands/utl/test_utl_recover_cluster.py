@@ -62,6 +62,7 @@ def test_the_flags_select_the_source_and_one_line_goes_back(utl, lost, monkeypat
         (["--recover", "--without=m4"], None, "must name a member"),
         (["--recover", "--choose=m4"], None, "must be one of the sources"),
         (["--go-back=previous", "--recover"], None, "cannot be combined"),
+        (["--without=m2"], None, "needs --recover"),
         (["--without=archive"], None, "it is left out"),
         ([], "none", "ETCD_BACKUP_URL is not set"),
         ([], "unreadable://archive", "the backup URL must be"),

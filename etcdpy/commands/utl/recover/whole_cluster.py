@@ -108,6 +108,8 @@ def _select(candidates: Mapping[str, Candidate], options: Options) -> tuple[list
         names = [name for name in (SNAPSHOT, ARCHIVE) if name in offered]
         chosen = chosen or SNAPSHOT
     elif ARCHIVE in offered:
+        if without:  # whoever leaves out one member expects the data of the others to be used
+            raise CommandError("--without needs --recover or --snapshot", EXIT_BAD_ARGUMENTS)
         # After the restore of a snapshot, only the restored members show which timeline is in use.
         names = [*(name for name, candidate in offered.items() if candidate.is_restored), ARCHIVE]
         chosen = chosen or ARCHIVE
