@@ -25,13 +25,15 @@ class Deployment:
         run_in: the start of a command that runs in a member's container.
         replace: deletes a member's data, and lets it join again.
         recover: builds a new cluster from the best source, after the quorum is lost.
-        recover_from, restore_backup, go_back: replace the data of a cluster that may still run.
+        stop_and_recover, recover_from, restore_backup, go_back: replace the data of a cluster that may
+            still run.
     """
 
     run_in: str
     show_log: str
     replace: str
     recover: str
+    stop_and_recover: str
     recover_from: str
     restore_backup: str
     go_back: str
@@ -86,6 +88,7 @@ def _compose(members: str) -> Deployment:
         show_log="docker compose logs MEMBER",
         replace=f"docker compose down --volumes MEMBER && {update}",
         recover=f"{restore} --recover && {start}",
+        stop_and_recover=f"{stop} && {restore} --recover && {start}",
         recover_from=f"{stop} && {restore} --recover --choose=MEMBER && {start}",
         restore_backup=f"{stop} && {restore} && {start}",
         go_back=f"{stop} && {restore} --go-back && {start}",
@@ -103,6 +106,7 @@ def _stateful_set(namespace: str, name: str) -> Deployment:
         show_log=f"{kubectl} logs MEMBER",
         replace=f"{kubectl} delete pvc data-MEMBER --wait=false && {kubectl} delete pod MEMBER",
         recover=recover,
+        stop_and_recover=recover,
         recover_from=f"{recover} --volume=MEMBER --choose=volume",
         restore_backup=f"{recover} --choose=backup",
         go_back=f"{recover} --go-back",

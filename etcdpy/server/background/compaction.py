@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from etcdpy.foundation.advice import SEE_RECOVERY
+from etcdpy.foundation.advice import RECOVER_LAST_COPY, SEE_RECOVERY, fit_to_place
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.background.auto_compaction import AutoCompactor
 from etcdpy.server.background.compaction_holds import CompactionHolds
@@ -35,8 +35,7 @@ BUSY_PAUSE_S_MAX = 1.0
 RATE_S_MIN = 0.1
 STUCK_TEXT = (
     "the revision is compacted, but its records cannot be removed, because the database is damaged. If no "
-    "healthy member can repair it, stop the member and run `etcdpyutl recover --in-place` on its data and "
-    f"its backup. {SEE_RECOVERY}"
+    f"healthy member can repair it, {RECOVER_LAST_COPY}. {SEE_RECOVERY}"
 )
 
 
@@ -129,7 +128,7 @@ class Compactions:
             self._measured_index = member.applied_index
             self._writes_per_s = 0.0
         if state.store.compactor is self._stuck or state.damage.is_halted:
-            self._answer(DataLoss(STUCK_TEXT))
+            self._answer(DataLoss(fit_to_place(STUCK_TEXT)))
             return False
         if state.store.compactor.pauses:
             return False  # the next tick retries

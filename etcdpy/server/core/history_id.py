@@ -18,6 +18,7 @@ from __future__ import annotations
 import hashlib
 from typing import TYPE_CHECKING
 
+from etcdpy.foundation.advice import REPLACE_OTHERS, fit_to_place
 from etcdpy.raft.messages import EntryType
 from etcdpy.server.core.origin import NO_ORIGIN, ORIGIN_NAME, UNKNOWN_LINEAGE, Lineage
 from etcdpy.server.core.stored_id import StoredId
@@ -39,10 +40,7 @@ REFUSED = (
     "a majority of the voters has another history: their cluster was bootstrapped or restored separately, "
     "with the same flags"
 )
-REMEDY = (
-    "nothing was deleted. Decide which data is right, stop the members that have the other data, move their "
-    "data directories away, and start them with --join"
-)
+REMEDY = f"nothing was deleted. Decide which data is right, {REPLACE_OTHERS}"
 CAUSE = "their data is from two clusters that were bootstrapped or restored with the same flags"
 RESTORED_HERE = (
     "this member was restored, and the peer has data from before that restore, or from another backup. "
@@ -237,7 +235,7 @@ class HistoryId:
             "history ID mismatch; this member and its peer refuse each other",
             **fields,
             cause=cause,
-            remedy=REMEDY,
+            remedy=fit_to_place(REMEDY),
         )
 
 

@@ -18,7 +18,7 @@ from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING
 
-from etcdpy.foundation.advice import SEE_RECOVERY
+from etcdpy.foundation.advice import RECOVER_LAST_COPY, SEE_RECOVERY, fit_to_place
 from etcdpy.proto.wire.key_values import key_of
 from etcdpy.proto.wire.kv_requests import TARGET_VALUE, DecodedTxn, keys_read, nested_txns, ranges_read
 from etcdpy.server.apply.compares import RangeCompares
@@ -43,8 +43,8 @@ if TYPE_CHECKING:
     Checked = Callable[[Exception | None], None]
 
 HALTED = (
-    "the database is damaged, and the member has halted; if it has the last copy, stop it and run "
-    f"`etcdpyutl recover --in-place` on its data and its backup. {SEE_RECOVERY}"
+    "the database is damaged, and the member has halted; if it has the last copy, "
+    f"{RECOVER_LAST_COPY}. {SEE_RECOVERY}"
 )
 
 
@@ -119,7 +119,7 @@ class DamageGuard(Guard):
         damage = self._member.state.damage
         if damage.is_aside:
             return Damaged() if damage.is_found else Outvoted()
-        return DataLoss(HALTED) if damage.is_halted else None
+        return DataLoss(fit_to_place(HALTED)) if damage.is_halted else None
 
     @property
     def write_refusal(self) -> Exception | None:

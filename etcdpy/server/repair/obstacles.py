@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from etcdpy.foundation.advice import RECOVER, REPLACE
+from etcdpy.foundation.advice import MOVE_DATABASE, RECOVER_ALL, REPLACE
 from etcdpy.server.agreement import MANUAL
 
 
@@ -46,7 +46,7 @@ def no_healthy_member(*, is_halted: bool) -> Obstacle:
     return Obstacle(
         "no-healthy-member",
         f"no healthy member is reachable: start one{remove}. "
-        f"If no other member has intact data, stop all members and {RECOVER}",
+        f"If no other member has intact data, {RECOVER_ALL}",
     )
 
 
@@ -60,8 +60,7 @@ def too_many_repairs(count: int, path: str) -> Obstacle:
 def no_space(error: str) -> Obstacle:
     return Obstacle(
         "no-space",
-        f"a second copy of the database does not fit ({error}): free some space, or stop this "
-        "member, move member/snap/db to another volume and start it",
+        f"a second copy of the database does not fit ({error}): free some space, or {MOVE_DATABASE}",
     )
 
 

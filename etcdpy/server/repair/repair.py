@@ -10,6 +10,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from etcdpy.foundation.advice import fit_to_place
 from etcdpy.foundation.systems.files import PINS_MAPPED_FILES
 from etcdpy.server.base.damage import Cause, Health
 from etcdpy.server.repair.damage_guard import DamageGuard
@@ -252,7 +253,8 @@ class Repair:
     def _report(self, obstacle: Obstacle | None) -> None:
         # NOT_COMPARED is not logged, because it usually ends within seconds.
         if obstacle is not None and obstacle not in (self.obstacle, NOT_COMPARED):
-            self._member.log.error("the damaged database is not being repaired", reason=obstacle.text)
+            reason = fit_to_place(obstacle.text)
+            self._member.log.error("the damaged database is not being repaired", reason=reason)
         self.obstacle = obstacle
 
     def _available_bytes(self) -> int:

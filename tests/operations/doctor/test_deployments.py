@@ -4,6 +4,7 @@ import json
 import re
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -12,10 +13,16 @@ from etcdpy.commands.commandline.parser import parse
 from etcdpy.commands.ctl.main import ROOT
 from etcdpy.commands.ctl.printed_commands import ctl_command
 from etcdpy.config.settings import Config
+from etcdpy.foundation.advice import fit_to_place
 from etcdpy.foundation.deployment import find_deployment
+from etcdpy.operations.backup.archiver.report import Reporter
 from etcdpy.operations.doctor.causes import Cause
 from etcdpy.operations.doctor.observations import Backup, Hash, Integrity
+from etcdpy.server.background.compaction import STUCK_TEXT
+from etcdpy.server.core.history_id import REMEDY
 from etcdpy.server.repair import obstacles
+from etcdpy.server.repair.damage_guard import HALTED
+from etcdpy.server.repair.repair import Repair
 from etcdpy.server.startup.advice import way_out
 from etcdpy.server.startup.start_error import start_error_text
 from tests.operations.doctor.reports import MB, NOW, member, report, silent
@@ -94,6 +101,39 @@ def test_a_failed_start_names_the_scripts(monkeypatch):
     assert text.startswith("the log is damaged. If the other members have a quorum")
     assert "down --volumes m2 " in text
     assert not HOST_STEPS.search(text)
+
+
+@pytest.mark.parametrize(
+    ("obstacle", "step"),
+    [
+        (obstacles.UNSUPPORTED, "down --volumes m2 "),
+        (obstacles.MAINTENANCE_OFF, "down --volumes m2 "),
+        (obstacles.no_healthy_member(is_halted=False), "stop m1 m2 m3 && sh deploy/compose/restore.sh"),
+        (obstacles.no_space("full"), "enlarge the volume"),
+    ],
+)
+def test_the_log_of_a_damaged_member_names_the_scripts(obstacle, step, monkeypatch):
+    monkeypatch.setenv("ETCDPY_MEMBERS", "m1,m2,m3")
+    monkeypatch.setenv("ETCD_NAME", "m2")
+    repair = Mock(obstacle=None)
+    Repair._report(repair, obstacle)
+    reason = repair._member.log.error.call_args.kwargs["reason"]
+    assert step in reason
+    assert not HOST_STEPS.search(reason)
+
+
+def test_the_log_of_an_empty_bootstrap_names_the_script(monkeypatch):
+    monkeypatch.setenv("ETCDPY_STATEFUL_SET", "store/etcd")
+    reporter = Mock(_empty_bootstrap_ns=0)
+    Reporter.missed_data(reporter, Mock(), "earlier")
+    assert "recover.py -n store etcd --choose=backup`" in reporter._log.warn.call_args.kwargs["remedy"]
+
+
+@pytest.mark.parametrize("text", [HALTED, STUCK_TEXT, REMEDY], ids=["halted", "compaction", "history"])
+def test_other_advice_of_a_running_member_has_steps_for_hosts_only_there(text, monkeypatch):
+    assert HOST_STEPS.search(fit_to_place(text))
+    monkeypatch.setenv("ETCDPY_MEMBERS", "m1,m2,m3")
+    assert not HOST_STEPS.search(fit_to_place(text))
 
 
 @pytest.mark.cluster

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING
 
-from etcdpy.foundation.advice import SEE_RECOVERY
+from etcdpy.foundation.advice import RESTORE_BACKUP, SEE_RECOVERY, fit_to_place
 from etcdpy.foundation.durations import duration_text
 from etcdpy.operations.backup.archiver.plain_text import PAUSED
 from etcdpy.operations.backup.archiver.timelines import LOST
@@ -130,8 +130,7 @@ class Reporter:
             self._log.warn(
                 "this cluster began without the data of its backup",
                 earlier_timeline=earlier_id,
-                remedy="if the volumes were lost, stop all members and run `etcdpyutl recover BACKUP-URL "
-                f"--data-dir=DIR --in-place`. {SEE_RECOVERY}",
+                remedy=fit_to_place(f"if the volumes were lost, {RESTORE_BACKUP}. {SEE_RECOVERY}"),
             )
         self._empty_bootstrap_ns = own.created_ns if earlier_id else 0
 
