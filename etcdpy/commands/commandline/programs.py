@@ -17,7 +17,7 @@ OWN_COMMANDS: Final = {
     ),
     "etcdpyutl": (
         *("backup export", "backup list", "backup restore", "backup verify"),
-        *("export", "import", "link", "recover", "salvage", "verify"),
+        *("export", "import", "link", "recover", "recover-cluster", "salvage", "verify"),
     ),
 }
 # The commands that the programs share with etcd's. `version` and `completion` belong to both.
