@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_PERMISSION_DENIED, TEXT_USER_EMPTY, EtcdError, Unimplemented
-from etcdpy.client.settings import BadEndpoint
+from etcdpy.client.settings import BadEndpoint, Endpoint
 from etcdpy.commands.commandline.errors import (
     EXIT_BAD_ARGUMENTS,
     CommandError,
@@ -28,9 +28,7 @@ from etcdpy.commands.ctl.top_text import report_text, screen_text
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.operations.doctor import threads
-from etcdpy.operations.doctor.gathering import WITHHELD, may_receive_token
-from etcdpy.operations.doctor.sockets import is_local
-from etcdpy.operations.doctor.sources import Access
+from etcdpy.operations.doctor.urls import WITHHELD, full_url, is_local, may_receive_token
 from etcdpy.operations.top_report import CANNOT_COUNT, MemberCount, count_rpc, report_json
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.load import REPORTED_ROWS_MAX, check_request
@@ -95,7 +93,6 @@ class _Round:
         self._client = client
         self._request = request
         self._members = members
-        self._access = Access(client.settings)
         self._given = {self._full_url(endpoint): endpoint for endpoint in client.settings.endpoints}
         self._turns = {member.ID: threading.Lock() for member in members}
         self._results: dict[int, TopResponse | str] = {}  # by member; a text is why it has refused
@@ -114,7 +111,7 @@ class _Round:
     def _full_url(self, endpoint: str) -> str:
         """Return an endpoint with its scheme and port, or "" if it is invalid."""
         try:
-            return self._access.dialer(endpoint).url
+            return full_url(Endpoint.parse(endpoint), self._client.settings.tls)
         except BadEndpoint:
             return ""
 

@@ -6,6 +6,7 @@ is reported as skipped, never as passed.
 
     gathering, visits    the order of the examination (read this first); the requests to one member
     sources, sockets     how a member is queried: by gRPC; by HTTP and TLS handshakes
+    urls                 which advertised URLs may get the token
     observations         the collected facts; `metrics` parses those from /metrics
     rules/               pure functions that turn observations into findings, one file per topic
     accounts             reads the users and roles of each member

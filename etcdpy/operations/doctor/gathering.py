@@ -37,8 +37,9 @@ from etcdpy.operations.doctor.certificates import certificates_in
 from etcdpy.operations.doctor.hidden_dials import add_hidden_dials
 from etcdpy.operations.doctor.observations import Contact, Observations, SeenMember
 from etcdpy.operations.doctor.peer_ports import ask_peer_port, is_at_other_server
-from etcdpy.operations.doctor.sockets import is_local, unix_s
+from etcdpy.operations.doctor.sockets import unix_s
 from etcdpy.operations.doctor.sources import AUTH_ERRORS, RemoteSource
+from etcdpy.operations.doctor.urls import WITHHELD, is_local, may_receive_token
 from etcdpy.operations.doctor.visits import Visit, error_text, hash_all, hash_if_cheap
 from etcdpy.server.report.container import has_container_network
 
@@ -54,25 +55,12 @@ if TYPE_CHECKING:
 # Members can disagree for a moment in a healthy cluster, for example while one reconnects. So they are
 # examined again after this delay. Members retry a failed dial every 100 ms.
 SETTLE_S: Final = 0.5
-WITHHELD: Final = "its URL is less protected than the given endpoints, so the login was not sent there"
 
 
 def gather(access: Access, local: Source | None = None) -> Observations:
     """Examine the cluster at the endpoints of `access`, or the cluster of the in-process member `local`."""
     with ExitStack() as stack:
         return _Examination(access, stack).run(local)
-
-
-def may_receive_token(url: str, given_urls: Sequence[str]) -> bool:
-    """Return whether an advertised URL protects a token as well as some endpoint that the user gave.
-
-    A token is as good as a login. A user who gave only TLS or local endpoints does not expect it to cross the
-    network in plain text.
-    """
-    if url.startswith(("https:", "unixs:")):
-        return True
-    plain = [given_url for given_url in given_urls if not given_url.startswith(("https:", "unixs:"))]
-    return any(is_local(given_url) == is_local(url) for given_url in plain)
 
 
 class _Examination:

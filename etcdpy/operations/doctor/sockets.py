@@ -24,7 +24,7 @@ from etcdpy.operations.doctor import threads
 from etcdpy.operations.doctor.causes import Cause, ConnectionFailed, error_reason
 from etcdpy.operations.doctor.certificates import server_certificates, unverified_context, verify
 from etcdpy.operations.doctor.observations import ClockOffset, TlsPort
-from etcdpy.state.cluster.urls import is_loopback
+from etcdpy.operations.doctor.urls import full_url
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -58,7 +58,7 @@ class Dialer:
     """Opens connections to one endpoint.
 
     Attributes:
-        url: the endpoint's URL. For TCP, the scheme is `https` if the connections use TLS, otherwise `http`.
+        url: the endpoint's URL.
     """
 
     def __init__(
@@ -70,12 +70,8 @@ class Dialer:
         self.timeout_s = timeout_s
         self.is_secure = endpoint.is_secure(tls)
         self.has_certificate = self.tls.cert is not None
-        if endpoint.is_unix:
-            self._authority = "localhost"
-            self.url = f"{endpoint.scheme}://{endpoint.path}"
-        else:
-            self._authority = endpoint.target
-            self.url = f"{'https' if self.is_secure else 'http'}://{endpoint.target}"
+        self._authority = "localhost" if endpoint.is_unix else endpoint.target
+        self.url = full_url(endpoint, tls)
 
     @classmethod
     def like_client(cls, settings: Settings, endpoint: Endpoint, timeout_s: float) -> Dialer:
@@ -202,12 +198,6 @@ class Dialer:
         except OSError:
             return None
         return TlsPort(certificates=certificates, needs_certificate=is_refused)
-
-
-def is_local(url: str) -> bool:
-    """Return whether a valid URL is a loopback address, a wildcard address or a Unix socket."""
-    endpoint = Endpoint.parse(url)
-    return endpoint.is_unix or is_loopback(endpoint.host) or endpoint.host in ("0.0.0.0", "::")
 
 
 def unix_s() -> float:

@@ -11,7 +11,6 @@ import pytest
 from etcdpy.commands.ctl.doctor_text import report_text
 from etcdpy.foundation.systems.shells import PosixShell
 from etcdpy.operations.doctor.causes import Cause, Failure
-from etcdpy.operations.doctor.gathering import may_receive_token
 from etcdpy.operations.doctor.metrics import SHARED_FLAGS, parse_command_line, parse_metrics
 from etcdpy.operations.doctor.observations import (
     Backup,
@@ -25,6 +24,7 @@ from etcdpy.operations.doctor.observations import (
 from etcdpy.operations.doctor.pages import PAGES, page_of
 from etcdpy.operations.doctor.report import Severity, report_json
 from etcdpy.operations.doctor.rules import judge
+from etcdpy.operations.doctor.urls import may_receive_token
 from etcdpy.server.repair.obstacles import SOURCES_DIFFER
 from tests.operations.doctor.reports import (
     DAY,
