@@ -78,6 +78,18 @@ def complete_chain(
     return chain
 
 
+def direct_chain(
+    own: der.Certificate, trusted: Sequence[der.Certificate], now: datetime.datetime
+) -> CertificatePath:
+    """Return our certificate `own`, followed by its issuer if that is a root and no intermediate CA fits."""
+    issuers = [authority for authority in trusted if authority.subject == own.issuer]
+    if any(authority.subject != authority.issuer for authority in issuers):
+        return (own,)
+    usable = [root for root in issuers if root.not_before <= now <= root.not_after]
+    usable.sort(key=lambda root: root.not_after, reverse=True)  # it is sent until the files change
+    return next(_Search((), usable).extend((own,)), (own,))
+
+
 def _check_restrictions(path: Sequence[der.Certificate], usage: Usage, now: datetime.datetime) -> None:
     """Check validity periods, extended key usages, name constraints and policies."""
     check_validity(path, now)

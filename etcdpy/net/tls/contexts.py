@@ -23,7 +23,7 @@ from etcdpy.net.tls import der, openssl
 from etcdpy.net.tls.alerts import explain
 from etcdpy.net.tls.anchors import anchor_pem, choose_anchor
 from etcdpy.net.tls.certificates import BadCertificate
-from etcdpy.net.tls.chains import complete_chain
+from etcdpy.net.tls.chains import complete_chain, direct_chain
 from etcdpy.net.tls.files import READ_BYTES_MAX, read_authorities, read_key_pair
 from etcdpy.net.tls.identity import RevocationLists
 from etcdpy.net.tls.sessions import SessionLimit, peek_session_id
@@ -189,13 +189,15 @@ class _Generation:
 
     def _start_handshakes_with(self, trusted: tuple[der.Certificate, ...]) -> None:
         """Replace `first` with a context that has the CAs and the message callback."""
+        if self._pair is not None and len(self._pair.certificates) == 1:
+            # OpenSSL completes our chain from the CAs of the current context. A client sends its certificate
+            # after switching to an anchor context, which lacks those CAs. A server has them, but would verify
+            # its own certificate in each handshake.
+            complete = direct_chain if self._setup.is_server else complete_chain
+            chain = complete(self._pair.certificates[0], trusted, now())
+            self._pair = replace(self._pair, certificates=chain)
         self.first = self._create()
         openssl.load_authorities(self.first, trusted)
-        if not self._setup.is_server and self._pair is not None and len(self._pair.certificates) == 1:
-            # OpenSSL completes our chain from the CAs of the current context. A client sends its certificate
-            # after switching to an anchor context, which lacks those CAs.
-            chain = complete_chain(self._pair.certificates[0], trusted, now())
-            self._pair = replace(self._pair, certificates=chain)
         openssl.set_message_callback(self.first, _on_message)
 
     def anchored(self, anchor: der.Certificate, *, is_trusted: bool) -> ssl.SSLContext:

@@ -9,10 +9,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from etcdpy.net.tls.certificates import BadCertificate
+from etcdpy.net.tls.chains import direct_chain
 from etcdpy.net.tls.contexts import ReloadingContext
 from etcdpy.net.tls.files import read_authorities, read_certificates
+from etcdpy.net.tls.openssl import received_chain
 from etcdpy.net.tls.settings import Setup
-from etcdpy.net.tls.verifier import Verifier
+from etcdpy.net.tls.verifier import Verifier, now
 from tests.net.tls import table
 from tests.net.tls.handshakes import handshake, presenting
 from tests.net.tls.table import ACCEPTED, REFUSED
@@ -170,6 +172,21 @@ def test_a_member_sends_the_intermediate_authorities_of_its_ca_file():
             ReloadingContext(Setup(is_server=is_server, cert=case.cert, key=case.key, ca=case.ca))
         )
     assert handshake(*contexts, host="127.0.0.1")[1].getpeercert()
+
+
+def test_a_server_sends_the_copy_of_its_root_that_lasts_longest():
+    root = table.ca(days=(-1, 9))
+    case = table.case(by=root, trusted=[replace(root, days=(-9, -2)), replace(root, days=(-1, 2)), root])
+    setups = [Setup(is_server=one, cert=case.cert, key=case.key, ca=case.ca) for one in (False, True)]
+    client = handshake(*map(ReloadingContext, setups), host="127.0.0.1")[0]
+    assert received_chain(client)[1:] == (read_authorities(case.ca)[-1].data,)
+
+
+def test_the_chain_of_a_server_does_not_end_at_a_root_that_is_cross_signed():
+    root, older = table.ca(), table.ca()
+    case = table.case(by=root, trusted=[replace(root, issuer=older), root, older])
+    own = read_certificates(case.cert)[0]
+    assert direct_chain(own, read_authorities(case.ca), now()) == (own,)  # which leaves the rest to OpenSSL
 
 
 @pytest.mark.parametrize(
