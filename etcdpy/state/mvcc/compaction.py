@@ -36,6 +36,7 @@ from etcdpy.state.mvcc.hash import record_digest
 from etcdpy.state.mvcc.key_index import (
     TOMBSTONE_BYTES,
     Row,
+    clearly_describes,
     describes,
     forget,
     record_key,
@@ -235,6 +236,8 @@ class Compaction:
         if len(record) >= REVISION_BYTES and record < revision:
             if old is None and (self._is_resumed or is_tombstone(record)):
                 return True  # removed already, except for the checksum of a record that was lost
+            if key and clearly_describes(entry, key, old or b""):
+                return True
             if key and key == record_key(old or b"") and describes(entry, record, old or b""):
                 return True
             # One damaged record explains the difference, so the link is right.

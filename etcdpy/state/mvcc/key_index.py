@@ -155,6 +155,17 @@ def describes(entry: bytes, record: bytes, data: bytes) -> bool:
     return stored == (create_revision, version, lease)
 
 
+def clearly_describes(entry: bytes, key: bytes, data: bytes) -> bool:
+    """Fast path of `describes` for a live entry, which also compares the key. False proves nothing."""
+    if len(entry) == TOMBSTONE_BYTES or not is_entry(entry):
+        return False
+    create_revision, version, lease, _ = decode_live_entry(entry)
+    try:
+        return has_numbers(data, key, create_revision, version, lease)
+    except (IndexError, OverflowError, ValueError):
+        return False
+
+
 def check_version(entry: bytes, data: bytes) -> None:
     """Raise BackendCorrupt if a live entry's revision has led to the record of another version."""
     try:

@@ -77,11 +77,8 @@ class Values:
 
     def take(self, entry: bytes) -> bytes:
         """Like `read`, for a key that is being deleted. Its value leaves the cache."""
-        data = self._cache.get(entry)
-        if data is None:
-            return self._load(entry, False)
-        self.discard(entry)
-        return data
+        data = self.discard(entry)
+        return self._load(entry, False) if data is None else data
 
     def read_many(
         self, entries: list[bytes], bytes_max: int = STEP_BYTES, *, kept: bool = True
@@ -125,14 +122,15 @@ class Values:
                 self.evict()
         return data
 
-    def discard(self, entry: bytes) -> None:
-        """Drop the value of an entry whose record is being removed.
+    def discard(self, entry: bytes) -> bytes | None:
+        """Drop the value of an entry whose record is being removed. Return it if it was cached.
 
         A stale index page may still have the entry. Reading it must show the damage, not the old value.
         """
         data = self._cache.pop(entry, None)
         if data is not None:
             self._bytes -= len(data) + CACHE_ENTRY_BYTES
+        return data
 
     def evict(self) -> None:
         """Evict the older half of the cache."""
