@@ -21,6 +21,7 @@ Read `store` first.
 
     store            revisions, reads of single keys, and the entry point to the rest
     txn              puts and deletes
+    checked_ranges   the ranges that the check of a write has read, until it is applied
     index_borders    proving that a damaged row of INDEX hides no key from a lookup or a scan
     key_index        finding a key's record at a revision (INDEX, LINKS), and a lease's keys (ATTACHMENTS)
     key_records      reading one key's records in revision order, for a watch

@@ -16,6 +16,7 @@ from typing import Final
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.key_values import key_of
 from etcdpy.proto.wire.protobuf import encode_varint
+from etcdpy.state.mvcc.checked_ranges import CheckedRanges, Metas
 from etcdpy.state.mvcc.compaction import Compactor, ReadHold
 from etcdpy.state.mvcc.errors import Compacted, FutureRevision
 from etcdpy.state.mvcc.hash import HashAllJob, HashKV, HashKVJob, run_job
@@ -98,6 +99,7 @@ class Store:
         self.counts = KeyCounts(backend, segment_keys_max, self.revision)
         self.page_counts = PageCounts()
         self.range_cache = RangeCache()
+        self.checked_ranges = CheckedRanges()
         self.open_txn: WriteTxn | None = None
         """The transaction of the active view. `begin` may replace it only if it has written nothing."""
         self._hidden_txn: WriteTxn | None = None
@@ -159,13 +161,20 @@ class Store:
             self.check_revision(revision)
         return RangeReader(self, self._values, request, revision)
 
-    def short_range(self, start: bytes, end: bytes | None) -> list[tuple[bytes, KeyMeta]] | None:
+    def short_range(self, start: bytes, end: bytes | None) -> Metas | None:
+        """Like `read_short_range`, for the check of a write. The result is kept for its transaction."""
+        metas = self.read_short_range(start, end)
+        if metas is not None:
+            self.checked_ranges.add(self.revision, start, end, metas)
+        return metas
+
+    def read_short_range(self, start: bytes, end: bytes | None) -> Metas | None:
         """Fast path of `RangeReader.read_metas` for the current state. Return None if the range is long."""
         rows, position = self.backend.page(_INDEX, start, end, min(SHORT_ROWS_MAX, self.rows_max), check_row)
         if position is not None:
             return None
         self.metrics.ranges += 1
-        metas: list[tuple[bytes, KeyMeta]] = []
+        metas: Metas = []
         for key, entry in rows:
             meta = checked_meta(self.backend, key, entry)
             if meta is not None:

@@ -152,7 +152,11 @@ class WriteTxn:
         return self._store.open_range(request)
 
     def short_range(self, start: bytes, end: bytes | None) -> list[tuple[bytes, KeyMeta]] | None:
-        metas = self._store.short_range(start, end)
+        metas = self._store.checked_ranges.take(self.revision, start, end)
+        if metas is None:
+            metas = self._store.read_short_range(start, end)
+        else:
+            self._metrics.ranges += 1
         if metas is not None:
             self._operations += 1
         return metas
@@ -259,9 +263,10 @@ class WriteTxn:
         revision = encode_revision(self._main, self._changes)
         create_revision, _, lease, depth = decode_live_entry(entry)
         link(backend, revision, entry, depth + 1)
-        checksum = backend.put_record(revision + TOMBSTONE_MARK, encode_deleted(key))
+        tombstone = revision + TOMBSTONE_MARK
+        checksum = backend.put_record(tombstone, encode_deleted(key))
         self._digest = (self._digest * _DIGEST_FACTOR + checksum) & _DIGEST_MASK
-        backend.put(_INDEX, key, revision + TOMBSTONE_MARK)
+        backend.put(_INDEX, key, tombstone)
         self._store.counts.remove(key, self._main, create_revision)
         if lease:
             move_attachment(backend, key, lease, 0)

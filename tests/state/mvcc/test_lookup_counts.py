@@ -3,7 +3,7 @@
 import pytest
 
 from etcdpy.proto.rpc_pb2 import RangeRequest
-from etcdpy.state.mvcc import Store
+from etcdpy.state.mvcc import Store, checked_ranges
 from etcdpy.storage.backend import reader
 from tests.state.mvcc.spying import INDEX, KEY, Spy
 
@@ -50,6 +50,31 @@ def test_a_short_range_has_the_keys_that_a_reader_finds(disk, store, size):
     start, end = KEYS[10], KEYS[10 + size]
     metas = store.open_range(RangeRequest(key=start, range_end=end, keys_only=True)).read_metas()
     assert store.short_range(start, end) == (metas if size < 16 else None)
+
+
+def test_a_txn_does_not_read_a_checked_range_again(store):
+    metas = store.short_range(KEYS[10], KEYS[13])
+    store.backend.take()
+    assert store.begin().short_range(KEYS[10], KEYS[13]) == metas
+    assert not store.backend.take()
+    assert store.metrics.ranges == 2
+
+
+@pytest.mark.parametrize("is_own_write", [False, True])
+def test_a_checked_range_is_read_again_after_a_write(store, is_own_write):
+    store.short_range(KEYS[10], KEYS[13])
+    txn = store.begin()
+    txn.delete_key(KEYS[11])
+    if not is_own_write:
+        txn.end()
+        txn = store.begin()
+    assert [key for key, _ in txn.short_range(KEYS[10], KEYS[13])] == [KEYS[10], KEYS[12]]
+
+
+def test_checked_ranges_take_limited_memory(store):
+    end = KEYS[13] + bytes(checked_ranges.BYTES_MAX)
+    assert len(store.short_range(KEYS[10], end)) == 4
+    assert store.checked_ranges.take(store.revision, KEYS[10], end) is None
 
 
 @pytest.mark.parametrize("deletes", [False, True])

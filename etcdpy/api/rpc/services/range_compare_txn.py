@@ -51,10 +51,10 @@ class StoreAt:
         return self._store.open_range(request, self.revision)
 
     def short_range(self, start: bytes, end: bytes | None) -> list[tuple[bytes, KeyMeta]] | None:
-        """Like `Store.short_range`, as long as this view shows the current state."""
+        """Like `Store.read_short_range`, as long as this view shows the current state."""
         store = self._store
         is_current = store.revision == self.revision
-        return store.short_range(start, end) if is_current else None
+        return store.read_short_range(start, end) if is_current else None
 
 
 class RangeCompareTxn(PagedRead):
