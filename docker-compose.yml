@@ -35,10 +35,11 @@ x-member: &member
     ETCDCTL_CACERT: ${ETCDPY_TLS:+/etc/etcd/ca.pem}
     # Compose also takes the address from the shell, so the protection must come from there too.
     ETCDPY_PUBLISH_IP: ${ETCDPY_PUBLISH_IP:-127.0.0.1}
-    ETCDPY_TLS:
-    ETCD_ROOT_PASSWORD:
-    ALLOW_NONE_AUTHENTICATION:
-    ETCDPY_VOLUME_PREFIX:
+    # Each entry needs a value. In an included file, one without a value would erase the line of `.env`.
+    ETCDPY_TLS: ${ETCDPY_TLS:-}
+    ETCDPY_SHELL_PASSWORD: ${ETCD_ROOT_PASSWORD+set:}${ETCD_ROOT_PASSWORD:-}
+    ALLOW_NONE_AUTHENTICATION: ${ALLOW_NONE_AUTHENTICATION:-}
+    ETCDPY_VOLUME_PREFIX: ${ETCDPY_VOLUME_PREFIX:-}
     # From `.env`, these would hide the data of all members, or split them into three clusters.
     ETCD_DATA_DIR: /var/lib/etcd
     ETCD_FORCE_NEW_CLUSTER: "false"

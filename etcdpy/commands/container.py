@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.commands import cli, container_volume
 from etcdpy.commands.commandline.utf8_mode import restart_in_utf8_mode
-from etcdpy.commands.container_compose import MEMBERS, ComposeMember
+from etcdpy.commands.container_compose import MEMBERS, ComposeMember, take_shell_password
 from etcdpy.config.flags import variable_of
 from etcdpy.config.image_variables import ALLOW_NONE, PASSWORD, take_auth_variables
 from etcdpy.config.value_types import ConfigError
@@ -43,6 +43,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Run the server, or the program named by the first argument."""
     if argv is None:
         restart_in_utf8_mode()
+    take_shell_password(os.environ)
     arguments = list(sys.argv[1:] if argv is None else argv)
     if arguments and not arguments[0].startswith("-"):
         program = arguments.pop(0)

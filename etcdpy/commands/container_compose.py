@@ -36,9 +36,16 @@ TLS: Final = "ETCDPY_TLS"
 PUBLISH_IP: Final = "ETCDPY_PUBLISH_IP"
 CLIENT_CERT_AUTH: Final = "ETCD_CLIENT_CERT_AUTH"
 JOIN_PASSWORDS: Final = ("ETCD_JOIN_PASSWORD", "ETCD_JOIN_PASSWORD_FILE")
+SHELL_PASSWORD: Final = "ETCDPY_SHELL_PASSWORD"
 FOUNDERS: Final = 3
 BACKUP: Final = Path("/backup")
 PR_SET_DUMPABLE: Final = 4
+
+
+def take_shell_password(environment: MutableMapping[str, str]) -> None:
+    """Use the root password of Compose's shell if `.env` has none. Its prefix tells empty from unset."""
+    if marked := environment.pop(SHELL_PASSWORD, ""):
+        environment.setdefault(PASSWORD, marked.removeprefix("set:"))
 
 
 class ComposeMember:

@@ -17,7 +17,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands import cli, container
-from etcdpy.commands.container_compose import JOIN_PASSWORDS, MEMBERS, TLS, ComposeMember
+from etcdpy.commands.container_compose import JOIN_PASSWORDS, MEMBERS, TLS, ComposeMember, take_shell_password
 from etcdpy.commands.container_legacy import PEER_PORT, SECURE_PREFIX, VOLUME_PREFIX, fetch_members
 from etcdpy.config.image_variables import PASSWORD, PASSWORD_FILE
 from etcdpy.config.value_types import ConfigError
@@ -46,6 +46,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         sys.stdout.write(f"{STORE_PEER_URL if is_plain else 'none'}\n")
         return 0
     cli.silence_grpc()
+    take_shell_password(os.environ)
     try:
         member = ComposeMember(os.environ)
         member.drop_join_password(os.environ)

@@ -47,6 +47,11 @@ def test_systemd_unit_allows_the_paths_of_the_manual() -> None:
     assert "LogsDirectory=etcdpy" in lines
 
 
+def test_compose_has_no_variable_without_a_value() -> None:
+    """In an included file, it would erase the value from `.env`, such as root's password."""
+    assert re.findall(r"(?m)^ +[A-Z_]+:$", (DEPLOY.parent / "docker-compose.yml").read_text()) == []
+
+
 def test_compose_names_the_image_after_the_project_and_the_release() -> None:
     for file in ("docker-compose.yml", "examples/compose/compose.yaml"):
         images = re.findall(r"(?m)^ +image: (.*)", (DEPLOY.parent / file).read_text())

@@ -246,3 +246,10 @@ def test_scripts_work_from_the_example_and_never_stop_its_service(project):
     eventually(lambda: greeting() == "Hi")
     eventually(lambda: project.ctl("get --prefix greeter/instances/")["count"] == 1)
     assert started() == before
+
+
+def test_included_cluster_has_the_protection_of_its_dotenv(project):
+    project.set("ETCD_ROOT_PASSWORD='a$b'", "ETCDPY_TLS=true")
+    project.run(f"cd examples/compose; ETCD_ROOT_PASSWORD=exported {START.strip()} m1 m2 m3")
+    assert "user name is empty" in project.attempt(f"{WITH_CA}; {ETCDPYCTL} get key").stderr
+    project.run(f"{WITH_CA}; {ETCDPYCTL} '--user=root:a$b' get key")

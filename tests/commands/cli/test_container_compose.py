@@ -129,6 +129,16 @@ def test_protected_address_is_accepted(prepare, variables):
     assert prepare(variables).name == "m1"
 
 
+@pytest.mark.parametrize(
+    ("shell", "dotenv", "used"),
+    [("", None, None), ("set:", None, ""), ("set:a", None, "a"), ("set:a", "b", "b")],
+)
+def test_password_of_the_shell_yields_to_dotenv(shell, dotenv, used):
+    environment = {"ETCDPY_SHELL_PASSWORD": shell} | ({"ETCD_ROOT_PASSWORD": dotenv} if dotenv else {})
+    container_compose.take_shell_password(environment)
+    assert environment == ({} if used is None else {"ETCD_ROOT_PASSWORD": used})
+
+
 def test_second_password_of_root_is_ignored(prepare):
     both = {"ETCD_ROOT_PASSWORD": "new", "ETCD_JOIN_PASSWORD": "old"}
     assert not prepare(both).join_password
