@@ -24,6 +24,12 @@ members=$(printf '%s\n' "$config" | sed -n 's/^ *ETCDPY_MEMBERS: //p' | head -n 
 [ -n "$members" ] || fail "this project has no members. Run the script in the directory where you run docker compose"
 first=${members%% *}
 
+# Inside a clone that another project includes, Compose would create a second, empty cluster.
+owner=$(docker ps --all --filter="volume=$PWD/secure/$first" \
+    --format='{{.Label "com.docker.compose.project"}} in {{.Label "com.docker.compose.project.working_dir"}}' | head -n 1)
+[ -z "$owner" ] || [ -n "$(docker compose ps --all --quiet)" ] ||
+    fail "these members belong to the project $owner. Run the script from there, with its path in $PWD"
+
 # This also builds the image of a new release, and creates the directories that the members mount.
 issue_certificates() {
     run_beside certificates </dev/null

@@ -13,6 +13,8 @@ shift
 case $* in
     config) echo "      ETCDPY_MEMBERS: m1,m2,m3,r1" ;;
     *certificates) ;;
+    *--filter=volume=*) echo "$OWNER" ;;
+    "ps --all --quiet") echo "$CONTAINERS" ;;
     *--check-config) [ "$5" != "$REFUSING" ] ;;
     *readyz*) [ "$3" != "$DOWN" ] ;;
     *"member list") printf '%s, started, %s, peer, client, %s\\n' 2 m2 false 4 r1 "$IS_LEARNER" ;;
@@ -43,6 +45,11 @@ def test_peer_url_changes_only_after_all_members_are_updated(update):
 
 def test_refused_settings_change_no_member(update):
     assert update(REFUSING="m3") == (1, [])
+
+
+def test_clone_that_another_project_includes_gets_no_second_cluster(update):
+    assert update(OWNER="shop in /shop") == (1, [])
+    assert update("m1", OWNER="shop in /shop", CONTAINERS="its own") == (0, ["m1"])
 
 
 def test_voter_that_stays_down_is_the_only_member_that_is_touched(update):

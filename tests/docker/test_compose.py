@@ -253,3 +253,5 @@ def test_included_cluster_has_the_protection_of_its_dotenv(project):
     project.run(f"cd examples/compose; ETCD_ROOT_PASSWORD=exported {START.strip()} m1 m2 m3")
     assert "user name is empty" in project.attempt(f"{WITH_CA}; {ETCDPYCTL} get key").stderr
     project.run(f"{WITH_CA}; {ETCDPYCTL} '--user=root:a$b' get key")
+    inside_the_clone = project.attempt("COMPOSE_PROJECT_NAME=clone sh deploy/compose/restore.sh --recover")
+    assert "these members belong to the project tests in " in inside_the_clone.stderr
