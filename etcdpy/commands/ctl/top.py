@@ -10,6 +10,7 @@ import json
 import shutil
 import sys
 import threading
+import time
 from concurrent.futures import as_completed
 from typing import TYPE_CHECKING, Final
 
@@ -61,7 +62,7 @@ def top(arguments: Sequence[str], options: Options) -> None:
     printer.require_format("simple", "table", "json")
     members = _list_members(client)
     counts = _Round(client, request, members).run()
-    if all(isinstance(count.result, str) for count in counts):
+    if _have_all_failed(counts):
         reasons = "".join(f"\n  {count.name or format(count.id, 'x')}: {count.result}" for count in counts)
         raise CommandError(f"no member has counted:{reasons}")
     if printer.format == "json":
@@ -71,8 +72,14 @@ def top(arguments: Sequence[str], options: Options) -> None:
     else:
         while True:  # until Ctrl-C
             write(screen_text(report_json(counts, rows_max), shutil.get_terminal_size()))
+            if _have_all_failed(counts):  # refusals come at once, so this loop would flood the members
+                time.sleep(options.seconds("duration"))
             members = _list_members(client, members)
             counts = _Round(client, request, members).run()
+
+
+def _have_all_failed(counts: Sequence[MemberCount]) -> bool:
+    return all(isinstance(count.result, str) for count in counts)
 
 
 def _list_members(client: CommandClient, known: Sequence[pb.Member] = ()) -> Sequence[pb.Member]:

@@ -6,6 +6,7 @@ import signal
 import sys
 import threading
 from contextlib import contextmanager
+from types import SimpleNamespace
 
 import pytest
 
@@ -103,6 +104,25 @@ def test_a_terminal_is_refreshed_from_outside_the_members_network(ctl, candidate
         with pytest.raises(KeyboardInterrupt):
             main([f"--endpoints={server.endpoint}", PATIENT, "top"])
     assert all("MEMBER" in screen for screen in screens)
+
+
+def test_a_terminal_pauses_while_no_member_counts(ctl, candidate, tmp_path, monkeypatch):
+    def show(text):
+        steps.append("refused" if top.NEEDS_ROOT in text else "counted")
+        if len(steps) == 1:
+            enable_auth(client)
+        elif len(steps) > 2:
+            raise KeyboardInterrupt
+
+    steps = []
+    with Server(candidate, tmp_path, ["--bcrypt-cost=4"]) as server, Client(server.endpoint) as client:
+        monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+        monkeypatch.setenv("COLUMNS", "300")
+        monkeypatch.setattr(top, "write", show)
+        monkeypatch.setattr(top, "time", SimpleNamespace(sleep=steps.append))
+        with pytest.raises(KeyboardInterrupt):
+            main([f"--endpoints={server.endpoint}", PATIENT, "top"])
+    assert steps == ["counted", "refused", 2, "refused"]
 
 
 def test_rates_are_summed_and_names_are_text():

@@ -1,6 +1,7 @@
 """The view of who causes the load, on all members."""
 
 from etcdpy.client import Client, prefix
+from etcdpy.operations.top_report import MemberCount, report_json
 from tests.support.console import expect
 
 ODD = "/<img src=x>/\x1b/"
@@ -19,3 +20,17 @@ def test_a_watcher_on_another_member_is_shown_as_text(etcd_cluster, new_page):
         expect(prefixes.get_by_role("link", name="/<img src=x>/", exact=True)).to_be_visible()
         etcd_cluster.kill(third)
         expect(page.get_by_text(f"Not counted: {third.name}: ")).to_be_visible()
+
+
+def test_the_view_pauses_while_no_member_counts(etcd_cluster, new_page):
+    page = new_page()
+    page.add_init_script(
+        """window.pauses = [];
+        const start = window.setTimeout;
+        window.setTimeout = (run, ms) => (pauses.push(ms), start(run, ms));"""
+    )
+    report = report_json([MemberCount(1, "a", "top is already running 8 times")], 10)
+    page.route("**/console/top", lambda route: route.fulfill(json=report))
+    page.goto(f"{etcd_cluster.members[0].url}/console/#/top")
+    expect(page.get_by_text("Not counted: a: ")).to_be_visible()
+    assert 2000 in page.evaluate("pauses")

@@ -27,6 +27,10 @@ export async function show(container, parameters, signal) {
     if (!paused.checked) {
       refreshChildren(tables, reportTables(report));
     }
+    // Refusals come at once, so the next request without a pause would flood the members.
+    if (report.members.every((member) => member.not_counted)) {
+      await new Promise((resolve) => setTimeout(resolve, DURATION_MS));
+    }
   }
 
   await repeat(refresh, 0, signal).ended;
