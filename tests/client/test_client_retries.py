@@ -192,6 +192,18 @@ def test_call_is_retried_if_the_auth_revision_has_changed(
     assert server.calls == ["Put"] * 11
 
 
+@pytest.mark.parametrize(("token", "calls"), [("header.claims.signature", 4), ("simple.7", 101)])
+def test_a_stale_jwt_that_cannot_be_renewed_is_given_up_soon(start_server, token, calls):
+    def refuse(server, name, context):
+        context.abort(Code.INVALID_ARGUMENT, "etcdserver: revision of auth store is old")
+
+    server = start_server(refuse)
+    client = Client.from_env(endpoints=[server.endpoint], token=token, timeout=60)
+    with client, pytest.raises(EtcdError, match="auth store is old"):
+        client.put("k", "v")
+    assert len(server.calls) == calls
+
+
 def test_only_reads_are_retried_if_the_server_stops_during_the_call(
     connect: Connect, start_server: Callable[..., ScriptedServer]
 ) -> None:

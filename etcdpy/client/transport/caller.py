@@ -208,7 +208,7 @@ class Caller:
                     if self.namespace is not None:
                         self.namespace.leave(response)
                     return response
-                attempts = attempts or Attempts(repeatable=repeatable, has_user=has_user)
+                attempts = attempts or self._new_attempts(repeatable=repeatable)
                 backoff = backoff or self.new_backoff(fixed)
                 if is_refused:
                     has_other = fixed is None and len(self._endpoints) > 1
@@ -221,6 +221,10 @@ class Caller:
                 attempts is not None and attempts.maybe_executed and (writes or not repeatable)
             )
             raise
+
+    def _new_attempts(self, *, repeatable: bool) -> Attempts:
+        settings = self.settings
+        return Attempts(repeatable=repeatable, has_user=settings.user is not None, token=settings.token)
 
     async def _first_response(
         self,
@@ -298,7 +302,7 @@ class Caller:
         deadline = self.deadline(timeout)
         if self.namespace is not None:
             request = self.namespace.enter_copy(request)
-        attempts = Attempts(repeatable=True, has_user=self.settings.user is not None)
+        attempts = self._new_attempts(repeatable=True)
         backoff = self.new_backoff(fixed)
         while True:
             target = fixed or self.current_endpoint

@@ -79,16 +79,19 @@ class Attempts:
     Args:
         repeatable: whether the RPC is idempotent.
         has_user: whether a new token can be fetched.
+        token: the token of the settings, which cannot be renewed.
 
     Attributes:
         maybe_executed: whether any attempt so far may have taken effect.
     """
 
-    def __init__(self, *, repeatable: bool, has_user: bool) -> None:
+    def __init__(self, *, repeatable: bool, has_user: bool, token: str | None) -> None:
         self._repeatable = repeatable
         self._has_user = has_user
         self._authentications_left = AUTHENTICATIONS_MAX
-        self._old_revisions_left = OLD_REVISIONS_MAX
+        # A JWT, which has three parts, carries its auth revision. Once that is old, no retry can succeed.
+        is_fixed_jwt = token is not None and token.count(".") == 2
+        self._old_revisions_left = AUTHENTICATIONS_MAX if is_fixed_jwt else OLD_REVISIONS_MAX
         self.maybe_executed = False
 
     def decide(self, error: EtcdError) -> Decision:
