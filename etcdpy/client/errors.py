@@ -178,6 +178,8 @@ TEXT_USER_EMPTY: Final = "etcdserver: user name is empty"
 TEXT_AUTH_NOT_ENABLED: Final = "etcdserver: authentication is not enabled"
 TEXT_PERMISSION_DENIED: Final = "etcdserver: permission denied"
 TEXT_NO_LEADER: Final = "etcdserver: no leader"
+# gRPC's text for a response that protobuf cannot decode.
+TEXT_UNREADABLE: Final = "Exception deserializing response!"
 
 _BY_CODE: Final[Mapping[grpc.StatusCode, type[EtcdError]]] = {
     Code.CANCELLED: Cancelled,

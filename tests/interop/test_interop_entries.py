@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from typing import TYPE_CHECKING
 
 import pytest
@@ -69,6 +71,17 @@ def send(member: ClusterMember, method: str, request: Message, *fields: tuple[st
     status, body = raw_response(member.endpoint, "/etcdserverpb." + method, data, *fields)
     assert status == OK, method
     return body[5:]
+
+
+def test_auth_dump_explains_a_name_that_is_not_utf8(reference, candidate, tmp_path):
+    with MixedCluster(tmp_path, [reference, candidate]) as cluster:
+        send(cluster.members[0], "Auth/RoleAdd", pb.AuthRoleAddRequest(name="r?"))
+        for member in cluster.members:
+            flags = (f"--endpoints={member.endpoint}", "--command-timeout=30s")
+            command = [sys.executable, "-m", "etcdpy.commands.ctl.main", *flags, "auth", "dump"]
+            done = subprocess.run(command, capture_output=True, text=True, check=False)
+            assert (done.returncode, done.stdout) == (1, "")
+            assert "the name of a user or role is not UTF-8" in done.stderr
 
 
 def test_names_that_are_not_utf8_are_applied(reference: Kind, candidate: Kind, tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
 
 import grpc.aio
 
-from etcdpy.client.errors import Closed
+from etcdpy.client.errors import TEXT_UNREADABLE, Closed
 from etcdpy.client.rpcs import Request, Response
 from etcdpy.client.transport import forks
 from etcdpy.client.transport.routes import RETIRE_S, Routes
@@ -29,7 +29,6 @@ T = TypeVar("T")
 # The error text with which `grpc.aio` reports a write to a stream that has already ended.
 _STREAM_ENDED_TEXT: Final = "Internal error from Core"
 _CLOSED_TEXT: Final = "Channel closed!"
-_UNREADABLE_TEXT: Final = "Exception deserializing response!"
 # How long `close` waits for cancelled tasks to remove their lock keys.
 SHIELDED_WAIT_S: Final = 2.0
 
@@ -65,7 +64,7 @@ class AsyncStream(Generic[Request, Response]):
             async for response in self._call:
                 if response is None:  # the blocking channels raise this error themselves
                     empty = grpc.aio.Metadata()
-                    raise grpc.aio.AioRpcError(grpc.StatusCode.INTERNAL, empty, empty, _UNREADABLE_TEXT)
+                    raise grpc.aio.AioRpcError(grpc.StatusCode.INTERNAL, empty, empty, TEXT_UNREADABLE)
                 yield response
         except asyncio.CancelledError:
             # `grpc.aio` also raises CancelledError when we have cancelled the RPC ourselves.

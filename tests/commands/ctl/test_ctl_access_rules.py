@@ -103,7 +103,7 @@ def test_a_user_that_leaves_a_role_never_gets_its_new_permission():
 def test_changes_without_a_safe_order_are_refused():
     current = Accounts({"x": {A: READ}, "y": {B: READ}}, {"u": frozenset("x"), "v": frozenset("y")})
     target = Accounts({"y": {A: READ}, "x": {B: READ}}, {"u": frozenset("y"), "v": frozenset("x")})
-    with pytest.raises(NoSafeOrder, match="new names"):
+    with pytest.raises(NoSafeOrder, match=r"new names: x, y$"):
         plan(current, target)
 
 
@@ -114,6 +114,22 @@ def random_accounts(rng):
     }
     users = rng.sample(USERS, rng.randint(2, 3))
     return Accounts(roles, {user: frozenset(rng.sample(sorted(roles), rng.randint(0, 2))) for user in users})
+
+
+def test_the_advice_of_a_refusal_leads_to_a_safe_order():
+    rng = random.Random(2)
+    refused = 0
+    for _ in range(2000):
+        current, target = random_accounts(rng), random_accounts(rng)
+        try:
+            plan(current, target)
+        except NoSafeOrder as error:
+            new = {role: f"new-{role}" for role in str(error).rpartition(": ")[2].split(", ")}
+            roles = {new.get(role, role): granted for role, granted in target.roles.items()}
+            users = {user: frozenset(map(new.get, held, held)) for user, held in target.users.items()}
+            assert plan(current, Accounts(roles, users))
+            refused += 1
+    assert refused > 5
 
 
 class Store:

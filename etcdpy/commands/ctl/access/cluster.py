@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.client import rpcs
-from etcdpy.client.errors import EtcdError, PermissionDenied
+from etcdpy.client.errors import TEXT_UNREADABLE, EtcdError, FailedPrecondition, PermissionDenied
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.access.accounts import RIGHTS, RIGHTS_NAMES, ROOT, Accounts, Change, Keys
 from etcdpy.commands.ctl.access.order import NoSafeOrder
@@ -29,6 +29,10 @@ if TYPE_CHECKING:
 ATTEMPTS_MAX: Final = 3
 # Each read goes through Raft, and concurrent ones share a flush.
 CONCURRENT_READS: Final = 32
+_NOT_UTF8: Final = (
+    "the name of a user or role is not UTF-8; find it with `etcdctl user list` and `etcdctl role list`, and "
+    "delete it through a member of etcd 3.5 or 3.6"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,13 +90,22 @@ def _read(client: CommandClient, status: pb.AuthStatusResponse) -> Reading:
     def get_role(name: str) -> Sequence[auth.Permission]:
         return () if name == ROOT else client.try_call(rpcs.ROLE_GET, pb.AuthRoleGetRequest(role=name)).perm
 
-    users = client.try_call(rpcs.USER_LIST, pb.AuthUserListRequest()).users
-    roles = client.try_call(rpcs.ROLE_LIST, pb.AuthRoleListRequest()).roles
+    users: Sequence[str] = ()
+    roles: Sequence[str] = ()
     reading = Reading(Accounts(), status)
-    with ThreadPoolExecutor(CONCURRENT_READS) as pool:
-        reading.accounts.users.update(zip(users, pool.map(get_user, users), strict=True))
-        for role, permissions in zip(roles, pool.map(get_role, roles), strict=True):
-            reading.add_role(role, permissions)
+    try:
+        users = client.try_call(rpcs.USER_LIST, pb.AuthUserListRequest()).users
+        roles = client.try_call(rpcs.ROLE_LIST, pb.AuthRoleListRequest()).roles
+        with ThreadPoolExecutor(CONCURRENT_READS) as pool:
+            reading.accounts.users.update(zip(users, pool.map(get_user, users), strict=True))
+            for role, permissions in zip(roles, pool.map(get_role, roles), strict=True):
+                reading.add_role(role, permissions)
+    except EtcdError as error:
+        # etcd sends such a name as it is. etcdpy lists it with U+FFFD, and then finds no such account.
+        is_replaced = isinstance(error, FailedPrecondition) and "\ufffd" in "".join([*users, *roles])
+        if is_replaced or error.text == TEXT_UNREADABLE:
+            raise CommandError(_NOT_UTF8) from None
+        raise
     return reading
 
 

@@ -37,9 +37,11 @@ def order_changes(current: Accounts, target: Accounts, changes: Sequence[Change]
         if len(rehearsal.done) == count:  # these cost more, because a role can have many users
             from_roles = rehearsal.attempt(from_roles)
         if len(rehearsal.done) == count:
+            roles = ", ".join(map(name_label, sorted({grant.role for grant in grants})))
+            user = name_label(rehearsal.harmed_user)
             raise NoSafeOrder(
-                f"these changes would briefly deny the user {name_label(rehearsal.harmed_user)} a right that "
-                "it keeps, or lend it a foreign one; give the changed roles new names"
+                f"in any order, these changes would briefly give the user {user} too many or too few rights; "
+                f"in the file, give these roles new names: {roles}"
             )
     deleted_roles = [change for change in withdrawals if not (change.user or change.keys)]
     return [*rehearsal.done, *from_users, *from_roles, *deleted_roles]
