@@ -1,6 +1,6 @@
 """The view of what fills the database: bars that are opened prefix by prefix."""
 
-from tests.support.console import expect
+from tests.support.console import enable_auth, expect, sign_in
 
 
 def test_prefixes_are_opened_down_to_a_key(console, etcd_client):
@@ -26,3 +26,18 @@ def test_prefixes_are_opened_down_to_a_key(console, etcd_client):
     prefixes.get_by_role("link", name="user:").click()
     console.get_by_role("link", name="user:1").click()
     expect(console.get_by_role("region", name="Selected key")).to_contain_text("user:1")
+
+
+def test_a_team_sees_its_prefix_without_the_database(etcd, etcd_client, new_page):
+    etcd_client.put("/allowed/a/key", "1")
+    enable_auth(etcd_client)
+    page = new_page()
+    page.goto(f"{etcd.url}/console/#/usage")
+    sign_in(page, "alice")
+    expect(page.get_by_role("note")).to_contain_text("access to all keys")
+    page.get_by_label("Prefix", exact=True).fill("/allowed/")
+    page.get_by_role("button", name="Scan").click()
+    expect(
+        page.get_by_role("region", name="Prefixes").get_by_role("link", name="/allowed/a/")
+    ).to_be_visible()
+    expect(page.get_by_text("The database has")).to_have_count(0)

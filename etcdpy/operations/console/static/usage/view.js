@@ -4,6 +4,7 @@ import {NO_TIMEOUT, callConsole, encodeBytes} from "../api.js";
 import {fromLabel, keyLabel} from "../bytes.js";
 import {element, field, replaceChildren} from "../dom.js";
 import {link, navigate} from "../location.js";
+import {errorView} from "../sign_in.js";
 import {databaseSummary} from "./database.js";
 import {keyTable, legend, prefixTable} from "./tables.js";
 
@@ -16,18 +17,30 @@ export async function show(container, parameters, signal) {
   const separator = parameters.separator || "/";
   const addressOf = (other) => link("usage", {...parameters, prefix: other});
   const waiting = element("p", {class: "empty", role: "status"}, "Scanning the keys…");
-  container.append(waiting);
+  const toolbar = element("div", {class: "toolbar"}, scanForm(prefix, separator));
+  replaceChildren(container, waiting);
   const request = {prefix: encodeBytes(prefix), separator: encodeBytes(separator), depth: 1};
-  const report = await callConsole("usage", {...request, prefixes_max: PREFIXES_MAX, keys_max: KEYS_MAX}, signal, NO_TIMEOUT);
+  let report;
+  try {
+    report = await callConsole("usage", {...request, prefixes_max: PREFIXES_MAX, keys_max: KEYS_MAX}, signal, NO_TIMEOUT);
+  } catch (error) {
+    if (!error.isPermissionDenied) {
+      throw error;
+    }
+    // The user needs the form to name another prefix.
+    const retry = () => show(container, parameters, signal).catch((next) => replaceChildren(container, errorView(next, retry)));
+    replaceChildren(container, toolbar, errorView(error, retry, prefix ? "all keys with this prefix" : "all keys"));
+    return;
+  }
   signal.throwIfAborted();
   replaceChildren(
     container,
     element(
       "div",
       {class: "usage"},
-      databaseSummary(report),
+      report.database.size_bytes !== null && databaseSummary(report),
       element("h2", {class: "path"}, pathLinks(prefix, separator, addressOf)),
-      element("div", {class: "toolbar"}, scanForm(prefix, separator)),
+      toolbar,
       legend(),
       prefixTable(report, prefix, addressOf),
       keyTable("Largest keys", report.largest_keys),
