@@ -32,7 +32,7 @@ def test_the_compose_cluster_is_healthy_and_its_open_ports_are_notes(reached_at)
     assert (found.level, found.findings) == (Severity.HEALTHY, ())
     clients, peers = found.notes
     assert clients.startswith("Clients of m1, m2, m3 need no login.")
-    assert "ETCDPY_PUBLISH_IP=127.0.0.1" in clients
+    assert "Enable authentication before you publish" in clients
     assert peers.startswith("Peers of m1, m2, m3 need no certificate")
 
 

@@ -94,8 +94,8 @@ def describe_ports(seen: Observations) -> Iterator[str]:
     if clients and seen.is_auth_enabled is False:
         yield (
             f"Clients of {', '.join(member.label for member in clients)} need no login. Anyone who can reach "
-            "the container network or a published port can read and change all keys. Publish the ports only "
-            "on 127.0.0.1 (Compose: ETCDPY_PUBLISH_IP=127.0.0.1 in .env), or enable authentication."
+            "the container network or a published port can read and change all keys. Enable authentication "
+            "before you publish the ports on another address than 127.0.0.1."
         )
     open_peers = [member for member in seen.members if _open_peer_urls(member)]
     if peers := [member for member in open_peers if _is_internal(member, member.peer_urls, seen)]:
