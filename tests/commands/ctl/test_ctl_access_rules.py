@@ -62,6 +62,7 @@ def test_a_file_as_people_write_it(read, encoding):
         ("users: {a: {password_env: A}}", "needs the field roles"),
         ("users: {a: {roles: b}}", "must be a list"),
         ("users: {a: {roles: [], password: secret}}", 'unknown field "password"'),
+        ("users: {a: {roles: [], password:secret}}", 'unknown field "password:"'),
         ("users: {a: {roles: [], no_password: false}}", "no_password needs the value true"),
         ("users: {a: {roles: [], password_env: A, password_file: a}}", "only one of"),
         ("users: {}\n---\nroles: {}", "second document"),

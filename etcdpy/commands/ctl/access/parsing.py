@@ -134,7 +134,9 @@ class _Parser:
         for token, value in map_entries(self._tokens):
             name = _name(token)
             if known and name not in known:
-                raise FileError(token.line, f"unknown field {quote_name(name.encode())}; expected {expected}")
+                # Without its space, `password: secret` is one name.
+                shown = quote_name("".join(name.partition(":")[:2]).encode())
+                raise FileError(token.line, f"unknown field {shown}; expected {expected}")
             if name in seen:
                 raise FileError(token.line, f"duplicate name {quote_name(name.encode())}")
             seen.add(name)
