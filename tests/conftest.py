@@ -91,6 +91,12 @@ def patient_handshakes() -> Iterator[None]:
         yield
 
 
+def pytest_runtest_setup() -> None:
+    """etcdpyctl's `main` lets SIGPIPE end its process. A later broken socket would then end the run."""
+    if hasattr(signal, "SIGPIPE"):
+        signal.signal(signal.SIGPIPE, signal.SIG_IGN)
+
+
 @pytest.fixture
 def socket_dir() -> Iterator[Path]:
     """A directory for unix sockets. Their paths have at most 103 bytes on macOS, and `tmp_path` is longer."""

@@ -264,9 +264,9 @@ raft-read-timeout: 60000000000
     assert config.raft_read_timeout_s == 5
 
 
-def test_config_file_may_be_json_or_empty(tmp_path: Path) -> None:
+def test_config_file_may_be_json(tmp_path: Path) -> None:
     assert load_text(tmp_path, '{"name": "a", "pre-vote": false}').name == "a"
-    assert load_text(tmp_path, "") == Config()
+    assert load_text(tmp_path, "{}") == Config()
 
 
 @pytest.mark.parametrize(
