@@ -250,6 +250,7 @@ def test_help_lists_all_commands(utl: Utl) -> None:
         "link",
         "migrate",
         "recover",
+        "recover-cluster",
         "salvage",
         "snapshot",
         "verify",
