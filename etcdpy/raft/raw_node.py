@@ -275,6 +275,8 @@ class RawNode:
         ready.must_sync = bool(ready.entries) or ready.snapshot is not None
         old = self._hard_state
         if log.committed != old.commit or core.term != old.term or core.vote != old.vote:
+            assert log.committed >= old.commit, f"the commit index fell from {old.commit} to {log.committed}"
+            assert core.vote == old.vote or not old.vote or core.term > old.term, f"two votes in {core.term}"
             # Outgoing messages rely on the term and vote, so changes to them need an fsync. The commit index
             # needs none, as the next leader resends it. The exception is the commit of a configuration
             # change: if it were lost, then after two more changes the old and new majorities might not

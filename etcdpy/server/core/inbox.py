@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.memory import scale_to_memory
 from etcdpy.raft.errors import ProposalDropped
+from etcdpy.raft.messages import Role
 from etcdpy.server.apply.repeated_logins import repeat_login
 
 if TYPE_CHECKING:
@@ -115,6 +116,7 @@ class Inbox:
         outdated = [data for term, data in self.decisions if term != led_term or not term]
         self.decisions = []
         if current:
+            assert self._node.role is Role.LEADER, "a former leader's decision would be forwarded"
             try:
                 self._node.propose(current)
                 self._accepted(current)

@@ -309,6 +309,7 @@ class LogWriter:
     def _synced(self, error: OSError | None) -> None:
         """Complete the save whose asynchronous sync has finished, then start the jobs queued behind it."""
         assert self._syncing is not None, "no sync was started"
+        assert self._unfinished == 1 + len(self._after_sync), "the thread has had a job during the sync"
         (job, done, started_at), self._syncing = self._syncing, None
         try:
             job.end(self._clock() - started_at, error)

@@ -95,6 +95,8 @@ class CommittedEntries:
 
     def add(self, entries: Sequence[Entry]) -> None:
         """Queue committed entries and apply as many as the row budget allows."""
+        last_index = self._member.applied_index + len(self.waiting)
+        assert entries[0].index == last_index + 1, f"applying {entries[0].index} after {last_index}"
         if self._may_derive_history_id:
             history_id = self._member.history_id
             if history_id.is_deriving:
@@ -147,6 +149,7 @@ class CommittedEntries:
         """Apply entries until the row budget is used up. Return whether more can be applied right away."""
         member = self._member
         waiting = self.waiting
+        assert not member.node.has_unsaved_snapshot, "these entries would undo the snapshot's configuration"
         if self.awaits_flush or member.state.lessor.is_loading:
             return False
         damage = member.state.damage

@@ -345,6 +345,7 @@ class RaftLoop:
     def _finish(self, ready: Ready) -> None:
         """Complete a `Ready` that has been saved."""
         member = self._member
+        assert self._saving is None, "Raft would count entries and votes that are not on disk yet"
         if ready.snapshot is not None:
             # If the database were replaced before the WAL records the snapshot, a crash could leave it ahead
             # of the log. So a snapshot is applied only here, after the save.
@@ -385,6 +386,7 @@ class RaftLoop:
         """Replace the state with a received snapshot, which is already on disk and recorded in the WAL."""
         member = self._member
         assert snapshot.index > member.applied_index, (snapshot.index, member.applied_index)
+        assert self._saving is None, "a crash could leave the database ahead of the log"
         member.metrics.installing_snapshot = 1
         member.state = self._install_snapshot(snapshot)
         member.metrics.installing_snapshot = 0
