@@ -160,6 +160,7 @@ class Client(Lane):
         self.reserved_bytes += size
         self.memory.used += size
         if size < 0:
+            assert self.reserved_bytes >= 0, f"released {-self.reserved_bytes} bytes that were not reserved"
             self.shared.wake()
 
     def admits(self, need: Need, size: int = 0) -> bool:
@@ -304,6 +305,7 @@ class Client(Lane):
     def end_write(self, cost: int) -> None:
         """Release the cost of a proposal that was applied or has failed. Call this before responding."""
         shared = self.shared
+        assert cost <= self.write_bytes, f"a write of {cost} bytes has ended twice; {self.write_bytes} remain"
         self.write_bytes -= cost
         shared.write_bytes -= cost
         if not self.write_bytes:

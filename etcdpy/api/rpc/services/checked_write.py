@@ -53,6 +53,7 @@ class CheckedWrite:
         self._operation = operation
         self._data = data
         self._done = done
+        self._is_proposed = False
 
     def start(self) -> None:
         """Begin the first stage."""
@@ -91,6 +92,8 @@ class CheckedWrite:
         run_read(self._call, self._propose, error)
 
     def _propose(self) -> None:
+        assert not self._is_proposed, f"a {self._kind} would be applied twice"
+        self._is_proposed = True
         self._service.propose_canonical(self._call, self._kind, self._data, self._done)
 
     def _is_permitted(self) -> bool:

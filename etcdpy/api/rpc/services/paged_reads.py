@@ -198,6 +198,8 @@ class PagedRead:
 
     def _wait(self, need: Need, size: int, step: Callable[[], None]) -> None:
         """Run a step once the memory budget allows it."""
+        assert self._may_wait, "a compaction could discard the response of a write that has been applied"
+        assert not self._is_scheduled, "two steps would read the same ranges"
         self._is_scheduled = True
         self._client.wait(self._call, need, size, partial(self._resume, step))
 
@@ -216,6 +218,8 @@ class PagedRead:
             self._wait(Need.CHUNK, 0, step)
 
     def _run(self, step: Callable[[], None]) -> None:
+        assert self._is_scheduled, "a step runs twice"
+        assert self._client.running_reads > 0, "a running read is not counted"
         reader = self._active
         if reader is not None and reader.fetch(partial(self._enqueue, step)):
             return

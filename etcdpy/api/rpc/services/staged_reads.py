@@ -81,6 +81,7 @@ class StagedRead:
         self._run_in_turn(self._check_and_read)
 
     def _wait_for_admission(self, size: int) -> None:
+        assert not self._has_waited, "an admitted read that queues again could starve"
         self._size = size
         wait_to_read(self._call, size, self._on_admitted)
 
