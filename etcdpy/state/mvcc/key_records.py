@@ -6,9 +6,14 @@ later descends in the same way. That reads a link about twice, and the stack sta
 
 Links and index entries have no checksum, and a damaged one could hide records, also by leading to an older
 record of the same key. So each of them must have the key and the numbers of its record.
+
+A tombstone has no numbers, so an older one looks as right as the one that was meant. If the key was created
+again, the depth of that entry tells them apart. A key's last tombstone and a compacted one are trusted, as in
+a Range at an old revision: only the records of all keys could refute them, which is the scrubber's job.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from itertools import chain, pairwise
 from typing import Final
 
 from etcdpy.state.mvcc.index_borders import find_entry
@@ -18,9 +23,9 @@ from etcdpy.state.mvcc.key_index import (
     Row,
     decode_live_entry,
     describes,
-    entry_before,
     is_entry,
     record_key,
+    replaced_entry,
     split_link,
 )
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, main_of
@@ -29,47 +34,49 @@ from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
 
 _KEY: Final = Bucket.KEY.value
 _LINKS: Final = Bucket.LINKS.value
-# After a revision, this sorts behind the rest of any entry.
-_AFTER_ENTRIES: Final = b"\xff"
 
 
 def key_records(
-    backend: Backend, key: bytes, start: bytes, end: bytes, compact_revision: int, all_records: Iterator[Row]
+    backend: Backend,
+    key: bytes,
+    start: bytes,
+    end: bytes,
+    compact_revision: int,
+    all_records: Callable[[bytes, bytes], Iterator[Row]],
 ) -> Iterator[Row]:
     """Yield a key's records in [start, end), which must lie after the compaction. Writes may interleave.
 
     Args:
-        all_records: those of all keys. They are yielded instead if the key's oldest wanted one is in doubt.
+        all_records: reads those of all keys. It takes over, up to `end`, where a record could be hidden.
     """
     newest = find_entry(backend, key)
     if newest is None:
         return
     if not _is_entry_of(backend, key, newest, compact_revision):
-        yield from all_records
+        yield from all_records(start, end)
         return
-    if newest < start:
-        return
+    links = _ascend(backend, newest[:REVISION_BYTES], start)
     previous: Row | None = None
-    for revision, replaced in _ascend(backend, newest[:REVISION_BYTES], start):
-        if previous is not None:
-            if not describes(replaced, previous[0], previous[1]):
-                raise BackendCorrupt(BAD_ENTRY)
-        elif not (
-            _is_entry_of(backend, key, replaced, compact_revision)
-            if replaced
-            else _is_first(backend, newest, revision)
-        ):
-            yield from all_records
+    # The entry of a revision is in the link of the next one.
+    for (revision, replaced), (_, entry) in pairwise(chain(links, [(b"", newest)])):
+        if previous is not None and not describes(replaced, previous[0], previous[1]):
+            raise BackendCorrupt(BAD_ENTRY)
+        is_own = (
+            previous is not None or not replaced or _is_entry_of(backend, key, replaced, compact_revision)
+        )
+        if not is_own or _may_skip_a_life(backend, replaced, entry, compact_revision):
+            yield from all_records(start, end)
             return
         if revision >= end:
             return
         previous = _read_record(backend, key, revision)
+        start = previous[0] + b"\0"
         yield previous
 
 
 def _ascend(backend: Backend, newest: bytes, start: bytes) -> Iterator[tuple[bytes, bytes]]:
     """Yield each linked revision from `start` to `newest`, with the entry that it replaced, or b""."""
-    stack = [newest]
+    stack = [newest] if newest >= start else []
     while stack:
         revision = stack[-1]
         replaced, jump = split_link(backend.get(_LINKS, revision) or b"")
@@ -91,10 +98,18 @@ def _read_record(backend: Backend, key: bytes, revision: bytes) -> Row:
     raise BackendCorrupt(BAD_ENTRY)
 
 
-def _is_first(backend: Backend, newest: bytes, revision: bytes) -> bool:
-    """Return whether a revision rightly has no link. A key that is created again has the version 1 too."""
-    entry = entry_before(backend, newest, revision + _AFTER_ENTRIES) or b""
-    return len(entry) > TOMBSTONE_BYTES and is_entry(entry) and decode_live_entry(entry)[3] == 1
+def _may_skip_a_life(backend: Backend, replaced: bytes, entry: bytes, compact_revision: int) -> bool:
+    """Return whether an entry that follows a tombstone, or nothing, lacks the depth that would prove it."""
+    if not replaced:
+        return _live_depth(entry) != 1
+    if len(replaced) != TOMBSTONE_BYTES or main_of(replaced) <= compact_revision:
+        return False
+    return _live_depth(entry) != _live_depth(replaced_entry(backend, replaced) or b"") + 2
+
+
+def _live_depth(entry: bytes) -> int:
+    """Return the depth of a live entry, and 0 for anything else."""
+    return decode_live_entry(entry)[3] if len(entry) > TOMBSTONE_BYTES and is_entry(entry) else 0
 
 
 def _is_entry_of(backend: Backend, key: bytes, entry: bytes, compact_revision: int) -> bool:

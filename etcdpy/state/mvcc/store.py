@@ -345,9 +345,11 @@ class Store:
         main = start_revision
         created_now = _CREATE_REVISION_TAG + encode_varint(start_revision)
         end = encode_main(end_revision + 1)
-        records = self._paged_records(prefix, end)
-        if needed_key and start_revision > self.compact_revision:  # a compaction drops the links up to it
-            records = key_records(self.backend, needed_key, prefix, end, self.compact_revision, records)
+        compacted = self.compact_revision
+        if needed_key and start_revision > compacted:  # a compaction drops the links up to it
+            records = key_records(self.backend, needed_key, prefix, end, compacted, self._paged_records)
+        else:
+            records = self._paged_records(prefix, end)
         for revision, kv in records:
             if not revision.startswith(prefix):
                 prefix = revision[:8]

@@ -7,6 +7,7 @@ import pytest
 
 from etcdpy.state.mvcc import Store, WatchHub
 from etcdpy.state.mvcc.records import encode_revision
+from etcdpy.state.mvcc.scrub import CrossCheck
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
 from tests.state.mvcc_watch.conftest import finish
 
@@ -118,3 +119,37 @@ def test_a_missing_link_hides_no_earlier_life_of_a_key(store):
     write(store, b"a")
     store.backend.delete(Bucket.LINKS, encode_revision(store.revision))
     assert_nothing_is_hidden(store, 2)
+
+
+def write_lives(store, count):
+    """Create, change and delete `a` so many times, among other writes. Return the tombstones' revisions."""
+    deleted = []
+    for _ in range(count):
+        write(store, b"a")
+        write(store, b"a", b"b")
+        write(store, delete=b"a")
+        deleted.append(store.revision)
+        write(store, b"b")
+    return deleted
+
+
+def lead_to_tombstone(store, bucket, name, revision):
+    wrong = encode_revision(revision) + b"t"
+    row = store.backend.get(bucket, name)
+    assert row[len(wrong) - 1 :].startswith(b"t")
+    store.backend.put(bucket, name, wrong + row[len(wrong) :])
+
+
+@pytest.mark.parametrize(("life", "older"), [(1, 0), (2, 0), (2, 1)])
+def test_a_link_that_leads_to_an_older_tombstone_hides_no_event(store, life, older):
+    deleted = write_lives(store, 4)
+    lead_to_tombstone(store, Bucket.LINKS, encode_revision(deleted[life] + 2), deleted[older])
+    for start in range(2, store.revision):
+        assert_nothing_is_hidden(store, start)
+
+
+def test_the_scrubber_finds_an_index_entry_that_leads_to_an_older_tombstone(store):
+    deleted = write_lives(store, 2)
+    lead_to_tombstone(store, Bucket.INDEX, b"a", deleted[0])
+    check = CrossCheck(store.backend, store.backend.explain, 3, adds_sums=False)
+    assert {finding.key for findings in check.steps() for finding in findings} == {b"a"}
