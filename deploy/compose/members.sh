@@ -30,6 +30,14 @@ owner=$(docker ps --all --filter="volume=$PWD/secure/$first" \
 [ -z "$owner" ] || [ -n "$(docker compose ps --all --quiet)" ] ||
     fail "these members belong to the project $owner. Run the script from there, with its path in $PWD"
 
+# Compose names a project after its directory, so two clones in equally named directories use the same volumes.
+project=$(printf '%s\n' "$config" | sed -n 's/^name: //p' | tr -d '"')
+home=$(docker ps --all --filter="label=com.docker.compose.project=$project" \
+    --format='{{.Label "com.docker.compose.project.working_dir"}}' | head -n 1)
+[ ! -d "$home" ] || [ "$home" -ef . ] ||
+    fail "the project $project belongs to $home. Run the script from there, or put another COMPOSE_PROJECT_NAME" \
+        "into .env for a second cluster. If you have moved the cluster here, rename that directory"
+
 # This also builds the image of a new release, and creates the directories that the members mount.
 issue_certificates() {
     run_beside certificates </dev/null

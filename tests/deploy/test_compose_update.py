@@ -11,7 +11,8 @@ from tests.deploy.manifests import DEPLOY
 DOCKER = """#!/bin/sh
 shift
 case $* in
-    config) echo "      ETCDPY_MEMBERS: m1,m2,m3,r1" ;;
+    config) echo "name: store"; echo "      ETCDPY_MEMBERS: m1,m2,m3,r1" ;;
+    *"--filter=label=com.docker.compose.project=store "*) echo "$STARTED_IN" ;;
     *certificates) ;;
     *--filter=volume=*) echo "$OWNER" ;;
     "ps --all --quiet") echo "$CONTAINERS" ;;
@@ -50,6 +51,13 @@ def test_refused_settings_change_no_member(update):
 def test_clone_that_another_project_includes_gets_no_second_cluster(update):
     assert update(OWNER="shop in /shop") == (1, [])
     assert update("m1", OWNER="shop in /shop", CONTAINERS="its own") == (0, ["m1"])
+
+
+def test_clone_with_the_name_of_another_leaves_its_members_alone(update, tmp_path):
+    assert update(STARTED_IN=str(tmp_path)) == (1, [])
+    (tmp_path / "link").symlink_to(os.getcwd())
+    for directory in ("link", "moved away"):
+        assert update("m1", STARTED_IN=str(tmp_path / directory)) == (0, ["m1"])
 
 
 def test_voter_that_stays_down_is_the_only_member_that_is_touched(update):
