@@ -84,6 +84,18 @@ def test_a_voter_that_starts_later_is_awaited_and_the_refusal_can_be_overridden(
 
 
 @pytest.mark.slow
+def test_a_member_that_reaches_no_other_voter_is_refused(candidate, tmp_path):
+    with MixedCluster(tmp_path, [candidate]) as cluster:
+        first, second = forced_and_grown(cluster, candidate)
+        cluster.stop_member(first)
+        cluster.kill(second)
+        cluster.flags = FORCE
+        cluster.launch(first)
+        check_is_refused(first)
+        assert "does not respond" in first.log_tail(1)
+
+
+@pytest.mark.slow
 def test_a_voter_of_etcd_counts(candidate, reference, tmp_path):
     with MixedCluster(tmp_path, [candidate]) as cluster:
         first, _ = forced_and_grown(cluster, reference)

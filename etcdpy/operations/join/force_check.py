@@ -1,4 +1,4 @@
-"""Refuses to start with a leftover `--force-new-cluster` while another voter still has the cluster's data.
+"""Refuses to start with a leftover `--force-new-cluster` while another voter may have the cluster's data.
 
 The check runs before anything is changed. The member serves its peer port during the check, because the other
 members may also have the flag set and be running the same check.
@@ -40,7 +40,7 @@ async def check_force(config: Config, log: Logger, tls: PeerTls | None, stored: 
     """Wait up to `WAIT_S` for every other voter to report that it has no data from this cluster.
 
     Raises:
-        BootstrapError: a voter has the data.
+        BootstrapError: a voter has the data, or does not respond.
         OSError: one of the member's addresses cannot be bound.
     """
     if not stored.other_voters:
@@ -56,38 +56,52 @@ async def check_force(config: Config, log: Logger, tls: PeerTls | None, stored: 
     client = peer_client(config, tls)
     async with port.serving(config):
         try:
-            voter = await _find_voter_with_data(client, stored)
+            obstacle = await _find_obstacle(client, stored)
         finally:
             await client.close()
-        if voter is None:
+        if not obstacle:
             return
         await asyncio.sleep(LINGER_S)
     raise BootstrapError(
-        f"--force-new-cluster is still set from an earlier start, and member {voter.id:x} "
-        f"({','.join(voter.peer_urls)}) runs with the data of this cluster, or cannot be asked because of a "
-        "certificate. Forcing again would remove it and discard its newer writes. Remove the flag and start "
-        "again. To force anyway, delete "
+        f"--force-new-cluster is still set from an earlier start, and {obstacle}. Forcing again would remove "
+        "it and discard its newer writes. Remove the flag and start again. To force anyway, delete "
         f"{layout(config).wal_dir / FORCED_NAME}"
     )
 
 
-async def _find_voter_with_data(client: HttpClient, stored: StoredCluster) -> MemberRecord | None:
+async def _find_obstacle(client: HttpClient, stored: StoredCluster) -> str:
+    """Return which voter must not be removed, and why. The text is empty if there is none."""
+    voters = stored.other_voters
+    silent = list(voters)
+
     async def ask(voter: MemberRecord) -> MemberRecord | None:
         while (has_data := await _has_data(client, stored, voter)) is None:  # noqa: ASYNC110
             await asyncio.sleep(PAUSE_S)
+        silent.remove(voter)
         return voter if has_data else None
 
-    tasks = [asyncio.create_task(ask(voter)) for voter in stored.other_voters]
+    tasks = [asyncio.create_task(ask(voter)) for voter in voters]
     try:
         with suppress(TimeoutError):
             for answer in asyncio.as_completed(tasks, timeout=WAIT_S):
                 if (voter := await answer) is not None:
-                    return voter
-        return None
+                    return (
+                        f"{_describe(voter)} runs with the data of this cluster, or cannot be asked because "
+                        "of a certificate"
+                    )
     finally:
         for task in tasks:
             task.cancel()
         await asyncio.wait(tasks)
+    # Silent voters may be serving behind a partition, or start later. But a second member that was added and
+    # never started has only cost this one its quorum, and forcing is the usual way out of that.
+    if not silent or (len(voters) == 1 and not voters[0].is_started):
+        return ""
+    return f"{_describe(silent[0])} does not respond"
+
+
+def _describe(voter: MemberRecord) -> str:
+    return f"member {voter.id:x} ({','.join(voter.peer_urls)})"
 
 
 async def _has_data(client: HttpClient, stored: StoredCluster, voter: MemberRecord) -> bool | None:

@@ -37,11 +37,10 @@ def report(stage, cluster_id=CLUSTER):
         pytest.param((404, b""), CLUSTER, True, id="etcd"),
         pytest.param((404, b""), 7, False, id="etcd of another cluster"),
         pytest.param((401, b""), None, True, id="refuses our address"),
-        pytest.param((503, b""), None, False, id="no answer in time"),
     ],
 )
 def test_only_a_voter_with_our_data_counts(answer, members_of, is_found, monkeypatch):
-    monkeypatch.setattr(force_check, "WAIT_S", 0.1 if answer[0] == 503 else 3600)
+    monkeypatch.setattr(force_check, "WAIT_S", 3600)
 
     async def respond(request):
         if request.path == "/members" and members_of:
@@ -55,7 +54,7 @@ def test_only_a_voter_with_our_data_counts(answer, members_of, is_found, monkeyp
         async with RawTestServer(respond) as server, asyncio.timeout(60):
             voter, client = MemberRecord(2, (f"http://127.0.0.1:{server.port}",)), HttpClient()
             stored = StoredCluster(Identity(1, CLUSTER), 5, [voter])
-            assert await force_check._find_voter_with_data(client, stored) == (voter if is_found else None)
+            assert bool(await force_check._find_obstacle(client, stored)) == is_found
             await client.close()
 
     asyncio.run(scenario())
@@ -68,7 +67,31 @@ def test_a_voter_with_which_the_handshake_fails_counts(monkeypatch):
     monkeypatch.setattr(force_check, "WAIT_S", 5)
     voter = MemberRecord(2, ("https://127.0.0.1:1",))
     stored = StoredCluster(Identity(1, CLUSTER), 5, [voter])
-    assert asyncio.run(force_check._find_voter_with_data(SimpleNamespace(request=request), stored)) == voter
+    assert "certificate" in asyncio.run(force_check._find_obstacle(SimpleNamespace(request=request), stored))
+
+
+@pytest.mark.parametrize(
+    ("names", "empty", "is_refused"),
+    [
+        pytest.param(["m2", "m3"], [], True, id="cut off"),
+        pytest.param(["m2", "m3"], ["m2"], True, id="one is empty"),
+        pytest.param(["m2"], [], True, id="two members"),
+        pytest.param(["", ""], [], True, id="their names are not applied yet"),
+        pytest.param([""], [], False, id="the second member has never started"),
+    ],
+)
+def test_a_voter_that_does_not_respond_may_have_the_data(names, empty, is_refused, monkeypatch):
+    async def request(method, url, *arguments, **options):
+        if url not in empty:
+            raise ConnectionRefusedError
+        status, body = report(Stage.EMPTY)
+        return SimpleNamespace(status=status, body=body)
+
+    monkeypatch.setattr(force_check, "WAIT_S", 0.1)
+    voters = [MemberRecord(number, (name,), name) for number, name in enumerate(names, start=2)]
+    stored = StoredCluster(Identity(1, CLUSTER), 5, voters)
+    obstacle = asyncio.run(force_check._find_obstacle(SimpleNamespace(request=request), stored))
+    assert ("does not respond" in obstacle) == is_refused
 
 
 class Starts:
