@@ -118,7 +118,7 @@ class BackgroundTasks:
         self.scrubber = Scrubber(member, platform)
         self.compactions = Compactions(member, self.space.volumes, timer, self.scrubber.restart)
         self.watch_delivery = WatchDelivery(
-            member.state.hub, scheduler, member.clock, member.metrics.watching
+            member.state.hub, scheduler, member.clock, timer, member.metrics.watching
         )
         self.catch_up = CatchUp(member.node, storage, scheduler, member.wakeup.wake, member.log)
         where = layout(member.config)

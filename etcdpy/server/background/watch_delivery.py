@@ -8,9 +8,12 @@ from __future__ import annotations
 from math import inf
 from typing import TYPE_CHECKING
 
+from etcdpy.state.mvcc.watch.backlog import PAUSE_S
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from etcdpy.server.base.platform import Timer
     from etcdpy.server.base.scheduler import Scheduler
     from etcdpy.server.core.counters import WatchTimes
     from etcdpy.state.mvcc.watch import WatchHub
@@ -20,21 +23,30 @@ class WatchDelivery:
     """Delivers the events of one member's watch hub."""
 
     def __init__(
-        self, hub: WatchHub, scheduler: Scheduler, clock: Callable[[], float], times: WatchTimes
+        self, hub: WatchHub, scheduler: Scheduler, clock: Callable[[], float], timer: Timer, times: WatchTimes
     ) -> None:
         self._hub = hub  # the hub is kept when a snapshot replaces the state
         self._clock = clock
+        self._timer = timer
         self._times = times
         self._ticked_at = -inf
         self._measured_responses = 0
         self._measured_events = 0
         hub.on_unsynced = scheduler.job("watches", self._catch_up, lambda: hub.slow_watchers).wake
+        hub.outbox.on_pause = self._start_pause
 
     def deliver(self) -> None:
         """Deliver the collected events now. What exceeds one step is left to the scheduler."""
         started = self._clock()
         self._hub.flush()
         self._measure(started)
+
+    def _start_pause(self) -> None:
+        self._timer.call_later(PAUSE_S, self._end_pause)
+
+    def _end_pause(self) -> None:
+        self._hub.outbox.end_pause()
+        self.deliver()
 
     def _catch_up(self) -> bool:
         """Send events to a batch of unsynced watchers. Return whether any remain."""

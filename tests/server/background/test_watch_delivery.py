@@ -10,13 +10,18 @@ from etcdpy.server.background.watch_delivery import WatchDelivery
 from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.server.core.counters import WatchTimes
 from etcdpy.state.mvcc import WatchHub
-from etcdpy.state.mvcc.watch.events import BACKLOG_RESPONSES
+from etcdpy.state.mvcc.watch.backlog import BACKLOG_RESPONSES, BURST_REVISIONS, CALM_PAUSES, PAUSE_S
 from etcdpy.state.mvcc.watch.sets import ProgressTimers
 from etcdpy.state.mvcc.watch.watcher import WatchConnection
 from tests.simulation.clock import SimClock
 from tests.state.mvcc_watch.conftest import FakeStore
 
 pytestmark = pytest.mark.patches
+
+
+class Stream:
+    def __init__(self, bench):
+        self.deliver = bench.deliver
 
 
 class Bench:
@@ -27,16 +32,18 @@ class Bench:
         self.store = FakeStore()
         self.hub = WatchHub(self.store)
         scheduler = Scheduler(lambda step: self.call_later(0.002, step), self.clock.time, slice_s=0.0)
-        self.delivery = WatchDelivery(self.hub, scheduler, self.clock.time, WatchTimes())
+        self.delivery = WatchDelivery(self.hub, scheduler, self.clock.time, self, WatchTimes())
         self.batches = defaultdict(list)
         self.connection = WatchConnection()
+        self.accepts = True
 
     def call_later(self, delay_s, callback):
         self.clock.later(delay_s, lambda _: callback())
 
     def deliver(self, watcher, revision, events):
-        self.batches[watcher].append(len(events))
-        return True
+        if self.accepts:
+            self.batches[watcher].append(len(events))
+        return self.accepts
 
     def watch(self, key, count=1, range_end=b"", start=0, connection=None):
         """Add some watchers, by default to the same connection, and return the last."""
@@ -50,6 +57,10 @@ class Bench:
     def connect(self, key, clients, count=1):
         """Add clients that each have a connection, and return the last watcher."""
         return [self.watch(key, count, connection=WatchConnection()) for _ in range(clients)][-1]
+
+    def watch_alone(self, key):
+        """Add a watcher that has a stream of its own."""
+        return self.hub.watch(key, watch_id=0, sink=Stream(self))
 
     def put(self, *keys):
         for key in keys:
@@ -84,15 +95,84 @@ def test_many_revisions_of_one_batch_of_entries_are_no_backlog(bench):
     assert bench.batches[watcher] == [1] * 1000
 
 
-def test_revisions_share_a_response_only_behind_a_backlog(bench):
+def test_twenty_writes_at_once_are_no_backlog(bench):
+    watcher = bench.watch(b"a", 2000)
+    for _ in range(3):
+        bench.put(*[b"a"] * BURST_REVISIONS)
+        bench.wait(1)
+    assert bench.batches[watcher] == [1] * 3 * BURST_REVISIONS
+
+
+def test_all_unsent_revisions_of_a_backlog_share_a_response(bench):
     watcher = bench.watch(b"a", 1100)
     other = bench.watch(b"b")
-    bench.put(*[b"a"] * (BACKLOG_RESPONSES + 50), b"b", b"b")
-    bench.hub.drain()
+    bench.put(*[b"a"] * 50, b"b", b"b")
+    bench.wait(1)
     bench.put(b"a", b"a")
-    bench.hub.drain()
-    assert bench.batches[watcher] == [1] * BACKLOG_RESPONSES + [50, 1, 1]
+    bench.wait(0.01)
+    assert bench.batches[watcher] == [1, 49, 1, 1]
     assert bench.batches[other] == [1, 1]
+
+
+@pytest.mark.parametrize(("revisions", "responses"), [(BACKLOG_RESPONSES, BACKLOG_RESPONSES), (200, 2)])
+def test_a_watcher_alone_on_its_stream_needs_as_long_a_backlog_as_in_etcd(bench, revisions, responses):
+    bench.watch(b"a", 1100)
+    alone = bench.watch_alone(b"a")
+    bench.put(*[b"a"] * revisions)
+    bench.wait(1)
+    assert (sum(bench.batches[alone]), len(bench.batches[alone])) == (revisions, responses)
+
+
+def fall_behind_in_the_hub(bench):
+    bench.put(*[b"a"] * 50)
+
+
+def fall_behind_in_the_stream(bench):
+    bench.accepts = False
+    bench.put(b"a")
+    bench.wait(0.01)
+    bench.accepts = True
+    bench.hub.resume(bench, had_backlog=True)
+
+
+@pytest.mark.parametrize("fall_behind", [fall_behind_in_the_hub, fall_behind_in_the_stream])
+def test_revisions_keep_sharing_responses_until_the_load_ends(bench, fall_behind):
+    watcher = bench.watch(b"a", 2000)
+    other = bench.watch(b"b")
+    fall_behind(bench)
+    bench.wait(PAUSE_S * 2.5)
+    sizes = bench.batches[watcher]
+    sizes.clear()
+    for _ in range(2 * CALM_PAUSES):
+        bench.put(*[b"a"] * 10, b"b")
+        assert bench.batches.pop(other) == [1]
+        bench.wait(PAUSE_S)
+    assert sizes == [10] * 2 * CALM_PAUSES
+    bench.wait(PAUSE_S * CALM_PAUSES)
+    sizes.clear()
+    bench.put(*[b"a"] * 10)
+    bench.wait(1)
+    assert sizes == [1] * 10
+
+
+def test_a_slow_stream_delays_no_watcher_that_is_alone_on_its_stream(bench):
+    bench.watch(b"a", 1000)
+    bench.accepts = False
+    bench.put(b"a")
+    bench.accepts = True
+    alone = bench.watch_alone(b"a")
+    bench.hub.resume(bench, had_backlog=True)
+    bench.put(b"a")
+    assert bench.batches[alone] == [1]
+
+
+def test_a_shutdown_delivers_paused_revisions(bench):
+    watcher = bench.watch(b"a", 1100)
+    bench.put(*[b"a"] * 50)
+    bench.wait(PAUSE_S / 2)
+    bench.put(b"a")
+    bench.hub.drain()
+    assert sum(bench.batches[watcher]) == 51
 
 
 def test_a_watcher_catches_up_although_the_outbox_is_never_empty(bench):

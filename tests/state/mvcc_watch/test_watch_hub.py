@@ -9,6 +9,7 @@ import pytest
 from etcdpy.state.mvcc.watch import NO_DELETE, NO_PUT, EmptyWatchRange, WatchHub
 from etcdpy.state.mvcc.watch import history as watch_history
 from etcdpy.state.mvcc.watch import outbox as watch_outbox
+from etcdpy.state.mvcc.watch.backlog import BACKLOG_RESPONSES
 from etcdpy.state.mvcc.watch.watcher import STEP_ROWS_MAX, TRANSITIONS, Cause, WatcherState
 
 if TYPE_CHECKING:
@@ -481,7 +482,7 @@ def test_responses_of_several_revisions_are_limited_in_size(hub: WatchHub, colle
     """Clients limit the size of a message, so large revisions are not joined. One revision is never split."""
     hub.watch(b"a", b"c", watch_id=1, sink=sink)
     large = bytes(watch_outbox.PENDING_BYTES_MAX // 2)
-    for _ in range(STEP_ROWS_MAX + watch_outbox.BACKLOG_RESPONSES):
+    for _ in range(STEP_ROWS_MAX + BACKLOG_RESPONSES):
         collect(b"a")
     hub.flush()
     collect(b"a", value=b"small")
@@ -489,4 +490,4 @@ def test_responses_of_several_revisions_are_limited_in_size(hub: WatchHub, colle
         collect(b"a", value=large)
     collect(b"a", b"b", value=large)
     hub.drain()
-    assert [len(keys) for _, keys in sink.keys(1)[-4:]] == [1, 2, 1, 2]
+    assert [len(keys) for _, keys in sink.keys(1)[-4:]] == [1, BACKLOG_RESPONSES + 2, 1, 2]

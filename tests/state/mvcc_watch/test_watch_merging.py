@@ -3,7 +3,7 @@
 import pytest
 
 from etcdpy.state.mvcc import WatchHub
-from etcdpy.state.mvcc.watch.events import BACKLOG_RESPONSES
+from etcdpy.state.mvcc.watch.backlog import BACKLOG_RESPONSES
 from tests.state.mvcc_watch.conftest import finish, put
 
 

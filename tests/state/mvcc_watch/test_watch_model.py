@@ -15,7 +15,7 @@ import pytest
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import WatchResponse
 from etcdpy.state.mvcc import Event, EventType
-from etcdpy.state.mvcc.watch import Watcher, WatchHub, catch_up
+from etcdpy.state.mvcc.watch import Watcher, WatchHub, backlog, catch_up
 from etcdpy.state.mvcc.watch import events as watch_events
 from etcdpy.state.mvcc.watch import outbox as watch_outbox
 from etcdpy.state.mvcc.watch.watcher import WatchConnection, WatcherState
@@ -32,7 +32,7 @@ VALUES = [None, None, b"1", b"2", b"3", bytes(9000)]
 
 
 @pytest.mark.sized
-@pytest.mark.parametrize("seed", range(sized(24, 600)))
+@pytest.mark.parametrize("seed", range(sized(48, 600)))
 def test_watchers_against_the_model(seed: int, request: pytest.FixtureRequest) -> None:
     if seed % 5 == 4:
         request.getfixturevalue("slow_disk")
@@ -58,9 +58,11 @@ def test_split_responses_against_the_model(seed: int, monkeypatch: pytest.Monkey
 
 @pytest.mark.patches
 @pytest.mark.sized
-@pytest.mark.parametrize("seed", range(sized(24, 600)))
+@pytest.mark.parametrize("seed", range(sized(48, 600)))
 def test_backlogs_against_the_model(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watch_outbox, "BACKLOG_RESPONSES", 1)
+    monkeypatch.setattr(backlog, "BACKLOG_RESPONSES", 1 + seed % 2)
+    monkeypatch.setattr(backlog, "BURST_REVISIONS", 1 + seed % 3)
+    monkeypatch.setattr(backlog, "_PAUSE_RESPONSES", seed % 5)
     play(seed)
 
 
@@ -83,6 +85,7 @@ def play(seed: int) -> None:
         machine.hub.flush: 6,
         machine.cancel: 3 + 6 * (seed % 2),
         machine.tick: 3,
+        machine.end_pause: 4,
         machine.block: 3,
         machine.resume: 4,
         machine.request_progress: 6,
@@ -131,7 +134,7 @@ class CheckingSink:
             for event in received:
                 self.check_event(watcher, event, expected.events.popleft())
             assert all(event.mod_revision > revision for event in expected.events), "the header is ahead"
-            if not expected.may_merge and watch_outbox.BACKLOG_RESPONSES > 2:
+            if not expected.may_merge and backlog.BACKLOG_RESPONSES > 2:
                 assert received[0].kv.mod_revision == revision, "revisions are merged"
             machine.delivered.update(events=len(received), responses=1)
         else:
@@ -177,6 +180,8 @@ class WatchMachine:
         self.hub = WatchHub(self.store)
         self.hub.on_unsynced = self.schedule
         self.is_scheduled = False
+        self.hub.outbox.on_pause = self.start_pause
+        self.is_pausing = False
         self.sinks = [CheckingSink(self), CheckingSink(self)]
         self.open: dict[Watcher, Expected] = {}
         self.written: list[Event] = []
@@ -186,6 +191,16 @@ class WatchMachine:
 
     def schedule(self) -> None:
         self.is_scheduled = True
+
+    def start_pause(self) -> None:
+        assert not self.is_pausing
+        self.is_pausing = True
+
+    def end_pause(self) -> None:
+        if self.is_pausing:
+            self.is_pausing = False
+            self.hub.outbox.end_pause()
+            self.hub.flush()
 
     def change_store(self) -> list[Event]:
         keys = self.rng.sample(KEYS, self.rng.choice([1, 1, 2, 6]))
@@ -292,7 +307,8 @@ class WatchMachine:
     def settle(self) -> None:
         self.resume()
         self.hub.flush()
-        while self.is_scheduled:
+        while self.is_scheduled or self.is_pausing:
+            self.end_pause()
             self.catch_up()
         assert not any(expected.events for expected in self.open.values())
         assert not self.store.holds
@@ -315,5 +331,5 @@ class WatchMachine:
         )
         assert Counter(events=hub.delivered_events, responses=hub.delivered_responses) == self.delivered
         assert hub.needs_ticks or not states["SYNCED"]
-        if not (hub.pending_revisions or self.is_scheduled):
+        if not (hub.pending_revisions or self.is_scheduled or self.is_pausing):
             assert not any(self.open[one].events for one in self.open if one.state is not WatcherState.VICTIM)

@@ -6,13 +6,8 @@ a stream several responses at the same moment, however fast its client reads. So
 
 from __future__ import annotations
 
-from typing import Final
-
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
-from etcdpy.state.mvcc.watch.events import BACKLOG_RESPONSES
-
-# Each watch of a stream may have this many unsent responses before they count as a backlog.
-BURST_REVISIONS: Final = 20
+from etcdpy.state.mvcc.watch.backlog import BACKLOG_RESPONSES, BURST_REVISIONS
 
 
 class Backlog:

@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.wire.protobuf import encode_varint
-from etcdpy.state.mvcc.watch.events import is_backlog, join_fields, split_responses, split_revisions
+from etcdpy.state.mvcc.watch.backlog import is_backlog
+from etcdpy.state.mvcc.watch.events import join_fields, split_responses, split_revisions
 
 if TYPE_CHECKING:
     from etcdpy.commands.proxy.grpc.namespace import Namespace

@@ -32,11 +32,6 @@ PART_BYTES_MAX: Final = 64 * 1024
 # watcher that catches up must not exceed that. So a response with several revisions has at most this many
 # bytes of events.
 RESPONSE_BYTES_MAX: Final = 512 * 1024
-# Many programs read only the first event of a response. That works with etcd, which merges revisions only for
-# a watcher that starts in the past, or whose stream has this many unsent responses.
-BACKLOG_RESPONSES: Final = 128
-# A backlog of at most this many responses, for all its watchers together, takes only one step to send.
-_STEP_RESPONSES: Final = 1024
 # Sending this many bytes costs about as much as one small response, so it counts as one row of work.
 _ROW_BYTES: Final = 16 * 1024
 
@@ -113,11 +108,6 @@ def join_fields(fields: list[bytes]) -> list[bytes]:
         size += len(field)
     parts.append(b"".join(fields[start:]))
     return parts
-
-
-def is_backlog(revisions: int, watchers: int) -> bool:
-    """Return whether so many revisions wait for each of the watchers that they should share responses."""
-    return revisions >= BACKLOG_RESPONSES and revisions * watchers > _STEP_RESPONSES
 
 
 def split_revisions(revisions: list[int], start: int = 0) -> list[tuple[int, int]]:

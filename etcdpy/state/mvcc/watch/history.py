@@ -17,10 +17,10 @@ from bisect import bisect_left
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.state.mvcc.watch.backlog import is_backlog
 from etcdpy.state.mvcc.watch.events import (
     EncodedEvents,
     EventEncoder,
-    is_backlog,
     join_fields,
     split_responses,
     split_revisions,

@@ -16,6 +16,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.state.mvcc.watch.backlog import gains_by_pause
 from etcdpy.state.mvcc.watch.catch_up import CatchUp
 from etcdpy.state.mvcc.watch.events import EventEncoder
 from etcdpy.state.mvcc.watch.index import WatcherGroup, WatcherIndex
@@ -52,7 +53,7 @@ class WatchHub:
     """All watchers of one member.
 
     Attributes:
-        outbox: read-only outside the hub. Each batch of entries reads a field of it, which saves a call.
+        outbox: the hub's owner times its pauses. Each batch of entries reads a field of it, to save a call.
     """
 
     def __init__(self, store: WatchableStore, *, progress_interval_s: float = PROGRESS_INTERVAL_S) -> None:
@@ -212,6 +213,7 @@ class WatchHub:
 
     def drain(self) -> None:
         """Deliver all collected events, however many steps that takes."""
+        self.outbox.queue_paused()
         self.flush()
         while self.outbox.is_sending:
             self.outbox.send_step()
@@ -315,6 +317,11 @@ class WatchHub:
         Unless the sink `had_backlog` of many responses, they still get one response for each revision.
         """
         self._states.end_hold_back(sink)
+        if had_backlog:
+            victims = self._watchers.victims.get(sink, {})
+            for group, returning in self._watchers.synced.groups_for(victims).items():
+                if gains_by_pause(group, returning):
+                    self.outbox.pause(group)
         self._catch_up.resume(sink, had_backlog)
 
     def end_all(self, error: Exception) -> None:

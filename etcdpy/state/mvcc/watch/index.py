@@ -11,11 +11,14 @@ until `sweep` is called, which makes it cheap to remove thousands of watchers at
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.state.mvcc.watch.interval_tree import OPEN_END, IntervalTree
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
     from etcdpy.state.mvcc.watch.watcher import GroupKey, WatchConnection, Watcher
 
 # Removing a range from a large tree takes 15 microseconds, about as long as removing this many single keys.
@@ -28,9 +31,18 @@ class WatcherGroup:
     Attributes:
         recipients: caches `list_by_connection` until the watchers change.
         unsent_revisions: the revisions that the outbox has for the group.
+        backlog_revision: the newest revision that has been part of a backlog, and so may share a response.
     """
 
-    __slots__ = ("filters", "prev_kv", "recipients", "unsent_revisions", "watchers")
+    __slots__ = (
+        "_fewest",
+        "backlog_revision",
+        "filters",
+        "prev_kv",
+        "recipients",
+        "unsent_revisions",
+        "watchers",
+    )
 
     def __init__(self, prev_kv: bool, filters: int) -> None:
         self.prev_kv = prev_kv
@@ -38,6 +50,8 @@ class WatcherGroup:
         self.watchers: dict[Watcher, None] = {}
         self.recipients: tuple[Watcher, ...] | None = None
         self.unsent_revisions = 0
+        self.backlog_revision = 0
+        self._fewest = 0  # caches `fewest_on_a_stream` as long as `recipients`
 
     def accepts(self, event_type: int) -> bool:
         """Whether events of this type pass the filters."""
@@ -53,7 +67,15 @@ class WatcherGroup:
             for watcher in self.watchers:
                 by_connection.setdefault(watcher.connection, []).append(watcher)
             self.recipients = tuple([watcher for watchers in by_connection.values() for watcher in watchers])
+            self._fewest = 0
         return self.recipients
+
+    def fewest_on_a_stream(self) -> int:
+        """Return the lowest number of its watchers that a sink has."""
+        recipients = self.list_by_connection()
+        if not self._fewest:
+            self._fewest = min(Counter([watcher.sink for watcher in recipients]).values(), default=0)
+        return self._fewest
 
 
 class WatcherIndex:
@@ -75,6 +97,11 @@ class WatcherIndex:
     def groups(self) -> list[WatcherGroup]:
         """Return all groups, in order of arrival."""
         return list(self._by_group_key.values())
+
+    def groups_for(self, watchers: Iterable[Watcher]) -> dict[WatcherGroup, int]:
+        """Return the existing groups to which the watchers would be added, and how many to each."""
+        counts = Counter([watcher.group_key for watcher in watchers])
+        return {self._by_group_key[key]: count for key, count in counts.items() if key in self._by_group_key}
 
     def add(self, watcher: Watcher) -> None:
         """Add a watcher that is not in the index."""

@@ -5,7 +5,10 @@ the queue. A batch can have thousands of recipients, and serving them at once wo
 the queue is sent in *steps*, strictly in order.
 
 Many programs read only the first event of a response, so a batch has one revision, as in etcd. But writes can
-outrun the steps. A group with a backlog therefore has an *open* batch, which also takes later revisions.
+outrun the steps. For a group with a backlog, the first batch therefore *absorbs* the following ones.
+
+That removes the backlog, but not the load that has caused it, and a client needs several times as long for a
+response as we do. So the group is also *paused*: its new batches join the queue together, after `PAUSE_S`.
 
 A progress response tells a client that it has all events up to a revision. It must not overtake them, so
 progress requests wait in the same queue.
@@ -16,7 +19,8 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.state.mvcc.watch.events import BACKLOG_RESPONSES, EncodedEvents
+from etcdpy.state.mvcc.watch.backlog import CALM_PAUSES, falls_behind, fills_streams, stays_behind
+from etcdpy.state.mvcc.watch.events import EncodedEvents
 from etcdpy.state.mvcc.watch.watcher import STEP_ROWS_MAX, Cause, WatcherState
 
 if TYPE_CHECKING:
@@ -30,7 +34,7 @@ if TYPE_CHECKING:
 # watcher group of an event and for each KiB of it, until its queue is empty. Once the matches exceed this
 # many steps of work, the watchers are deferred and read from the store later.
 UNSENT_STEPS_MAX: Final = 32
-# An open batch takes revisions up to this size, since clients limit message sizes.
+# A batch absorbs revisions up to this size, since clients limit message sizes.
 PENDING_BYTES_MAX: Final = 64 * 1024
 # Writing to a connection takes about as long as making this many responses.
 RESPONSES_PER_WRITE: Final = 8
@@ -45,12 +49,14 @@ class _Batch:
     Attributes:
         revisions: the number of revisions that have events in the batch.
         sent: the index in `watchers` of the next recipient.
+        following: the group's next batch, unless a progress request lies between them.
     """
 
     __slots__ = (
         "events",
         "fields",
         "first_revision",
+        "following",
         "group",
         "revision",
         "revisions",
@@ -69,11 +75,33 @@ class _Batch:
         self.size = size
         self.sent = 0
         self.events: EncodedEvents | None = None
+        self.following: _Batch | None = None
 
-    def takes(self, size: int) -> bool:
-        """Return whether another revision of `size` bytes fits, and is meant for the same watchers."""
-        is_unsent = self.events is None
-        return is_unsent and self.size + size <= PENDING_BYTES_MAX and self.watchers is self.group.recipients
+    def absorb(self) -> None:
+        """Take over the following batches for the same watchers. They stay in the queue, but are empty."""
+        other = self.following
+        while other is not None and other.watchers is self.watchers:
+            if self.size + other.size > PENDING_BYTES_MAX:
+                return
+            self.revision = other.revision
+            self.revisions += other.revisions
+            self.fields += other.fields
+            self.size += other.size
+            other.revisions = 0
+            other.watchers = ()
+            absorbed = other
+            other = absorbed.following
+            absorbed.following = None
+
+
+class _Pause:
+    """The batches of a paused group, and the number of pauses since it last had a backlog."""
+
+    __slots__ = ("batches", "calm")
+
+    def __init__(self) -> None:
+        self.batches: list[_Batch] = []
+        self.calm = 0
 
 
 class _ProgressCheck:
@@ -96,6 +124,7 @@ class Outbox:
         is_sending: true from the start of a step until the queue is empty.
         pending_revisions: the revisions collected since the outbox was last empty.
         on_backlog: called when a step leaves work in the queue.
+        on_pause: called when `end_pause` has to be called after `PAUSE_S`.
     """
 
     def __init__(self, source: WatchSource, states: WatcherStates, on_backlog: Callable[[], None]) -> None:
@@ -103,7 +132,9 @@ class Outbox:
         self._states = states
         self._watchers = states.sets
         self.on_backlog = on_backlog
-        self._open: dict[WatcherGroup, _Batch] = {}  # each is the last of its group in the queue
+        self.on_pause: Callable[[], None] | None = None
+        self._paused: dict[WatcherGroup, _Pause] = {}
+        self._last: dict[WatcherGroup, _Batch] = {}  # of those queued since the last progress request
         self._queue: deque[_Batch | _ProgressCheck] = deque()
         self._awaited: _Batch | _ProgressCheck | None = None  # see `blocks_catch_up`
         self.is_sending = False
@@ -148,20 +179,52 @@ class Outbox:
 
     def add(self, group: WatcherGroup, revision: int, fields: list[bytes]) -> None:
         """Queue the encoded events of a revision for a group."""
-        size = sum(map(len, fields))
-        has_backlog = self.is_sending and group.unsent_revisions >= BACKLOG_RESPONSES
-        group.unsent_revisions += 1
-        batch = self._open.pop(group, None) if self._open else None
-        if has_backlog and batch is not None and batch.takes(size):
-            batch.revision = revision
-            batch.revisions += 1
-            batch.fields += fields
-            batch.size += size
+        batch = _Batch(group, revision, fields, sum(map(len, fields)))
+        if group.unsent_revisions or self._paused:
+            self._add_behind_others(batch)
         else:
-            batch = _Batch(group, revision, fields, size)
             self._queue.append(batch)
-        if has_backlog:
-            self._open[group] = batch
+        group.unsent_revisions += 1
+
+    def _add_behind_others(self, batch: _Batch) -> None:
+        group = batch.group
+        last = self._last.get(group)
+        if last is not None:
+            last.following = batch
+        self._last[group] = batch
+        pause = self._paused.get(group)
+        if pause is not None:
+            pause.batches.append(batch)
+            return
+        self._queue.append(batch)
+        if self.is_sending and falls_behind(group):
+            group.backlog_revision = batch.revision
+            self.pause(group)
+
+    def pause(self, group: WatcherGroup) -> None:
+        """Collect the new batches of a group that has a backlog, unless nobody would end the pause."""
+        if self.on_pause is not None and group not in self._paused:
+            if not self._paused:
+                self.on_pause()
+            self._paused[group] = _Pause()
+
+    def queue_paused(self) -> None:
+        """Move the batches of the paused groups to the queue."""
+        for group, pause in self._paused.items():
+            if pause.batches:
+                if fills_streams(group):
+                    group.backlog_revision = self._source.revision
+                self._queue.extend(pause.batches)
+                pause.batches = []
+
+    def end_pause(self) -> None:
+        """Queue the batches of the paused groups, and pause those again that have got many."""
+        self.queue_paused()
+        for group, pause in self._paused.items():
+            pause.calm = 0 if stays_behind(group) else pause.calm + 1
+        self._paused = {group: pause for group, pause in self._paused.items() if pause.calm < CALM_PAUSES}
+        if self._paused and self.on_pause is not None:
+            self.on_pause()
 
     def defer(self, watchers: list[Watcher], revision: int) -> None:
         """Let watchers read from the store from `revision` on, after their events in the queue."""
@@ -171,6 +234,7 @@ class Outbox:
 
     def block_catch_up(self) -> None:
         """Make `blocks_catch_up` true until all that is queued now has been sent."""
+        self.queue_paused()
         if self._queue:
             self._awaited = self._queue[-1]
 
@@ -203,7 +267,7 @@ class Outbox:
             self.on_backlog()
             return
         self.is_sending = False
-        assert not self._open, "an open batch is not in the queue"
+        assert self._paused or not self._last, "a group's last batch is not in the queue"
         self.pending_revisions = 0
         self._unsent_matches = 0
 
@@ -213,8 +277,8 @@ class Outbox:
             self._awaited = None
         if isinstance(item, _Batch):
             item.group.unsent_revisions -= item.revisions
-            if self._open and self._open.get(item.group) is item:
-                del self._open[item.group]
+            if self._last and self._last.get(item.group) is item:
+                del self._last[item.group]
 
     def _fill_writes(self) -> None:
         """Send further batches, as long as they go to connections that this step has to write to anyway.
@@ -231,21 +295,32 @@ class Outbox:
                 return
             unsent = len(batch.watchers) - batch.sent
             responses_left -= unsent
-            bytes_left -= unsent * batch.size
-            if responses_left < 0 or bytes_left < 0:
+            if responses_left < 0:
                 return
             if any(watcher.connection.step != self._step for watcher in batch.watchers[batch.sent :]):
+                return
+            bytes_left -= unsent * self._seal(batch).size
+            if bytes_left < 0:
                 return
             while batch.sent < len(batch.watchers):
                 self._deliver(batch, self._source.rows_max)
             self._remove_first()
 
-    def _deliver(self, batch: _Batch, rows: int) -> int:
-        """Send `batch` to its next watchers, within a budget of about `rows`. Return the cost in rows."""
+    def _seal(self, batch: _Batch) -> EncodedEvents:
+        """Return the events of a batch. From the first call on, it takes no more revisions."""
         events = batch.events
         if events is None:
+            if batch.revision <= batch.group.backlog_revision:
+                batch.absorb()
             events = EncodedEvents(batch.fields, 0, batch.size)
             batch.events = events
+        return events
+
+    def _deliver(self, batch: _Batch, rows: int) -> int:
+        """Send `batch` to its next watchers, within a budget of about `rows`. Return the cost in rows."""
+        if not batch.revisions:
+            return 0  # it was absorbed
+        events = self._seal(batch)
         watchers = batch.watchers
         if batch.sent or len(watchers) * events.rows > rows:
             watchers = watchers[batch.sent : batch.sent + 1 + (rows - 1) // events.rows]
@@ -278,7 +353,8 @@ class Outbox:
 
     def request_progress(self, watchers: Iterable[Watcher], done: Callable[[int | None], None]) -> None:
         """Queue a progress request behind all events of `watchers`. See `WatchHub.request_progress`."""
-        self._open.clear()  # later revisions must not overtake the response
+        self.queue_paused()
+        self._last.clear()  # later revisions must not overtake the response
         self._queue.append(_ProgressCheck(watchers, self._source.revision, done))
         self.start_sending()
 
