@@ -93,6 +93,7 @@ class Core:
 
         self.role = Role.FOLLOWER
         self.leader = 0
+        self.has_had_leader = False  # set by a leader's message or a won election, and never cleared
         self.election_elapsed = 0
         self.heartbeat_elapsed = 0
         self.election_timeout = 0  # randomized on each reset
@@ -230,6 +231,7 @@ class Core:
         self._reset(self.term)
         self.early.is_candidate = is_early
         self.leader = self.id
+        self.has_had_leader = True
         own = self.tracker.progress_by_id[self.id]
         own.become_replicate()
         own.is_active = True

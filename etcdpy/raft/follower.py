@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 def _reset_election_timeout(core: Core, message: Message) -> None:
     core.election_elapsed = 0
     core.leader = message.from_
+    core.has_had_leader = True
     if core.early.is_leader_gone:
         core.early.leader_found()
 

@@ -398,6 +398,11 @@ class RawNode:
         return self._core.role is Role.LEADER and self._core.early.is_candidate
 
     @property
+    def has_had_leader(self) -> bool:
+        """Whether this member has known a leader since its start, even one that no `Ready` has reported."""
+        return self._core.has_had_leader
+
+    @property
     def has_recent_leader(self) -> bool:
         """Whether a leader was active within the election timeout. A learner keeps `leader` after that."""
         return self.leader != 0 and self._core.election_elapsed < self._core.config.election_ticks

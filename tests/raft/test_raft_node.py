@@ -51,6 +51,25 @@ def test_a_new_member_has_nothing_to_do() -> None:
     member.node.advance(ready)
 
 
+@pytest.mark.parametrize("term", [1, 2], ids=["its own term", "a later term"])
+def test_a_member_remembers_that_it_has_had_a_leader(term) -> None:
+    node = member_with(1, THREE, 1, term=1).node
+    node.step(Message(MessageType.VOTE, from_=3, to=1, term=1, index=1, log_term=1))
+    assert not node.has_had_leader
+    node.step(Message(MessageType.HEARTBEAT, from_=2, to=1, term=term))
+    node.forget_leader()
+    assert (node.leader, node.ready().soft_state, node.has_had_leader) == (0, None, True)
+
+
+def test_a_leader_has_had_a_leader() -> None:
+    member = member_with(1, (1,), 1, term=1)
+    member.node.campaign()
+    assert not member.node.has_had_leader
+    while member.node.has_ready():
+        member.node.advance(member.node.ready())
+    assert member.node.has_had_leader
+
+
 def test_a_member_starts_from_its_saved_state() -> None:
     node = member_with(1, THREE, 1, 2, 2, term=3, vote=2, commit=1).node
     assert (node.id, node.term, node.vote, node.commit, node.applied) == (1, 3, 2, 1, 0)

@@ -117,18 +117,15 @@ class Guard:
                 self._inherit(other.record)
             else:
                 self._judge(other, other.record)
-        await asyncio.sleep(SERVING_PAUSE_S if self._has_had_leader else PAUSE_S)
-
-    @property
-    def _has_had_leader(self) -> bool:
-        return bool(self._member.leader_id or self._member.metrics.leader_changes)
+        await asyncio.sleep(SERVING_PAUSE_S if self._member.node.has_had_leader else PAUSE_S)
 
     def _judge(self, other: Report, record: Record) -> None:
         """Fence this member, or count its unread writes and note the contact."""
         member = self._member
         if member.cluster_id in record.cluster_ids:
             tail = read_tail(member.node, self._report().history)
-            if rule.check_old_member(tail, other, has_had_leader=self._has_had_leader) is rule.Verdict.FENCE:
+            verdict = rule.check_old_member(tail, other, has_had_leader=member.node.has_had_leader)
+            if verdict is rule.Verdict.FENCE:
                 evidence = f"{other.name} at {other.peer_urls[0]} serves cluster {other.cluster_id:x}"
                 member.fail("fenced after a recovery", self._fence.mark(member.log, Cause(evidence=evidence)))
                 return
