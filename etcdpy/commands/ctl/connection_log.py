@@ -23,7 +23,8 @@ if TYPE_CHECKING:
     Key = tuple[str, int]
 
 DIAGNOSIS_TIMEOUT_S_MAX: Final = 2.0
-# For the errors of a connection in which the diagnosis finds no fault.
+# A command can fail although its connection works, so that the diagnosis has no cause to show. etcd's texts
+# for these errors do not say what to do. A terminal therefore gets the advice of the first match.
 _NEXT_STEPS: Final = {
     (
         "context deadline exceeded",

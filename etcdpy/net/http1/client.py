@@ -29,7 +29,9 @@ CONNECT_SECONDS = 2.0
 LAST_READ_SECONDS = 0.002
 RESPONSE_BYTES_MAX = 16 * 1024 * 1024
 HEAD_BYTES_MAX = 64 * 1024
-# Maximum idle connections per server. Enough to forward concurrent lease renewals to an etcd leader.
+# An etcd leader takes one forwarded lease renewal per request, and HTTP/1.1 runs one request at a time on a
+# connection. A smaller pool would close most connections after each burst of renewals, and dial them again
+# for the next. So it keeps as many per server as `api.peer.forwarded_calls` may use at once.
 IDLE_CONNECTIONS_MAX = 1024
 # Idle connections beyond this number are closed after `IDLE_SECONDS` without use.
 IDLE_CONNECTIONS_MIN = 8

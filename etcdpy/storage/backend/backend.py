@@ -213,8 +213,9 @@ class Backend(Layers):
         if not isinstance(error, lmdb.Error):
             return error if isinstance(error, BackendCorrupt) else None
         if not self._closed:
-            # LMDB refuses all further reads in this transaction. A new one may already see the frozen batch,
-            # which is harmless because that batch is read first.
+            # After a failed read, LMDB refuses all further reads in that transaction, even of intact pages.
+            # So the event loop needs a new one. A running flush may have committed by now, and its batch is
+            # then both in the file and frozen in memory. That is harmless: reads look in the batch first.
             with suppress(lmdb.Error):
                 self._renew_reader()
         return translate(error, self.path)

@@ -45,7 +45,9 @@ if TYPE_CHECKING:
 _IDS_COUNT_OVERFLOW: Final = 0xFFFF
 _PAGE_ID_BYTES: Final = 8
 _REPORT_BYTES: Final = 1 << 20
-# For `releases_pages`. Each release visits the whole map, so one pass over the file has a bounded number.
+# Mapped pages count as the process's memory once they were read, so `releases_pages` unmaps them. That call
+# visits the whole map, and making it for each page would take quadratic time. So it waits for at least this
+# many pages, and one pass over the file makes at most about `_RELEASES_MAX` calls.
 _RELEASED_PAGES_MIN: Final = 512
 _RELEASES_MAX: Final = 256
 

@@ -44,7 +44,9 @@ def record_later_writes(history: History, plan: Plan, baseline: int, current: in
     request = pb.WatchCreateRequest(key=selection.start, range_end=selection.end, start_revision=baseline + 1)
     for event in events.read([request], current):
         plan.record(event)
-    # A compaction at a watch's first revision can hide deletions. Reading the baseline then fails.
+    # The events may be incomplete, without an error. A server may have fallen silent before the last one, and
+    # a compaction at exactly the watch's first revision can drop that revision's deletions. Comparing the two
+    # states finds what is missing, or raises CompactedError if the baseline is gone.
     if not (events.is_confirmed and history.has(baseline)):
         for event in net_events(history.pairs(baseline), history.pairs(current)):
             plan.record(event)
