@@ -118,10 +118,6 @@ class MemberApi:
         return self._member.request_ids
 
     @property
-    def is_damaged(self) -> bool:
-        return not self.state.damage.is_healthy
-
-    @property
     def refusal(self) -> str:
         history_id = self._member.history_id
         if history_id.foreign and history_id.is_refused(self._member.node.conf_state.voters):

@@ -253,7 +253,6 @@ class FakeMember:
     is_read_replica: bool = False
     applied_index: int = 0
     is_capable: bool = True
-    is_damaged: bool = False
     guard: Guard = field(default_factory=Guard)
     failure_log: FailureLog = field(default_factory=lambda: FailureLog(Logger.silent(), float))
     refusal: str = ""

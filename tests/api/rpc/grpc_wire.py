@@ -13,6 +13,7 @@ from etcdpy.api.rpc.port.port import Port, PortLimits
 from etcdpy.api.rpc.port.timer_wheel import TimerWheel
 from etcdpy.net.http2 import PREFACE, Engine, Limits
 from etcdpy.net.http2.hpack import Decoder, encode_static
+from etcdpy.server.base.damage import Damage
 from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.server.repair.damage_guard import Guard
 from tests.api.rpc.clocks import FakeClock
@@ -56,12 +57,11 @@ class NoMember:
     """A stand-in for the member, with only what the router needs."""
 
     is_capable = True
-    is_damaged = False
     guard = Guard()
     is_learner = False
     is_read_replica = False
     leader_id = 1
-    state = SimpleNamespace(auth=SimpleNamespace(is_enabled=False))
+    state = SimpleNamespace(auth=SimpleNamespace(is_enabled=False), damage=Damage())
 
     scheduled: ClassVar[list[Callable[[], None]]] = []
     work = Scheduler(scheduled.append)

@@ -102,7 +102,6 @@ class Scene(Bench):
     def find_damage(self):
         self.member.state.damage.add(Finding("a wrong index entry", KEY))
         self.member.state.damage.move(Cause.NO_HEALTHY_PEER)
-        self.member.is_damaged = True
         self.member.guard.check_keys([])  # the check of the next write would note the entry
 
     def compact(self):

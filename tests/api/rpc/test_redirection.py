@@ -33,7 +33,8 @@ class RefusingGuard(Guard):
 
 def refusing_member(refusal):
     member = port_member()
-    member.guard, member.is_damaged = RefusingGuard(), True
+    member.guard = RefusingGuard()
+    member.state.damage.is_healthy = False
     member.guard.refusal = refusal
     return member
 

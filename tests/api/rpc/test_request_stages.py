@@ -32,7 +32,7 @@ class ScriptedGuard(Guard):
 
 
 def find_damage(bench):
-    bench.member.is_damaged = True
+    bench.member.state.damage.is_healthy = False
     bench.member.guard.error = DataLoss("the index entry is damaged")
 
 
@@ -97,7 +97,7 @@ def test_a_write_is_checked_after_its_fetch(bench):
 def test_a_write_is_refused_if_the_flush_has_stalled_during_its_fetch(bench):
     bench.make_cold()
     bench.send("put", WRITE)
-    bench.member.is_damaged = True
+    bench.member.state.damage.is_healthy = False
     bench.member.guard.write_refusal = FlushStalled()
     bench.end_fetch()
     assert (bench.call.error.code, bench.member.proposals) == (Code.UNAVAILABLE, [])

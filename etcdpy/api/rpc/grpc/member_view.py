@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from etcdpy.proto.usage_pb2 import UsageRequest
     from etcdpy.server.apply.quota import SizedRequest
     from etcdpy.server.background.usage_scans import UsageCaller
+    from etcdpy.server.base.damage import Damage
     from etcdpy.server.base.proposals import Done, RequestIds
     from etcdpy.server.base.scheduler import Scheduler
     from etcdpy.server.core.account_log import FailureLog
@@ -49,6 +50,10 @@ class RoutedState(Protocol):
     def auth(self) -> AuthView:
         """Users, roles and tokens."""
 
+    @property
+    def damage(self) -> Damage:
+        """The condition of the database. The member's `guard` refuses no request while that is healthy."""
+
 
 class RoutedMember(Protocol):
     """The member state that the router checks before it invokes a handler."""
@@ -68,10 +73,6 @@ class RoutedMember(Protocol):
     @property
     def is_capable(self) -> bool:
         """Whether this release can serve clients at the current cluster version."""
-
-    @property
-    def is_damaged(self) -> bool:
-        """Whether the database is damaged, outvoted or stalled. Only then can `guard` refuse a request."""
 
     @property
     def guard(self) -> Guard:

@@ -254,7 +254,7 @@ class Router:
                 raise NotCapable
             if member.is_learner and not member.is_read_replica:
                 _check_learner(method, data)
-            if member.is_damaged and not method.while_damaged:
+            if not member.state.damage.is_healthy and not method.while_damaged:
                 self._check_not_aside(method)
                 member.guard.check_serving()
             _check_utf8(metadata.get("client-api-version"))
@@ -302,7 +302,7 @@ class Router:
         can happen while a call waits, so this check is repeated after each wait.
         """
         member = self._member
-        refusal = member.guard.refusal if member.is_damaged else None
+        refusal = None if member.state.damage.is_healthy else member.guard.refusal
         if isinstance(refusal, Damaged) and not method.while_damaged:
             raise Unprocessed(refusal, ends_connection=True)
 

@@ -182,7 +182,7 @@ class HealthEndpoints:
         began = member.clock()
         try:
             # A damaged member is alive: a restart would not help, and would interrupt its repair.
-            if not member.is_damaged:
+            if member.state.damage.is_healthy:
                 member.state.store.get(b"\0")
         except _READ_ERRORS as error:
             member.metrics.range_ended(arrived, began, member.clock(), success=False)

@@ -58,7 +58,7 @@ class Service:
 
     def refuses_write(self, call: Call) -> bool:
         """Fail a call and return True if it would only wait for a stalled flush."""
-        refusal = self._member.guard.write_refusal if self._member.is_damaged else None
+        refusal = None if self._member.state.damage.is_healthy else self._member.guard.write_refusal
         if refusal is not None:
             call.fail(Unprocessed(refusal, ends_connection=True))
         return refusal is not None

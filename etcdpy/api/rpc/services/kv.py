@@ -97,7 +97,7 @@ class KV(Service):
 
     def delete_range(self, call: Call, data: bytes) -> None:
         """Delete a key or a range of keys."""
-        if fast_decode_delete(data) is not None and not self._member.is_damaged:
+        if fast_decode_delete(data) is not None and self._member.state.damage.is_healthy:
             self.propose_canonical(call, "delete_range", data)
             return
         request = decode_request(DeleteRangeRequest, data)
@@ -168,12 +168,12 @@ class KV(Service):
 
         That would halt a member without peers, so such a Txn has to go through `_propose_write`.
         """
-        member = self._member
+        state = self._member.state
         # `_compares_bad_entry` reads the index, which could block on the disk if the database is cold.
         # `CheckedWrite` fetches the pages before it makes that check.
-        if member.state.backend.is_cold:
+        if state.backend.is_cold:
             return True
-        return member.is_damaged or request.compares_values or self._compares_bad_entry(request)
+        return not state.damage.is_healthy or request.compares_values or self._compares_bad_entry(request)
 
     def _compares_bad_entry(self, request: DecodedTxn) -> bool:
         """Return whether the Txn compares a key whose index entry is damaged, and applying would not notice.

@@ -78,7 +78,8 @@ class Lease(Service):
         check_user(self._member, call)
         self.check_room_to_delete(call, request)
         member = self._member
-        if member.is_damaged and (not member.state.auth.is_enabled or may_delete(member, call, request)):
+        state = member.state
+        if not state.damage.is_healthy and (not state.auth.is_enabled or may_delete(member, call, request)):
             propose = partial(self.propose, call, "lease_revoke", request)
             member.guard.check_revoke(request.ID, partial(run_read, call, propose))
         else:

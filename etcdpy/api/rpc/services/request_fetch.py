@@ -27,7 +27,8 @@ def fetch_first(member: MemberView, call: Call, lookups: KeyLookups, then: Calla
     A linearizable read is confirmed before this. Reading later only makes its result newer. The call may be
     closed when `then` is called.
     """
-    if member.is_damaged:  # a fetch may read more than the RPC, and LMDB can crash on a damaged page
+    # A fetch may read more than the RPC, and LMDB can crash on a damaged page.
+    if not member.state.damage.is_healthy:
         return False
     done = partial(_continue, member, call, then)
     return member.state.backend.fetch(Queue.REQUESTS, partial(_look_up, call, lookups), done)

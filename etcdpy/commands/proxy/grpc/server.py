@@ -30,6 +30,7 @@ from etcdpy.commands.proxy.grpc.probes import (
 )
 from etcdpy.commands.proxy.grpc.watches import JoinedWatches
 from etcdpy.foundation.metrics.process import process_families
+from etcdpy.server.base.damage import Damage
 from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.server.repair.damage_guard import Guard
 
@@ -60,6 +61,7 @@ class ProxyState:
     """The part of a member's state that the router uses."""
 
     auth = NoTokens()
+    damage = Damage()
 
 
 class RoutedProxy:
@@ -68,7 +70,6 @@ class RoutedProxy:
     is_learner = False
     is_read_replica = False
     is_capable = True
-    is_damaged = False
     guard = Guard()
     applied_index = 0
     state = ProxyState()
