@@ -15,12 +15,12 @@ from etcdpy.proto.sizes import human_bytes
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from etcdpy.operations.doctor.report import Finding, MemberRow, Program, Report
+    from etcdpy.operations.doctor.report import DoctorReport, Finding, MemberRow, Program
 
 HEADINGS: Final = ("member", "id", "role", "url", "server", "size", "quota")
 
 
-def report_text(report: Report, *, has_borders: bool, program: Program = plain_command) -> str:
+def report_text(report: DoctorReport, *, has_borders: bool, program: Program = plain_command) -> str:
     verdict = f"{report.level.name}: {report.title}."
     if report.unchecked and not report.findings:
         verdict = f"{report.level.name}: Nothing was found, but some checks were not possible."
@@ -38,7 +38,7 @@ def _cells(row: MemberRow) -> list[str]:
     return [row.name, row.id, row.role, row.url, row.server, *sizes]
 
 
-def _findings(report: Report, program: Program) -> Iterator[str]:
+def _findings(report: DoctorReport, program: Program) -> Iterator[str]:
     groups: defaultdict[tuple[str, str, str], list[Finding]] = defaultdict(list)
     for finding in report.findings:
         groups[
@@ -55,7 +55,7 @@ def _findings(report: Report, program: Program) -> Iterator[str]:
         yield _paragraph(MANUAL)
 
 
-def _unchecked(report: Report) -> Iterator[str]:
+def _unchecked(report: DoctorReport) -> Iterator[str]:
     groups: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
     for unchecked in report.unchecked:
         groups[unchecked.check, unchecked.reason].append(unchecked.member)

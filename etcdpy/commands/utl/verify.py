@@ -48,7 +48,7 @@ NEEDED_TABLES: Final = frozenset(
 
 
 @dataclass(slots=True)
-class Report:
+class DamageReport:
     """The result of the command.
 
     Attributes:
@@ -83,7 +83,7 @@ def verify(arguments: Sequence[str], options: Options) -> None:
         raise CommandError(f"{layout.data_dir} is not a data directory: it has no member/snap")
     if is_bbolt(layout.backend):
         raise CommandError(f"{layout.data_dir} is a data directory of etcd, whose database has no checksums")
-    report = Report()
+    report = DamageReport()
     with lock_for_reading(layout, options.seconds("timeout")):
         check_database(layout.backend, report)
         _check_log(layout, report)
@@ -102,7 +102,7 @@ def is_bbolt(path: Path) -> bool:
         raise
 
 
-def check_database(path: Path, report: Report) -> None:
+def check_database(path: Path, report: DamageReport) -> None:
     """Check the pages and the keys of a database, and add the findings to `report`."""
     if not path.exists():
         report.add(f"{path} is missing")
@@ -120,7 +120,7 @@ def check_database(path: Path, report: Report) -> None:
             report.add(f"{path}: {error}")
 
 
-def _check_pages(descriptor: int, size_bytes: int, report: Report) -> set[bytes]:
+def _check_pages(descriptor: int, size_bytes: int, report: DamageReport) -> set[bytes]:
     """Check the structure of the file, and return the names of the intact tables. Raises BadPages."""
     intact = set()
     with (
@@ -142,7 +142,7 @@ def _check_pages(descriptor: int, size_bytes: int, report: Report) -> set[bytes]
     return intact
 
 
-def _check_keys(view: Reader, report: Report) -> None:
+def _check_keys(view: Reader, report: DamageReport) -> None:
     check = CrossCheck(Layers(view), lambda _error: None, ROWS_MAX)
     rows = sum(view.entries(bucket) for bucket in (Bucket.KEY, Bucket.INDEX, Bucket.LINKS))
     with Progress("Checking keys", rows, in_bytes=False) as progress:
@@ -155,7 +155,7 @@ def _check_keys(view: Reader, report: Report) -> None:
     report.applied_index = int.from_bytes(view.get(Bucket.META, CONSISTENT_INDEX) or b"", "big")
 
 
-def _check_log(layout: Layout, report: Report) -> None:
+def _check_log(layout: Layout, report: DamageReport) -> None:
     """Read the log as a start does, and check that it continues the database."""
     try:
         with Progress("Checking the log", in_bytes=False):
@@ -173,7 +173,9 @@ def _check_log(layout: Layout, report: Report) -> None:
         report.add(f"the database is at index {index}, before the raft snapshot at {snapshot_index}")
 
 
-def _check_same_member(layout: Layout, member: StoppedMember, applied_index: int, report: Report) -> None:
+def _check_same_member(
+    layout: Layout, member: StoppedMember, applied_index: int, report: DamageReport
+) -> None:
     """Check that the database belongs to the log, as a start does."""
     ids = (member.identity.member_id, member.identity.cluster_id)
     stored = report.identity
@@ -188,7 +190,7 @@ def _check_same_member(layout: Layout, member: StoppedMember, applied_index: int
         report.add(f"the database is at index {applied_index}, but the log ends at {last_index}")
 
 
-def _as_text(report: Report) -> str:
+def _as_text(report: DamageReport) -> str:
     lines = [
         finding.reason if finding.key is None else f"key {_key_text(finding.key)}: {finding.reason}"
         for finding in _distinct(report)
@@ -202,7 +204,7 @@ def _as_text(report: Report) -> str:
     return "".join(f"{printable(line)}\n" for line in lines)
 
 
-def _as_json(report: Report) -> str:
+def _as_json(report: DamageReport) -> str:
     findings = [
         {"reason": reason} if key is None else {"reason": reason, "key": base64.b64encode(key).decode()}
         for reason, key, _ in _distinct(report)
@@ -211,7 +213,7 @@ def _as_json(report: Report) -> str:
     return json.dumps(fields, separators=(",", ":")) + "\n"
 
 
-def _distinct(report: Report) -> list[Finding]:
+def _distinct(report: DamageReport) -> list[Finding]:
     """Return the findings, except those that another one repeats with the key."""
     named = {finding.reason for finding in report.findings if finding.key is not None}
     return [finding for finding in report.findings if finding.key is not None or finding.reason not in named]

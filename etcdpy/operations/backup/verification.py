@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(slots=True)
-class Report:
+class TimelineReport:
     """What was checked in one timeline, and the problems found. A recorded gap is not a problem.
 
     Attributes:
@@ -39,7 +39,7 @@ class Report:
     problems: list[str] = field(default_factory=list)
 
 
-def verify_timeline(timeline: TimelineCatalog, directory: Path, progress: ShowProgress) -> Report:
+def verify_timeline(timeline: TimelineCatalog, directory: Path, progress: ShowProgress) -> TimelineReport:
     """Verify a timeline, using `directory` for temporary files. Removes damaged files from `timeline`."""
     return _Verification(timeline, directory, progress).run()
 
@@ -50,11 +50,11 @@ class _Verification:
         self._archive = timeline.archive
         self._directory = directory
         self._progress = progress
-        self._report = Report(len(timeline.bases), len(timeline.segments))
+        self._report = TimelineReport(len(timeline.bases), len(timeline.segments))
         self._unread = set(timeline.segments)
         self._key_error: WrongKeyError | None = None
 
-    def run(self) -> Report:
+    def run(self) -> TimelineReport:
         timeline = self._timeline
         report = self._report
         timeline.log.scan()

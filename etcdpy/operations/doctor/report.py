@@ -88,7 +88,7 @@ class MemberRow:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Report:
+class DoctorReport:
     """The findings of an examination, most severe first.
 
     Attributes:
@@ -116,7 +116,7 @@ class Report:
         return safe_text(program(*words, endpoints=finding.endpoints or self.endpoints)) if words else ""
 
 
-def report_json(report: Report, program: Program = plain_command) -> dict[str, object]:
+def report_json(report: DoctorReport, program: Program = plain_command) -> dict[str, object]:
     """Return a report as JSON. Ids are hexadecimal, the form that commands accept."""
     return {
         "status": report.level.name.lower(),

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from dataclasses import fields
 from typing import TYPE_CHECKING, Any
 
-from etcdpy.operations.fencing.records import History, LogTail, Record, Report
+from etcdpy.operations.fencing.records import History, LogTail, MemberReport, Record
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -25,27 +25,27 @@ def as_value_error() -> Iterator[None]:
 
 
 def encode(value: object) -> Any:
-    """Return a `LogTail`, a `Record` or a `Report` as a JSON value."""
+    """Return a `LogTail`, a `Record` or a `MemberReport` as a JSON value."""
     if isinstance(value, Record) and value.only_reports:
         # 0.9.0 ignores `only_reports`, and would fence the clusters in the usual fields.
         reported = {"histories": encode(value.histories), "member_ids": encode(value.member_ids)}
         return encode(value.in_force) | {"only_reports": True, "reported": reported}
-    if isinstance(value, LogTail | Record | Report):
+    if isinstance(value, LogTail | Record | MemberReport):
         return {field.name: encode(getattr(value, field.name)) for field in fields(value)}
     if isinstance(value, tuple | frozenset):
         return list(map(encode, value if isinstance(value, tuple) else sorted(value)))
     return list(map(list, value.items())) if isinstance(value, dict) else value
 
 
-def dump_report(report: Report) -> bytes:
+def dump_report(report: MemberReport) -> bytes:
     return json.dumps(encode(report)).encode()
 
 
-def load_report(body: bytes) -> Report:
+def load_report(body: bytes) -> MemberReport:
     """Return the report in a request or a response. Raises ValueError."""
     with as_value_error():
         values = json.loads(body)
-        return Report(
+        return MemberReport(
             history=_decode_history(values["history"]),
             member_id=int(values["member_id"]),
             name=str(values["name"]),

@@ -11,7 +11,7 @@ from etcdpy.api.peer.initial_cluster import fetch_members
 from etcdpy.api.peer.recovery import REPORT_PATH
 from etcdpy.operations.fencing import codec, rule
 from etcdpy.operations.fencing.files import SET_ASIDE_NAME, is_set_aside
-from etcdpy.operations.fencing.records import History, Report
+from etcdpy.operations.fencing.records import History, MemberReport
 from etcdpy.server.startup.advice import must_join, still_running
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.server.startup.fence import Cause
@@ -47,21 +47,21 @@ def check_set_aside(config: Config, log: Logger) -> None:
 
 
 async def check_premise(
-    client: HttpClient, own: Report, record: Record, read_revisions: ReadRevisions | None
+    client: HttpClient, own: MemberReport, record: Record, read_revisions: ReadRevisions | None
 ) -> Cause | None:
     """Check that the replaced clusters are down. Return the reason to fence this member, or None.
 
     Raises:
         BootstrapError: only this start is refused.
     """
-    found: list[Report] = []
+    found: list[MemberReport] = []
     revisions: dict[str, int] = {}
 
     async def ask(url: str) -> None:
         if (other := await exchange(client, url, own)) is not None:
             found.append(other)
         elif (cluster := await fetch_members(client, [url], TIMEOUT_S)) is not None:
-            found.append(Report(History(cluster.cluster_id), peer_urls=(url,)))
+            found.append(MemberReport(History(cluster.cluster_id), peer_urls=(url,)))
 
     async def read_archive() -> None:
         if read_revisions is not None and record.archived:
@@ -83,7 +83,7 @@ async def check_premise(
     return None
 
 
-async def exchange(client: HttpClient, url: str, own: Report) -> Report | None:
+async def exchange(client: HttpClient, url: str, own: MemberReport) -> MemberReport | None:
     """Send this member's report to a peer URL. Return the other member's, with that URL, if it has one."""
     if own.record is not None:
         own = replace(own, record=replace(own.record, logs=()))  # these can exceed the limit of a request
@@ -94,7 +94,7 @@ async def exchange(client: HttpClient, url: str, own: Report) -> Report | None:
     return None
 
 
-def _describe(other: Report, record: Record) -> str:
+def _describe(other: MemberReport, record: Record) -> str:
     place = f"at {other.peer_urls[0]}"
     if other.revision is None:
         return f"etcd {place} belongs to the old cluster {other.cluster_id:x}"

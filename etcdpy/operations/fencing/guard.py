@@ -15,7 +15,7 @@ from etcdpy.foundation.metrics import labels
 from etcdpy.operations.fencing import codec, files, rule
 from etcdpy.operations.fencing.contacts import Contact, Contacts
 from etcdpy.operations.fencing.first_start import check_premise, exchange
-from etcdpy.operations.fencing.records import History, Report
+from etcdpy.operations.fencing.records import History, MemberReport
 from etcdpy.operations.fencing.writes import read_tail
 from etcdpy.server.report.metric_names import family
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM, layout
@@ -47,7 +47,7 @@ class Guard:
         self._layout = layout(self._member.config)
         self._notes = files.read_notes(self._layout.wal_dir, self._member.cluster_id)
         self._set_aside = files.read_set_aside(self._layout)
-        self._unread: int | None = None  # see `Report`
+        self._unread: int | None = None  # see `MemberReport`
         self._contacts = Contacts(self._member)
         self._asking: dict[str, asyncio.Task[None]] = {}
 
@@ -99,7 +99,7 @@ class Guard:
         return codec.dump_report(self._report())
 
     def called_by(self, cluster_id: int, member_id: int, peer_urls: str, *, is_leader: bool) -> None:
-        if rule.replaces(self.record, Report(History(cluster_id), member_id)):
+        if rule.replaces(self.record, MemberReport(History(cluster_id), member_id)):
             self._contacts.add(Contact(cluster_id, peer_urls, is_leader))
 
     def met_recovered(self, url: str, *, is_own_cluster: bool) -> None:
@@ -119,7 +119,7 @@ class Guard:
                 self._judge(other, other.record)
         await asyncio.sleep(SERVING_PAUSE_S if self._member.node.has_had_leader else PAUSE_S)
 
-    def _judge(self, other: Report, record: Record) -> None:
+    def _judge(self, other: MemberReport, record: Record) -> None:
         """Fence this member, or count its unread writes and note the contact."""
         member = self._member
         if member.cluster_id in record.cluster_ids:
@@ -157,9 +157,9 @@ class Guard:
         except OSError as error:
             self._member.log.warn("failed to update the files of a recovery", error=error)
 
-    def _report(self) -> Report:
+    def _report(self) -> MemberReport:
         member = self._member
-        return Report(
+        return MemberReport(
             history=History(member.cluster_id, member.history_id.value),
             member_id=member.member_id,
             name=member.config.name,
@@ -171,7 +171,7 @@ class Guard:
             unread=self._unread,
         )
 
-    def _note(self, other: Report) -> None:
+    def _note(self, other: MemberReport) -> None:
         own = self._report()
         if rule.are_rivals(own, other):
             old = other if own.unread is None else own

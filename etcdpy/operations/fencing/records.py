@@ -83,7 +83,7 @@ class Record:
 
 
 @dataclass(frozen=True, slots=True)
-class Report:
+class MemberReport:
     """What a member says about itself. Of etcd, little more than the ids is known.
 
     Attributes:

@@ -14,7 +14,7 @@ from __future__ import annotations
 from enum import Enum, auto
 from typing import TYPE_CHECKING
 
-from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, UNKNOWN_WRITE, Report
+from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, UNKNOWN_WRITE, MemberReport
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ class Verdict(Enum):
     FENCE = auto()
 
 
-def check_premise(cluster_id: int, record: Record, other: Report) -> Verdict:
+def check_premise(cluster_id: int, record: Record, other: MemberReport) -> Verdict:
     """Decide about a recovered member that has found another one before its cluster's first election.
 
         the other member belongs to         has a leader, and at least      otherwise
@@ -64,7 +64,7 @@ def find_grown_timeline(record: Record, revisions: Mapping[str, int]) -> str:
     return next((name for name, known in record.archived.items() if revisions.get(name, 0) > known), "")
 
 
-def check_old_member(tail: LogTail, peer: Report, *, has_had_leader: bool) -> Verdict:
+def check_old_member(tail: LogTail, peer: MemberReport, *, has_had_leader: bool) -> Verdict:
     """Decide about a member that has found a recovered one at the URL of one of its peers.
 
     this member has had a leader since its start    GO_ON
@@ -79,7 +79,7 @@ def check_old_member(tail: LogTail, peer: Report, *, has_had_leader: bool) -> Ve
     return Verdict.FENCE if is_read(tail, record.logs) else Verdict.GO_ON
 
 
-def replaces(record: Record | None, other: Report) -> bool:
+def replaces(record: Record | None, other: MemberReport) -> bool:
     """Return whether `other` may be a member of a cluster that the recovery has replaced.
 
     This compares only cluster ids or member ids, which an unrelated cluster can share. That is enough for a
@@ -91,7 +91,7 @@ def replaces(record: Record | None, other: Report) -> bool:
     return other.cluster_id in record.cluster_ids or is_in_snapshot
 
 
-def are_rivals(own: Report, other: Report) -> bool:
+def are_rivals(own: MemberReport, other: MemberReport) -> bool:
     """Return whether one cluster replaces the other, or both replace a third. Such members report it."""
     if own.cluster_id == other.cluster_id:
         return False
@@ -127,7 +127,9 @@ def count_set_aside(tail: LogTail, source_logs: Iterable[LogTail], record: Recor
         source_logs: if that data comes from a recovery that no client has used, the logs which that one has
             read. Its own log then has no write, but its database has theirs.
     """
-    counts = [count_unread(log, record.logs) for log in source_logs if replaces(record, Report(log.history))]
+    counts = [
+        count_unread(log, record.logs) for log in source_logs if replaces(record, MemberReport(log.history))
+    ]
     return count_unread(tail, record.logs) + max(counts, default=0)
 
 

@@ -24,7 +24,7 @@ from etcdpy.server.agreement.peer import Gathering, Peer
 from etcdpy.server.agreement.standing import Standing
 from etcdpy.server.agreement.sum_scans import SumScans
 from etcdpy.server.agreement.trail import Trail
-from etcdpy.server.base.comparison_messages import Answer, Found, Question, Report, Span
+from etcdpy.server.base.comparison_messages import Answer, DataReport, Found, Question, Span
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -196,7 +196,7 @@ class Comparison:
         else:
             self._scans.scan(question.span, scanned)
 
-    def _hear(self, report: Report) -> None:
+    def _hear(self, report: DataReport) -> None:
         differed = self.standing.differs_from(report.member_id)
         self.standing.heard(report)
         peer = self._peers.get(report.member_id)
@@ -405,11 +405,11 @@ def _may_have_hash(peer: Peer) -> bool:
     return report.found is Found.NOTHING and (peer.mark is None or peer.is_level)
 
 
-def _foreign_report(member_id: int, index: int, hashes: dict[int, int]) -> Report:
+def _foreign_report(member_id: int, index: int, hashes: dict[int, int]) -> DataReport:
     """Return the report that a member of etcd would give if it had seen the hashes of a round."""
     same = [
         other
         for other, other_hash in hashes.items()
         if other_hash == hashes[member_id] and other != member_id
     ]
-    return Report(member_id, index, agreed=dict.fromkeys(same, index))
+    return DataReport(member_id, index, agreed=dict.fromkeys(same, index))

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from etcdpy.server.agreement import MANUAL
 from etcdpy.server.agreement.votes import Evidence, count_votes, is_disputed, worst_damage
-from etcdpy.server.base.comparison_messages import Found, Report
+from etcdpy.server.base.comparison_messages import DataReport, Found
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -32,7 +32,7 @@ class Standing:
         self._stored = stored
         self._scrub = scrub
         self._applied = applied
-        self._reports: dict[int, Report] = {}
+        self._reports: dict[int, DataReport] = {}
         self._agreed: dict[int, int] = {}
         self._differed_at: dict[int, int] = {}  # the latest index at which each peer was seen to differ
         self._counts_from = 0  # equal records at an earlier index prove nothing
@@ -72,14 +72,16 @@ class Standing:
     def _is_accused_by(self, member_id: int) -> bool:
         return member_id in self._reports and self._member.member_id in self._reports[member_id].opponents
 
-    def own_report(self) -> Report:
+    def own_report(self) -> DataReport:
         differences = self._stored.differences
         unexplained = frozenset(
             member_id for member_id, difference in differences.items() if difference.is_unexplained
         )
         found = self._found()
         opponents = frozenset(differences)
-        return Report(self._member.member_id, self._applied(), found, opponents, unexplained, self._agreed)
+        return DataReport(
+            self._member.member_id, self._applied(), found, opponents, unexplained, self._agreed
+        )
 
     def _found(self) -> Found:
         damage = self._member.state.damage
@@ -98,7 +100,7 @@ class Standing:
 
     # Results.
 
-    def heard(self, report: Report) -> None:
+    def heard(self, report: DataReport) -> None:
         """Record what a peer says about its data. Begin a scrub if it newly differs from this member."""
         differed = self.differs_from(report.member_id)
         self._reports[report.member_id] = report

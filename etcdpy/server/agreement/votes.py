@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence
 
     from etcdpy.server.agreement.disagreement import Difference
-    from etcdpy.server.base.comparison_messages import Report
+    from etcdpy.server.base.comparison_messages import DataReport
     from etcdpy.state.mvcc.errors import Finding
 
 
@@ -26,8 +26,8 @@ class Evidence:
         majority: the voters that outvoted this member at the last count.
     """
 
-    own: Report
-    reports: Mapping[int, Report]
+    own: DataReport
+    reports: Mapping[int, DataReport]
     differences: Mapping[int, Difference]
     majority: Sequence[int]
     voters: Collection[int]
@@ -92,7 +92,7 @@ def may_be_replaced_by(evidence: Evidence, member_id: int) -> bool:
     return explains(evidence.own, member_id, difference, is_outvoted=is_outvoted)
 
 
-def explains(damaged: Report, other_id: int, difference: Difference, *, is_outvoted: bool) -> bool:
+def explains(damaged: DataReport, other_id: int, difference: Difference, *, is_outvoted: bool) -> bool:
     """Return whether a member's own damage allows replacing its database with that of one that differs.
 
     Damage that cannot have changed the outcome of an entry counts only if a majority contradicts the member.
@@ -143,7 +143,7 @@ def _agree_against_us(evidence: Evidence, first: int, second: int) -> bool:
     return _agreed_index(evidence.reports, first, second) >= since
 
 
-def _agreed_index(reports: Mapping[int, Report], first: int, second: int) -> int:
+def _agreed_index(reports: Mapping[int, DataReport], first: int, second: int) -> int:
     """Return the latest index at which two members are known to have had equal records, or -1."""
     if _differ(reports, first, second):
         return -1
@@ -154,7 +154,7 @@ def _agreed_index(reports: Mapping[int, Report], first: int, second: int) -> int
     )
 
 
-def _differ(reports: Mapping[int, Report], first: int, second: int) -> bool:
+def _differ(reports: Mapping[int, DataReport], first: int, second: int) -> bool:
     pairs = ((first, second), (second, first))
     return any(
         member_id in reports and other_id in reports[member_id].opponents for member_id, other_id in pairs

@@ -43,7 +43,7 @@ class Sums(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Report:
+class DataReport:
     """What a member knows about its own data.
 
     Attributes:
@@ -65,7 +65,7 @@ class Report:
 class Question:
     """A request for the mark at the asker's applied index, and perhaps for the digests of a span."""
 
-    report: Report
+    report: DataReport
     span: Span | None = None
 
     def encode(self) -> bytes:
@@ -92,7 +92,7 @@ class Answer:
         has_sums: whether it is worth asking this member for the digests of a span.
     """
 
-    report: Report | None = None
+    report: DataReport | None = None
     epoch: int = 0
     mark: Mark | None = None
     sums: Sums | None = None
@@ -119,7 +119,7 @@ class Answer:
             raise ValueError(f"not an answer: {error!r}") from error
 
 
-def _fields(report: Report) -> dict[str, object]:
+def _fields(report: DataReport) -> dict[str, object]:
     return {
         "member": report.member_id,
         "applied": report.applied,
@@ -130,8 +130,8 @@ def _fields(report: Report) -> dict[str, object]:
     }
 
 
-def _report(fields: Any) -> Report:
-    return Report(
+def _report(fields: Any) -> DataReport:
+    return DataReport(
         _number(fields["member"]),
         _number(fields["applied"]),
         Found(fields["found"]),

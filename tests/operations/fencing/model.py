@@ -11,7 +11,7 @@ from itertools import combinations
 from typing import NamedTuple
 
 from etcdpy.operations.fencing import codec, rule
-from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, History, LogTail, Record, Report
+from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, History, LogTail, MemberReport, Record
 from etcdpy.operations.fencing.rule import Verdict
 
 ORIGINAL = 1  # recovered clusters have higher ids, and unrelated ones have negative ids
@@ -491,7 +491,7 @@ class World:
 
     def _report(self, host):
         data = self.data[host]
-        return Report(
+        return MemberReport(
             data.history,
             data.member_id,
             revision=data.revision,

@@ -1,15 +1,19 @@
 """What the guard of an old member does when a recovered peer answers it."""
 
 import asyncio
-from dataclasses import replace
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from etcdpy.operations.fencing import guard
+from etcdpy.operations.fencing.records import History, LogTail, MemberReport, Record
 from etcdpy.raft.messages import Message, MessageType
-from tests.operations.fencing.test_rule import OLD, READ, RECOVERED
 from tests.raft.network import member_with
+
+OLD = History(1, 5)
+READ = LogTail(OLD, 1, {2: 102}, 2, {2: 2}, frozenset({1, 2, 3}))
+RECORD = Record(50, frozenset({OLD}), (READ,))
+RECOVERED = MemberReport(History(2, 6), 9, "new", ("http://new:2380",), has_leader=True, record=RECORD)
 
 
 @pytest.fixture
@@ -20,8 +24,7 @@ def member(tmp_path, monkeypatch):
     member.history_id.value = OLD.history_id
     member.config.initial_advertise_peer_urls = ()
     member.metrics.leader_changes = 0
-    peer = replace(RECOVERED, peer_urls=("http://new:2380",))
-    monkeypatch.setattr(guard, "exchange", AsyncMock(return_value=peer))
+    monkeypatch.setattr(guard, "exchange", AsyncMock(return_value=RECOVERED))
     monkeypatch.setattr(guard, "read_tail", lambda *_: READ)
     monkeypatch.setattr(guard, "layout", lambda _: Mock(wal_dir=tmp_path))
     monkeypatch.setattr(guard.files, "read_set_aside", Mock())

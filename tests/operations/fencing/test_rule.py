@@ -8,7 +8,14 @@ from pathlib import Path
 import pytest
 
 from etcdpy.operations.fencing import codec, files, rule
-from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, UNKNOWN_WRITE, History, LogTail, Record, Report
+from etcdpy.operations.fencing.records import (
+    UNKNOWN_HISTORY,
+    UNKNOWN_WRITE,
+    History,
+    LogTail,
+    MemberReport,
+    Record,
+)
 from etcdpy.operations.fencing.rule import Verdict
 from etcdpy.storage import wal
 
@@ -18,8 +25,10 @@ NEW_ID = 2
 READ = LogTail(OLD, 91, {92: 192, 95: 195, 100: 200}, 98, {2: 60, 3: 100}, frozenset({1, 2, 3}))
 RECORD = Record(50, frozenset({OLD}), (READ,), ("http://old:2380",), {"timeline": 50}, READ.members)
 OF_SNAPSHOT = Record(50, frozenset({UNKNOWN_HISTORY}), member_ids=READ.members)
-LEADING = Report(OLD, 2, "m2", ("http://old:2380",), revision=50, has_leader=True)
-RECOVERED = Report(History(NEW_ID, 6), 9, revision=10**9, has_leader=True, is_restored=True, record=RECORD)
+LEADING = MemberReport(OLD, 2, "m2", ("http://old:2380",), revision=50, has_leader=True)
+RECOVERED = MemberReport(
+    History(NEW_ID, 6), 9, revision=10**9, has_leader=True, is_restored=True, record=RECORD
+)
 SIBLING = replace(RECOVERED, history=History(3, 7))
 OF_COPY = replace(RECORD, peer_urls=(), archived={}, only_reports=True)
 
@@ -37,7 +46,7 @@ def tail(first_index, writes, terms, **fields):
         pytest.param(replace(LEADING, revision=2), Verdict.REFUSE, id="a replaced empty bootstrap"),
         pytest.param(replace(LEADING, history=History(1, 8)), Verdict.REFUSE, id="another history"),
         pytest.param(replace(LEADING, history=History(1)), Verdict.REFUSE, id="an unknown history"),
-        pytest.param(Report(History(1)), Verdict.REFUSE, id="etcd"),
+        pytest.param(MemberReport(History(1)), Verdict.REFUSE, id="etcd"),
         pytest.param(replace(SIBLING, has_leader=False), Verdict.REFUSE, id="a starting recovery"),
         pytest.param(replace(SIBLING, record=OF_SNAPSHOT), Verdict.REFUSE, id="a recovery of a snapshot"),
         pytest.param(replace(LEADING, history=History(4, 5)), Verdict.GO_ON, id="the same member id"),

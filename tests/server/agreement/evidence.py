@@ -4,14 +4,14 @@ import pytest
 
 from etcdpy.server.agreement import votes
 from etcdpy.server.agreement.disagreement import Difference
-from etcdpy.server.base.comparison_messages import Found, Report
+from etcdpy.server.base.comparison_messages import DataReport, Found
 
 OPEN, LATER = Difference(10, 5), Difference(15, 7)
 CONFIRMED = Difference(10, 5, is_confirmed=True)
 
 
 def says(member_id, found=Found.NOTHING, **fields):
-    return Report(member_id, 20, found, **fields)
+    return DataReport(member_id, 20, found, **fields)
 
 
 def known(differences, *reports, majority=(), voters=(1, 2, 3)):

@@ -10,7 +10,7 @@ from etcdpy.server.agreement.copy_decision import Copy
 from etcdpy.server.agreement.disagreement import Difference
 from etcdpy.server.agreement.standing import Standing
 from etcdpy.server.agreement.votes import Evidence
-from etcdpy.server.base.comparison_messages import Found, Report
+from etcdpy.server.base.comparison_messages import DataReport, Found
 
 VOTERS = [1, 2, 3]
 LEARNER = 4
@@ -33,18 +33,18 @@ def standing_of(member, differences, *, majority=(), has_bad_index=False):
 def test_the_evidence_has_all_results(member):
     differences = {2: Difference(20, 7, is_unexplained=True), 3: Difference(30, 8)}
     standing = standing_of(member, dict(differences), majority=[2, 3])
-    standing.heard(Report(2, 45))
+    standing.heard(DataReport(2, 45))
     standing.equals(LEARNER, 40)
-    own = Report(1, 50, Found.RECORDS, frozenset({2, 3}), frozenset({2}), {LEARNER: 40})
-    assert standing.evidence() == Evidence(own, {2: Report(2, 45)}, differences, [2, 3], VOTERS)
+    own = DataReport(1, 50, Found.RECORDS, frozenset({2, 3}), frozenset({2}), {LEARNER: 40})
+    assert standing.evidence() == Evidence(own, {2: DataReport(2, 45)}, differences, [2, 3], VOTERS)
     assert (standing.is_scrubbed, standing.is_in_doubt, standing.has_seen_difference) == (False, True, False)
 
 
 def test_a_difference_counts_although_only_the_peer_knows_it(member):
     standing = standing_of(member, {})
-    standing.heard(Report(2, 45, opponents=frozenset({3})))
+    standing.heard(DataReport(2, 45, opponents=frozenset({3})))
     assert not standing.is_in_doubt
-    standing.heard(Report(3, 45, opponents=frozenset({1})))
+    standing.heard(DataReport(3, 45, opponents=frozenset({1})))
     assert standing.is_in_doubt
     assert list(filter(standing.differs_from, VOTERS)) == [3]
 

@@ -18,7 +18,7 @@ from etcdpy.commands.utl.recover.describing import describe_member
 from etcdpy.commands.utl.recover.description import DescriptionSource
 from etcdpy.commands.utl.recover.moves import StoppedMember, naming_resume_command, stopped_members
 from etcdpy.commands.utl.recover.recovery import Recovery, errors_of
-from etcdpy.commands.utl.recover.report import Report
+from etcdpy.commands.utl.recover.report import RecoveryReport
 from etcdpy.commands.utl.recover.way_back import (
     PREVIOUS,
     Holdings,
@@ -46,7 +46,7 @@ def recover(words: Sequence[str], options: Options) -> None:
     arguments.check_no_earlier_run(names, options)
     arguments.check_flags(names, options)
     layout = resolve_layout(options.text("data-dir"), options.text("wal-dir"))
-    report = Report(
+    report = RecoveryReport(
         is_json=options.text("write-out") == "json",
         has_script=bool(options.text("resume-command")),
         script=options.text("script"),
@@ -59,7 +59,7 @@ def recover(words: Sequence[str], options: Options) -> None:
         _build_elsewhere(arguments.without_empty(names), layout, options, report)
 
 
-def _preview(names: Sequence[str], layout: Layout, options: Options, report: Report) -> None:
+def _preview(names: Sequence[str], layout: Layout, options: Options, report: RecoveryReport) -> None:
     if options.text("go-back"):
         described = {name: DescriptionSource(name, options) for name in options.texts("other-member")}
         members = {name: source.holdings for name, source in described.items()}
@@ -77,7 +77,7 @@ def _preview(names: Sequence[str], layout: Layout, options: Options, report: Rep
         report.end_dry_run()
 
 
-def _build_elsewhere(names: Sequence[str], layout: Layout, options: Options, report: Report) -> None:
+def _build_elsewhere(names: Sequence[str], layout: Layout, options: Options, report: RecoveryReport) -> None:
     directories = _find_directories(names, layout, options)
     recovery = Recovery(layout, options, report)
     with _spooled_file(layout.data_dir) as details:
@@ -89,7 +89,7 @@ def _build_elsewhere(names: Sequence[str], layout: Layout, options: Options, rep
         report.end_built(member, details, sys.stdout)
 
 
-def _change_in_place(names: Sequence[str], layout: Layout, options: Options, report: Report) -> None:
+def _change_in_place(names: Sequence[str], layout: Layout, options: Options, report: RecoveryReport) -> None:
     back_to = Path(options.text("go-back")).name
     has_task = bool(names or back_to) or options.is_set("set-aside")
     layouts = [layout, *arguments.find_other_members(layout, options)]
@@ -128,7 +128,7 @@ def _change_in_place(names: Sequence[str], layout: Layout, options: Options, rep
         raise
 
 
-def _go_back(members: Sequence[StoppedMember], target: str, report: Report) -> None:
+def _go_back(members: Sequence[StoppedMember], target: str, report: RecoveryReport) -> None:
     if len(members) == 1:
         (member,) = members
         cluster = (
@@ -149,7 +149,11 @@ def _go_back(members: Sequence[StoppedMember], target: str, report: Report) -> N
 
 
 def _build_in_place(
-    names: Sequence[str], members: Sequence[StoppedMember], options: Options, report: Report, command: str
+    names: Sequence[str],
+    members: Sequence[StoppedMember],
+    options: Options,
+    report: RecoveryReport,
+    command: str,
 ) -> None:
     """Build the member, and set the others aside before it gets its data. So no crash leaves two clusters."""
     target, *others = members

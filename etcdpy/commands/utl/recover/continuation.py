@@ -13,7 +13,7 @@ from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.utl.new_member import alarm_warnings, data_of
 from etcdpy.commands.utl.recover.facts import Kind
 from etcdpy.commands.utl.recover.source import Loaded
-from etcdpy.commands.utl.salvage.report import Report, Result, write_json
+from etcdpy.commands.utl.salvage.report import Result, SalvageReport, write_json
 from etcdpy.operations.backup.applying import Replayer
 from etcdpy.storage.backend import Bucket
 
@@ -55,7 +55,7 @@ def continued(base: Source, log: Source, scratch_dir: Path, shared_index: int = 
                 output.writelines(f"Warning: {warning}\n" for warning in warnings)
                 return
             with closing(sqlite3.connect(":memory:")) as scratch:  # scripts expect the fields of a salvage
-                report = Report(scratch)
+                report = SalvageReport(scratch)
                 report.warnings = warnings
                 write_json(output, report, Result(Path(log.options.text("data-dir")), keys, revision))
 

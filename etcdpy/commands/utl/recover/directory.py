@@ -169,7 +169,7 @@ class DirectorySource(MemberSource):
     def verified(self) -> Facts:
         if self.facts.is_verified:
             return self.facts
-        report = verify.Report()
+        report = verify.DamageReport()
         if self.facts.damage:
             report.add(self.facts.damage)
         # What looks like a torn write may be damage. Only a salvage reads past it, and reports it.

@@ -44,7 +44,7 @@ from etcdpy.commands.utl.recover.facts import Kind
 from etcdpy.commands.utl.recover.losses import Result, count_left_out, describe_left_out, describe_losses
 from etcdpy.commands.utl.recover.old_members import check_stopped
 from etcdpy.commands.utl.recover.replaced import OldData, Replaced, read_copy, summarize
-from etcdpy.commands.utl.recover.report import Choice, NewMember, Report
+from etcdpy.commands.utl.recover.report import Choice, NewMember, RecoveryReport
 from etcdpy.commands.utl.recover.scope import Scope
 from etcdpy.commands.utl.recover.snapshot import SnapshotSource
 from etcdpy.commands.utl.recover.source import MemberSource
@@ -81,7 +81,7 @@ class AuthenticationIsOff(CommandError):
 class Recovery:
     """The open sources, and the choice among them. The new member belongs in `layout`."""
 
-    def __init__(self, layout: Layout, options: Options, report: Report) -> None:
+    def __init__(self, layout: Layout, options: Options, report: RecoveryReport) -> None:
         self._layout = layout
         self._options = options
         self._report = report

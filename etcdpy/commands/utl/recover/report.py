@@ -71,7 +71,7 @@ class Choice(NamedTuple):
     losses: Sequence[str]
 
 
-class Report:
+class RecoveryReport:
     """Prints text as soon as it is known, or one JSON object when an `end_` method is called.
 
     Args:

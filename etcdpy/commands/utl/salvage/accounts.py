@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from etcdpy.commands.utl.new_member import MemberData
     from etcdpy.commands.utl.salvage.log import Log
-    from etcdpy.commands.utl.salvage.report import Report
+    from etcdpy.commands.utl.salvage.report import SalvageReport
     from etcdpy.commands.utl.salvage.small import SmallTable
     from etcdpy.storage.backend import Backend
 
@@ -42,7 +42,7 @@ class Accounts:
         has_lost_switch: whether the log shows that authentication is on, although the state does not.
     """
 
-    def __init__(self, report: Report) -> None:
+    def __init__(self, report: SalvageReport) -> None:
         self._report = report
         self._suspect: set[Bucket] = set()
         self.is_damaged = False

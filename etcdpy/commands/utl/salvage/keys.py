@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
     from etcdpy.commands.utl.salvage.log import Log
     from etcdpy.commands.utl.salvage.pages import Node
-    from etcdpy.commands.utl.salvage.report import Report
+    from etcdpy.commands.utl.salvage.report import SalvageReport
     from etcdpy.commands.utl.salvage.tables import Tables
 
 # No primary key is the row's own key alone, because a flipped bit can give two rows the same key.
@@ -89,7 +89,7 @@ class Keys:
         rebuilt: the number of lost records that were rebuilt.
     """
 
-    def __init__(self, scratch: Connection, tables: Tables, report: Report) -> None:
+    def __init__(self, scratch: Connection, tables: Tables, report: SalvageReport) -> None:
         self._scratch = scratch
         self._tables = tables
         self._report = report

@@ -11,14 +11,14 @@ from etcdpy.state.lease.lessor import TTL_MAX_S
 if TYPE_CHECKING:
     from etcdpy.commands.utl.salvage.keys import Keys
     from etcdpy.commands.utl.salvage.log import Log
-    from etcdpy.commands.utl.salvage.report import Report
+    from etcdpy.commands.utl.salvage.report import SalvageReport
     from etcdpy.commands.utl.salvage.small import SmallTable
 
 # The TTL of a lost lease. Its owner has time to renew it, and a lock without an owner is not held for ever.
 LOST_TTL_S: Final = 3600
 
 
-def rebuild_leases(table: SmallTable, keys: Keys, log: Log, position: int, report: Report) -> None:
+def rebuild_leases(table: SmallTable, keys: Keys, log: Log, position: int, report: SalvageReport) -> None:
     """Bring the rows as close to the state at `position` as the log allows. No key loses its lease."""
     granted: dict[int, int] = {}
     rows = dict(table.rows)

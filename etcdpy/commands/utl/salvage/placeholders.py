@@ -15,7 +15,7 @@ from etcdpy.state.mvcc.index_scan import range_bound
 if TYPE_CHECKING:
     from sqlite3 import Connection
 
-    from etcdpy.commands.utl.salvage.report import Report
+    from etcdpy.commands.utl.salvage.report import SalvageReport
     from etcdpy.server.core.state import State
 
 _KEYS_PER_FLUSH: Final = 64
@@ -45,7 +45,7 @@ class Placeholders:
             query = "UPDATE placeholders SET revision = ? WHERE key = ?"
             self._scratch.execute(query, (current.mod_revision, key))
 
-    def resolve(self, report: Report) -> None:
+    def resolve(self, report: SalvageReport) -> None:
         """Delete each key that still has a placeholder, or give it its older value.
 
         A client may compare with the revision of the lost value. That must fail, so the older value gets a

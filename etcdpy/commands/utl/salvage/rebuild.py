@@ -24,7 +24,7 @@ from etcdpy.commands.utl.salvage.leases import rebuild_leases
 from etcdpy.commands.utl.salvage.log import Log
 from etcdpy.commands.utl.salvage.pages import Pages
 from etcdpy.commands.utl.salvage.replay import Doubts, Replay, replay_exactly
-from etcdpy.commands.utl.salvage.report import Fate, Report
+from etcdpy.commands.utl.salvage.report import Fate, SalvageReport
 from etcdpy.commands.utl.salvage.small import SmallTable, read_small_table
 from etcdpy.commands.utl.salvage.tables import Tables
 from etcdpy.commands.utl.salvage.unnamed import restore_unnamed
@@ -67,7 +67,7 @@ class Rebuilt:
     """
 
     state: State
-    report: Report
+    report: SalvageReport
     highest_revision: int
     has_lost_bump: bool
     identity_rows: list[tuple[bytes, bytes]]
@@ -120,7 +120,7 @@ class _Rebuilder:
         self._scratch = scratch
         self._tables = tables
         self._log = log
-        self.report = Report(scratch)
+        self.report = SalvageReport(scratch)
         self._keys = Keys(scratch, tables, self.report)
         self.small: dict[Bucket, SmallTable] = {
             bucket: read_small_table(tables, bucket, self.report) for bucket in _SMALL

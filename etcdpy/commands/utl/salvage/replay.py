@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
     from etcdpy.commands.utl.salvage.accounts import Accounts
     from etcdpy.commands.utl.salvage.log import Log
-    from etcdpy.commands.utl.salvage.report import Report
+    from etcdpy.commands.utl.salvage.report import SalvageReport
     from etcdpy.proto.raft_pb2 import Entry as WireEntry
     from etcdpy.server.core.state import State
     from etcdpy.state.auth import AuthInfo
@@ -78,7 +78,7 @@ class Replay:
     """Applies a log to the salvaged state."""
 
     def __init__(
-        self, state: State, scratch: Connection, report: Report, accounts: Accounts, doubts: Doubts
+        self, state: State, scratch: Connection, report: SalvageReport, accounts: Accounts, doubts: Doubts
     ) -> None:
         self._state = state
         self._report = report

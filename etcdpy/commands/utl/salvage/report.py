@@ -37,7 +37,7 @@ class Loss(NamedTuple):
     reason: str
 
 
-class Report:
+class SalvageReport:
     """The result of a salvage. The list of keys is in the scratch database, because it can be long.
 
     Attributes:
@@ -127,12 +127,12 @@ def quoted(name: bytes) -> str:
     return f'"{name.decode(errors="backslashreplace")}"'
 
 
-def write_text(output: IO[str], report: Report, result: Result) -> None:
+def write_text(output: IO[str], report: SalvageReport, result: Result) -> None:
     for line in _lines(report, result):
         output.write(f"{printable(line)}\n")
 
 
-def _lines(report: Report, result: Result) -> Iterator[str]:
+def _lines(report: SalvageReport, result: Result) -> Iterator[str]:
     for key, fate, reason in report.losses():
         yield f"{fate}: key {quoted(key)}: {reason}"
     for first, last in report.unnamed:
@@ -155,7 +155,7 @@ def _span(first: int, last: int) -> str:
     return f"{first} to {last}" if last else f"{first} or later"
 
 
-def write_json(output: IO[str], report: Report, result: Result) -> None:
+def write_json(output: IO[str], report: SalvageReport, result: Result) -> None:
     fields = {
         "dataDir": str(result.data_dir),
         "totalKeys": result.keys,

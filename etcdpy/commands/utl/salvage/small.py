@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from etcdpy.commands.utl.salvage.pages import Node
-    from etcdpy.commands.utl.salvage.report import Report
+    from etcdpy.commands.utl.salvage.report import SalvageReport
     from etcdpy.commands.utl.salvage.tables import Tables
     from etcdpy.storage.backend import Bucket
 
@@ -50,7 +50,7 @@ class SmallTable:
         return True
 
 
-def read_small_table(tables: Tables, bucket: Bucket, report: Report) -> SmallTable:
+def read_small_table(tables: Tables, bucket: Bucket, report: SalvageReport) -> SmallTable:
     """Return the rows that match the table's digest, or else those that are well-formed."""
     seal = tables.catalog.seal
     reached = list(tables.reached(bucket))

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from sqlite3 import Connection
 
     from etcdpy.commands.utl.salvage.keys import Keys
-    from etcdpy.commands.utl.salvage.report import Report
+    from etcdpy.commands.utl.salvage.report import SalvageReport
     from etcdpy.server.core.state import State
     from etcdpy.state.auth import AuthInfo
 
@@ -30,7 +30,7 @@ def restore_unnamed(
     scratch: Connection,
     keys: Keys,
     requests: Iterable[tuple[str, Any, AuthInfo]],
-    report: Report,
+    report: SalvageReport,
 ) -> None:
     """Give each key that the index does not cover the value of its last plain put, if it has another."""
     _collect_last_writes(scratch, keys, requests)

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
     from sqlite3 import Connection
 
-    from etcdpy.commands.utl.salvage.report import Report
+    from etcdpy.commands.utl.salvage.report import SalvageReport
     from etcdpy.state.auth import AuthInfo
 
 _ZEROED_SECTOR: Final = bytes(512)
@@ -38,7 +38,7 @@ def check_unverified(
     scratch: Connection,
     read: Callable[[int, int, int], bytes],
     requests: Iterable[tuple[str, Any, AuthInfo]],
-    report: Report,
+    report: SalvageReport,
 ) -> None:
     """List the values that look damaged, and count the others that the applied requests do not confirm."""
     scratch.executescript(_SCHEMA)

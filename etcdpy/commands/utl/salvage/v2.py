@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
     from etcdpy.commands.utl.salvage.log import Log
-    from etcdpy.commands.utl.salvage.report import Report
+    from etcdpy.commands.utl.salvage.report import SalvageReport
     from etcdpy.commands.utl.salvage.small import Rows, SmallTable
 
 # The new member does not inherit these, but each change of them advances the index of the v2 store.
@@ -27,7 +27,7 @@ _MEMBERSHIP: Final = (Bucket.MEMBERS, Bucket.MEMBERS_REMOVED, Bucket.CLUSTER)
 _KEYS_ROOT: Final = "/1"
 
 
-def rebuild_v2(tables: Mapping[Bucket, SmallTable], log: Log, position: int, report: Report) -> int:
+def rebuild_v2(tables: Mapping[Bucket, SmallTable], log: Log, position: int, report: SalvageReport) -> int:
     """Repair the tables of v2 keys and members. Return the index of the last entry that they include."""
     store = tables[Bucket.V2]
     if not _is_membership_readable(tables):

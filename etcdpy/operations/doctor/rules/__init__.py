@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.operations.doctor.report import Finding, MemberRow, Report, Severity, Unchecked
+from etcdpy.operations.doctor.report import DoctorReport, Finding, MemberRow, Severity, Unchecked
 from etcdpy.operations.doctor.rules import (
     audit,
     availability,
@@ -98,7 +98,7 @@ _FAILING_TITLES: Final = {
 }
 
 
-def judge(seen: Observations) -> Report:
+def judge(seen: Observations) -> DoctorReport:
     """Apply all rules and return the report."""
     results = list(dict.fromkeys(result for rule in RULES for result in rule(seen)))
     findings = sorted(
@@ -107,7 +107,7 @@ def judge(seen: Observations) -> Report:
     findings = findings or list(availability.check_all_examined(seen))
     quorum = find_quorum(seen)
     level = findings[0].level if findings else Severity.HEALTHY
-    return Report(
+    return DoctorReport(
         level=level,
         title=_title(findings, seen),
         summary=_summary(seen, quorum, is_failing=level is Severity.FAILING),
