@@ -1,6 +1,9 @@
 """Doctor points to `top` when a member is busy."""
 
 import time
+from pathlib import Path
+
+import pytest
 
 from etcdpy.api.rpc.grpc.backpressure import UNLIMITED
 from etcdpy.api.rpc.port.overload_report import OverloadReport
@@ -10,8 +13,14 @@ from etcdpy.operations.doctor.metrics import parse_metrics
 from tests.operations.doctor.reports import member, report
 
 
-def test_a_busy_member_is_a_note(monkeypatch):
-    monkeypatch.setattr(time, "thread_time", iter([10.0, 10.1, 11.7]).__next__)
+@pytest.mark.parametrize(
+    ("run_s", "waited_s"),
+    [([10.0, 10.1, 11.7], [5, 5, 5]), ([10.0, 10.1, 10.7], [5, 5, 6])],
+    ids=["runs", "waits"],
+)
+def test_a_busy_member_is_a_note(monkeypatch, run_s, waited_s):
+    monkeypatch.setattr(time, "thread_time", iter(run_s).__next__)
+    monkeypatch.setattr(Path, "read_bytes", lambda _: b"1 %d 1\n" % (waited_s.pop(0) * 10**9))
     overload = OverloadReport(UNLIMITED, Logger.silent(), iter([0.0, 1.0, 3.0]).__next__)
     ratios = []
     for _ in range(2):
@@ -22,4 +31,4 @@ def test_a_busy_member_is_a_note(monkeypatch):
     found = report(quiet, busy, member(3))
     assert found.findings == ()
     (note,) = found.notes
-    assert note == "Busy in the last second: m2 (80% of a core). `etcdpyctl top` shows who causes the load."
+    assert note == "Busy in the last second: m2 (80% of the time). `etcdpyctl top` shows who causes the load."

@@ -9,6 +9,7 @@ import time
 from collections import Counter
 from enum import Enum
 from math import inf
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.backpressure import Need
@@ -60,7 +61,7 @@ class OverloadReport:
         self._slowed_count = 0
         self._busy_ratio = 0.0
         self._ticked_at = clock()
-        self._cpu_s = time.thread_time()
+        self._busy_s = _busy_seconds()
 
     def ended(self, reason: Reason, address: str, user: str = "", detail: str = "", count: int = 1) -> None:
         """Count and log that the server has ended a client's RPCs or connection."""
@@ -83,7 +84,7 @@ class OverloadReport:
         Args:
             queued: for each client, the RPCs that are waiting in the scheduler or in the login queue.
         """
-        self._measure_cpu()
+        self._measure_load()
         waiting = {client: list(calls) for client, calls in queued.items()}
         for need, clients in self._shared.queues.clients.items():
             for client in clients.keys() - queued.keys():
@@ -103,13 +104,13 @@ class OverloadReport:
                 sizes = {"response-bytes": slowed_client.response_bytes, "slowed-clients": self._slowed_count}
                 self._log.warn("slowing down a client", **fields, **sizes)
 
-    def _measure_cpu(self) -> None:
+    def _measure_load(self) -> None:
         now = self._clock()
-        cpu_s = time.thread_time()
+        busy_s = _busy_seconds()
         if now > self._ticked_at:
-            self._busy_ratio = (cpu_s - self._cpu_s) / (now - self._ticked_at)
+            self._busy_ratio = min((busy_s - self._busy_s) / (now - self._ticked_at), 1)
         self._ticked_at = now
-        self._cpu_s = cpu_s
+        self._busy_s = busy_s
 
     def _is_due(self, topic: Reason | Delay | None) -> bool:
         now = self._clock()
@@ -123,7 +124,7 @@ class OverloadReport:
         shared = self._shared
         text = "Clients whose requests have been delayed by backpressure for more than a second."
         yield Family.single("etcdpy_clients_slowed", "gauge", text, self._slowed_count)
-        text = "The part of one core that the event loop has used in the last second."
+        text = "The part of the last second in which the event loop ran, or on Linux waited for a core."
         yield Family.single("etcdpy_event_loop_busy_ratio", "gauge", text, round(self._busy_ratio, 3))
         text = "Requests currently delayed by backpressure, by the resource they need."
         waiting = Family("etcdpy_client_waiting_calls", "gauge", text)
@@ -136,6 +137,14 @@ class OverloadReport:
         for reason, count in self._ended.items():
             ended.add(count, labels(reason=reason.name.lower()))
         yield from (waiting, waits, ended)
+
+
+def _busy_seconds() -> float:
+    """Return how long this thread has run or waited for a core. On a crowded machine, it mostly waits."""
+    try:
+        return time.thread_time() + int(Path("/proc/thread-self/schedstat").read_bytes().split()[1]) / 1e9
+    except OSError:
+        return time.thread_time()
 
 
 def _describe(client: Client, calls: list[Call]) -> SlowedClient:

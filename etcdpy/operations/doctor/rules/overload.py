@@ -18,7 +18,7 @@ _REMEDY: Final = (
     "send fewer requests at a time, paginate its lists, or use other members too. See all that it "
     "does, and who else causes load: etcdpyctl top"
 )
-# One thread serves all requests, so they start to queue well before it uses a whole core.
+# One thread serves all requests, so they start to queue well before it is busy all the time.
 BUSY_RATIO_MIN: Final = 0.5
 
 
@@ -38,7 +38,7 @@ def check_slowed_clients(seen: Observations) -> Iterator[Finding]:
 def describe_busy_members(seen: Observations) -> Iterator[str]:
     """Yield a note on the busy members. It is no warning, because a short peak of load needs no action."""
     busy = [
-        f"{member.label} ({member.metrics.busy_ratio:.0%} of a core)"
+        f"{member.label} ({member.metrics.busy_ratio:.0%} of the time)"
         for member in seen.members
         if member.metrics is not None and member.metrics.busy_ratio >= BUSY_RATIO_MIN
     ]
