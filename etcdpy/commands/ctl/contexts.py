@@ -7,9 +7,8 @@ from __future__ import annotations
 
 import os
 import re
-from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client.etcdctl_settings import VARIABLE_PREFIX, variable_name, variable_value
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
@@ -18,35 +17,23 @@ from etcdpy.commands.ctl.files.formats.env import parse_env
 from etcdpy.commands.ctl.files.source import decode_source, file_errors, read_source
 from etcdpy.commands.ctl.files.tokens import FileError
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
 _NAME: Final = re.compile(r"\w[\w.@+-]*")
 _SUFFIX: Final = ".env"
 _PATH_FLAGS: Final = ("cacert", "cert", "key")
 _FLAGS: Final = {variable_name(flag.name): flag for flag in flags.GLOBAL if flag is not flags.CONTEXT}
 
 
-@contextmanager
-def using_context(name: str) -> Iterator[None]:
+def load_context(name: str) -> None:
     """Put a context into the environment, so that it also holds for the child of `lock` or `watch`.
 
     Raises CommandError.
     """
     variables = _read_context(name)
-    kept = {*map(variable_name, flags.OUTPUT_NAMES), *flags.OTHER_VARIABLES} - variables.keys()
-    replaced = {
-        variable: os.environ.pop(variable)
-        for variable in list(os.environ)
-        if variable.startswith(VARIABLE_PREFIX) and variable not in kept
-    }
-    os.environ.update(variables)
-    try:
-        yield
-    finally:
-        for variable in variables:
+    kept = {*map(variable_name, flags.OUTPUT_NAMES), *flags.OTHER_VARIABLES}
+    for variable in list(os.environ):
+        if variable.startswith(VARIABLE_PREFIX) and variable not in kept:
             del os.environ[variable]
-        os.environ.update(replaced)
+    os.environ.update(variables)
 
 
 def _read_context(name: str) -> dict[str, str]:

@@ -50,7 +50,11 @@ def main(argv: Sequence[str] | None = None) -> int:
             signal.signal(signal.SIGPIPE, signal.SIG_IGN)
         if "from-backup" in invocation.options.given and has_slow_checksums():  # it replays the archive
             sys.stderr.write(f"Warning: {slow_checksums_warning()}\n")
-        _run(invocation)
+        if "context" in invocation.options.given:
+            from etcdpy.commands.ctl.contexts import load_context
+
+            load_context(invocation.options.text("context"))
+        invocation.run()
     except HelpRequested as request:
         hint = (
             f'Use "{ROOT.name} options" for a list of global command-line options (applies to all commands).'
@@ -100,16 +104,6 @@ class _MessageFile(io.FileIO):
             if written := super().write(data):
                 return written
         return memoryview(data).nbytes
-
-
-def _run(invocation: Invocation) -> None:
-    if "context" not in invocation.options.given:
-        invocation.run()
-        return
-    from etcdpy.commands.ctl.contexts import using_context
-
-    with using_context(invocation.options.text("context")):
-        invocation.run()
 
 
 def _parse(argv: Sequence[str]) -> Invocation:

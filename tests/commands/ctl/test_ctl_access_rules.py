@@ -8,9 +8,8 @@ from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.access.accounts import ALL_KEYS, READ, WRITE, Accounts, Keys
 from etcdpy.commands.ctl.access.cluster import Reading, build_requests
 from etcdpy.commands.ctl.access.document import yaml_lines
-from etcdpy.commands.ctl.access.order import NoSafeOrder, order_changes
-from etcdpy.commands.ctl.access.parsing import read_access_file
-from etcdpy.commands.ctl.access.plan import find_changes
+from etcdpy.commands.ctl.access.parsing import AccessFile
+from etcdpy.commands.ctl.access.plan import NoSafeOrder, find_changes, order_changes
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.auth import AuthInfo, PermissionDenied
 from etcdpy.state.auth.store import AuthStore
@@ -27,7 +26,7 @@ USERS = ("u", "v", "w")
 def read(tmp_path):
     def parse(text, *, prunes=False, encoding="utf-8"):
         (tmp_path / "access.yaml").write_bytes(text.encode(encoding))
-        return read_access_file(str(tmp_path / "access.yaml"), prunes=prunes).accounts
+        return AccessFile(str(tmp_path / "access.yaml"), prunes=prunes).accounts
 
     return parse
 

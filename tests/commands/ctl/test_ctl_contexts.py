@@ -4,6 +4,7 @@ import io
 import json
 import os
 import sys
+from unittest import mock
 
 import pytest
 
@@ -20,6 +21,12 @@ CLOSED = "127.0.0.1:1"
 TIMEOUTS = "ETCDCTL_DIAL_TIMEOUT=30s\nETCDCTL_COMMAND_TIMEOUT=30s\n"
 
 
+class ContextScene(UndoScene):
+    def run(self, *arguments, code=0):
+        with mock.patch.dict(os.environ):  # the command loads its context into the environment
+            return super().run(*arguments, code=code)
+
+
 @pytest.fixture(scope="module")
 def served(candidate, tmp_path_factory):
     with Server(candidate, tmp_path_factory.mktemp("contexts"), ["--bcrypt-cost=4"]) as server:
@@ -32,7 +39,7 @@ def served(candidate, tmp_path_factory):
 @pytest.fixture
 def scene(served, tmp_path, capfd, monkeypatch):
     """A scene with the context `prod`, in a shell whose variables are those of another cluster."""
-    scene = UndoScene(*served, tmp_path, capfd, monkeypatch)
+    scene = ContextScene(*served, tmp_path, capfd, monkeypatch)
     scene.context = tmp_path / "etcdpy" / "prod.env"
     scene.context.parent.mkdir()
     scene.login = f"ETCDCTL_USER=root\nexport ETCDCTL_PASSWORD='{PASSWORD}'\n{TIMEOUTS}"
@@ -47,9 +54,8 @@ def scene(served, tmp_path, capfd, monkeypatch):
 def test_a_context_replaces_all_connection_settings_and_no_others(scene, monkeypatch, encoding):
     scene.context.write_text(scene.context.read_text(), encoding, newline="\r\n")
     monkeypatch.setenv("ETCDCTL_WRITE_OUT", "json")
-    before = dict(os.environ)
     assert "header" in json.loads(scene.run("--context=prod", "put", f"{scene.prefix}a", "1"))
-    assert (scene.keys, scene.errors, dict(os.environ)) == ({"a": "1"}, "", before)
+    assert (scene.keys, scene.errors) == ({"a": "1"}, "")
 
 
 def test_the_child_of_a_command_gets_the_context(scene):

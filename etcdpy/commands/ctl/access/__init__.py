@@ -5,10 +5,9 @@ state in between safe.
 
     command     runs both commands; read it first
     accounts    the model of users and roles, and of one change to them
-    document    writes the file; `parsing` reads it
-    passwords   reads the passwords of new users
-    plan        finds the changes, and refuses a lockout
-    order       orders the changes
+    document    writes the file
+    parsing     reads it, and the passwords that it names
+    plan        finds the changes, orders them, and refuses a lockout
     cluster     reads the accounts, and turns changes into requests
     report      prints the preview and the result
 """

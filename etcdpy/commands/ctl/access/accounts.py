@@ -9,8 +9,6 @@ from etcdpy.client.keys import UNBOUNDED, prefix_end
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.state.usage.labels import key_label
 
-# The name of the administrator, and of the role that allows everything.
-ROOT: Final = "root"
 # The rights of a permission are bits, because each can be granted or revoked alone.
 READ: Final = 1
 WRITE: Final = 2

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ssl
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
@@ -11,11 +10,13 @@ from typing import TYPE_CHECKING, Any, Final
 from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_UNREADABLE, EtcdError, FailedPrecondition, PermissionDenied
 from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.ctl.access.accounts import RIGHTS, RIGHTS_NAMES, ROOT, Accounts, Change, Keys
-from etcdpy.commands.ctl.access.order import NoSafeOrder
+from etcdpy.commands.ctl.access.accounts import RIGHTS, RIGHTS_NAMES, Accounts, Change, Keys
+from etcdpy.commands.ctl.access.plan import NoSafeOrder
 from etcdpy.commands.ctl.client import command_errors
+from etcdpy.net.tls.der import decode_pem
 from etcdpy.proto import auth_pb2 as auth
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.state.auth import ROOT
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -114,15 +115,9 @@ def find_callers(settings: Settings, reading: Reading) -> set[str]:
     from etcdpy.net.tls.identity import common_name
 
     name = settings.user
-    tls = settings.tls
-    if (
-        name is None
-        and not settings.token
-        and tls is not None
-        and isinstance(chain := tls.load().cert, bytes)
-    ):
-        first, footer, _ = chain.decode().partition(ssl.PEM_FOOTER)
-        name = common_name(ssl.PEM_cert_to_DER_cert(first[first.index(ssl.PEM_HEADER) :] + footer))
+    chain = settings.tls.load().cert if settings.tls else None
+    if name is None and not settings.token and isinstance(chain, bytes):
+        name = common_name(decode_pem(chain, "CERTIFICATE")[0])
     administrators = {user for user, roles in reading.accounts.users.items() if ROOT in roles}
     if name is not None and name in administrators:
         return {name}

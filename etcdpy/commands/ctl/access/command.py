@@ -12,10 +12,14 @@ from etcdpy.commands.commandline.errors import EXIT_INTERRUPTED, CommandError, c
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.access.cluster import build_requests, find_callers, is_current, read_accounts
 from etcdpy.commands.ctl.access.document import json_document, yaml_lines
-from etcdpy.commands.ctl.access.order import NoSafeOrder, order_changes
-from etcdpy.commands.ctl.access.parsing import read_access_file
-from etcdpy.commands.ctl.access.passwords import read_passwords
-from etcdpy.commands.ctl.access.plan import find_changes, find_problems, find_target
+from etcdpy.commands.ctl.access.parsing import AccessFile
+from etcdpy.commands.ctl.access.plan import (
+    NoSafeOrder,
+    find_changes,
+    find_problems,
+    find_target,
+    order_changes,
+)
 from etcdpy.commands.ctl.access.report import AccessReport
 from etcdpy.commands.ctl.changes.problems import Problem
 from etcdpy.commands.ctl.changes.report import count_text
@@ -42,7 +46,6 @@ if TYPE_CHECKING:
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.ctl.access.accounts import Accounts, Change
     from etcdpy.commands.ctl.access.cluster import Request
-    from etcdpy.commands.ctl.access.parsing import AccessFile
     from etcdpy.commands.ctl.client import CommandClient
 
 _CONTINUE: Final = "The file is not in force. Run the command again to continue"
@@ -74,10 +77,10 @@ def apply(arguments: Sequence[str], options: Options) -> None:
     path = arguments[0]
     if path == STANDARD_INPUT:
         check_needs_no_input(options)
-    file = read_access_file(path, prunes=options.is_set("prune"))
+    file = AccessFile(path, prunes=options.is_set("prune"))
     with closing(open_writing_client(options)) as client:
         with before_writing():
-            run = _Run(client, path, file)
+            run = _Run(client, file)
         if options.is_set("check"):
             run.check()
             return
@@ -100,10 +103,9 @@ class _Run:
         is_stopping: whether a signal has arrived.
     """
 
-    def __init__(self, client: CommandClient, path: str, file: AccessFile) -> None:
+    def __init__(self, client: CommandClient, file: AccessFile) -> None:
         self.is_stopping = False
         self._client = client
-        self._path = path
         self._file = file
         self._burst_end = 0.0
         self._reading = read_accounts(client)
@@ -126,7 +128,7 @@ class _Run:
         if problems := list(find_problems(current, self._target, callers)):
             self._refuse(problems)
         new_users = sorted(self._target.users.keys() - current.users.keys())
-        passwords = read_passwords(self._path, self._file.passwords, new_users)
+        passwords = self._file.read_passwords(new_users)
         report.notes += self._notes(len(new_users) - len(passwords))
         for change in report.changes:
             if change.action == "grant" and change.keys:
@@ -192,7 +194,7 @@ class _Run:
         if without_password:
             users = count_text(without_password, "new user")
             yield f"{users} will have no password, and cannot get one later. Such a user needs a certificate."
-        if self._file.passwords.keys() & self._reading.accounts.users.keys():
+        if self._file.password_sources.keys() & self._reading.accounts.users.keys():
             yield "Existing users keep their passwords; `user passwd` changes them."
         if not self._reading.status.enabled:
             yield "Authentication is off, so everyone may do everything until `auth enable`."

@@ -1,17 +1,17 @@
-"""Reads and validates the file of `auth apply`."""
+"""Reads and validates the file of `auth apply`, and the passwords that it names."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+import os
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client.keys import UNBOUNDED, prefix_end
-from etcdpy.commands.ctl.access.accounts import ALL_KEYS, RIGHTS, ROOT, Accounts, Keys
+from etcdpy.commands.ctl.access.accounts import ALL_KEYS, RIGHTS, Accounts, Keys, name_label
 from etcdpy.commands.ctl.access.document import BEGIN_MARK
-from etcdpy.commands.ctl.access.passwords import PASSWORD_FIELDS, PasswordSource
 from etcdpy.commands.ctl.files.formats.dump_fields import check_complete
 from etcdpy.commands.ctl.files.formats.tree import nested_tokens
 from etcdpy.commands.ctl.files.key_file import syntax_of, syntax_of_dump
+from etcdpy.commands.ctl.files.output import as_text
 from etcdpy.commands.ctl.files.source import decode_source, file_errors, read_source
 from etcdpy.commands.ctl.files.tokens import (
     FileError,
@@ -23,44 +23,64 @@ from etcdpy.commands.ctl.files.tokens import (
     quote_name,
     token_bytes,
 )
+from etcdpy.foundation.text_input import read_password_file
+from etcdpy.state.auth import ROOT
+from etcdpy.state.auth.passwords import PASSWORD_BYTES_MAX
 from etcdpy.storage.bolt.page import KEY_BYTES_MAX
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator
+    from collections.abc import Collection, Iterable, Iterator
 
 _SECTIONS: Final = ("roles", "users")
 _PERMISSION_FIELDS: Final = ("allow", "prefix", "key", "from", "to")
+# The fields of a user that say where its password is, each with what it needs.
+_PASSWORD_FIELDS: Final = {
+    "password_file": "the path of a file",
+    "password_env": "the name of a variable",
+    "no_password": "the value true",
+}
 
 
-@dataclass(slots=True)
 class AccessFile:
-    """The content of a file.
+    """The content of a file, or of standard input for `-`. The public methods raise CommandError.
+
+    The structure is checked while the tokens are produced.
 
     Attributes:
-        passwords: by user, for those that have one of `PASSWORD_FIELDS`.
+        password_sources: by user, the name and value of its password field, if it has one.
     """
 
-    accounts: Accounts = field(default_factory=Accounts)
-    passwords: dict[str, PasswordSource] = field(default_factory=dict)
+    def __init__(self, path: str, *, prunes: bool) -> None:
+        self.accounts = Accounts()
+        self.password_sources: dict[str, tuple[str, Token]] = {}
+        self._path = path
+        with file_errors(path):
+            text = decode_source(read_source(path))
+            check_complete(text, BEGIN_MARK)
+            self._tokens = nested_tokens(text, syntax_of(path, "dump") or syntax_of_dump(text), 0)
+            self._parse(prunes)
 
+    def read_passwords(self, new_users: Iterable[str]) -> dict[str, str]:
+        """Return the passwords of those users that have one."""
+        passwords = {}
+        with file_errors(self._path):
+            for user in new_users:
+                source = self.password_sources.get(user)
+                if source is None and user == ROOT:
+                    raise FileError(
+                        None,
+                        "without a password, the new user root would be locked out by `auth enable`; give it "
+                        "password_file or password_env, or no_password: true if it has a certificate",
+                    )
+                if source is not None and source[0] != "no_password":
+                    field, value = source
+                    try:
+                        passwords[user] = _read_password(field, value.text, os.path.dirname(self._path))
+                    except ValueError as error:
+                        raise FileError(value.line, f"the new user {name_label(user)}: {error}") from None
+        return passwords
 
-def read_access_file(path: str, *, prunes: bool) -> AccessFile:
-    """Read a file, or standard input for `-`. Raises CommandError."""
-    with file_errors(path):
-        text = decode_source(read_source(path))
-        check_complete(text, BEGIN_MARK)
-        tokens = nested_tokens(text, syntax_of(path, "dump") or syntax_of_dump(text), 0)
-        return _Parser(tokens).parse(prunes)
-
-
-class _Parser:
-    """Checks the structure while the tokens are produced. Its methods raise FileError."""
-
-    def __init__(self, tokens: Iterator[Token]) -> None:
-        self._tokens = tokens
-        self._file = AccessFile()
-
-    def parse(self, prunes: bool) -> AccessFile:
+    def _parse(self, prunes: bool) -> None:
         root = next(self._tokens, None)
         if root is None:
             raise FileError(1, "the file is empty; it needs the fields roles and users")
@@ -73,10 +93,9 @@ class _Parser:
         next(self._tokens, None)  # raises an error for whatever follows the map
         if prunes and missing:
             raise FileError(None, f"the field {min(missing)} is missing, so --prune would delete all of them")
-        return self._file
 
     def _read_role(self, role: str, start: Token) -> None:
-        granted = self._file.accounts.roles.setdefault(role, {})
+        granted = self.accounts.roles.setdefault(role, {})
         for item in self._items(start, "a role's permissions"):
             if role == ROOT:
                 raise FileError(item.line, "the role root allows everything; write root: []")
@@ -104,17 +123,16 @@ class _Parser:
         raise FileError(start.line, "a permission needs one of: prefix, key, from, or from with an end in to")
 
     def _read_user(self, user: str, start: Token) -> None:
-        for name, value in self._entries(start, "a user", ("roles", *PASSWORD_FIELDS)):
+        for name, value in self._entries(start, "a user", ("roles", *_PASSWORD_FIELDS)):
             if name == "roles":
-                roles = frozenset(map(_name, self._items(value, "a user's roles")))
-                self._file.accounts.users[user] = roles
-            elif user in self._file.passwords:
-                raise FileError(value.line, f"a user has only one of {', '.join(PASSWORD_FIELDS)}")
+                self.accounts.users[user] = frozenset(map(_name, self._items(value, "a user's roles")))
+            elif user in self.password_sources:
+                raise FileError(value.line, f"a user has only one of {', '.join(_PASSWORD_FIELDS)}")
             elif not (text := _text(name, value)) or (name == "no_password" and text.lower() != "true"):
-                raise FileError(value.line, f"{name} needs {PASSWORD_FIELDS[name]}")
+                raise FileError(value.line, f"{name} needs {_PASSWORD_FIELDS[name]}")
             else:
-                self._file.passwords[user] = PasswordSource(name, text, value.line)
-        if user not in self._file.accounts.users:
+                self.password_sources[user] = (name, value)
+        if user not in self.accounts.users:
             raise FileError(start.line, "a user needs the field roles; write roles: [] for none")
 
     def _read_bytes(self, name: str, start: Token) -> bytes:
@@ -150,6 +168,20 @@ class _Parser:
             )
         while (item := next(self._tokens)).kind is not Kind.END:
             yield item
+
+
+def _read_password(field: str, text: str, folder: str) -> str:
+    password: str | None
+    if field == "password_file":
+        password = read_password_file(os.path.join(folder, os.path.expanduser(text)))
+    else:
+        password = as_text(os.fsencode(os.environ.get(text, "")))
+        # The error omits the name, which may be a password that was put there by mistake.
+        if not password or password.endswith(("\r", "\n")):
+            raise ValueError("the variable of password_env must be set, in UTF-8 and without a line end")
+    if len(password.encode()) > PASSWORD_BYTES_MAX:
+        raise ValueError(f"the password is longer than {PASSWORD_BYTES_MAX} bytes")
+    return password
 
 
 def _text(what: str, token: Token) -> str:
