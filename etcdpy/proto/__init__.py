@@ -7,7 +7,7 @@
     names       user, role and member names that are not valid UTF-8
     version     our version, and the etcd version that members report
     unprocessed the trailer of a failed RPC that has had no effect
-    load        the limits and the measure of `etcdpyctl top`
+    load        the limits and the tables of `etcdpyctl top`
     sizes       byte sizes as etcd's programs print them
 
 Field numbers are shared with etcd members, clients and stored data, so they never change. Use the generated

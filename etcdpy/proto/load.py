@@ -1,4 +1,4 @@
-"""What members and clients share for `etcdpyctl top`: the limits of a request, and the measure of load."""
+"""What members and clients share for `etcdpyctl top`: the limits of a request, and the tables."""
 
 from __future__ import annotations
 
@@ -7,15 +7,17 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from etcdpy.proto.top_pb2 import TopRequest
 
-# The heaviest row is the one with the greatest *load*, whose unit is one byte received or sent. The following
-# are rough ratios of CPU time.
-REQUEST_LOAD: Final = 4096
-EVENT_LOAD: Final = 1024
-# An idle watcher costs only memory. This keeps a client with thousands of them in the tables.
-WATCHER_LOAD: Final = 16
-
+TOP: Final = "/etcdpy.Top/Count"
+# The lists of a `TopResponse`, and the fields that name a row in each.
+TABLES: Final = {
+    "users": ("user",),
+    "addresses": ("address",),
+    "methods": ("method",),
+    "prefixes": ("prefix",),
+    "connections": ("user", "address", "method", "prefix"),
+}
 # The numbers in a `TopRow`.
-SUMS: Final = ("requests", "failures", "received_bytes", "sent_bytes", "watchers", "events")
+SUMS: Final = ("requests", "failures", "received_bytes", "sent_bytes", "watchers", "events", "load")
 REPORTED_ROWS_MAX: Final = 250
 DURATION_MS_MIN: Final = 100
 DURATION_MS_MAX: Final = 3_600_000

@@ -17,10 +17,9 @@ class TopRequest(_message.Message):
     def __init__(self, duration_ms: _Optional[int] = ..., depth: _Optional[int] = ..., separator: _Optional[bytes] = ...) -> None: ...
 
 class TopResponse(_message.Message):
-    __slots__ = ("member_id", "seconds", "total", "users", "addresses", "methods", "prefixes", "connections")
+    __slots__ = ("member_id", "seconds", "users", "addresses", "methods", "prefixes", "connections")
     MEMBER_ID_FIELD_NUMBER: _ClassVar[int]
     SECONDS_FIELD_NUMBER: _ClassVar[int]
-    TOTAL_FIELD_NUMBER: _ClassVar[int]
     USERS_FIELD_NUMBER: _ClassVar[int]
     ADDRESSES_FIELD_NUMBER: _ClassVar[int]
     METHODS_FIELD_NUMBER: _ClassVar[int]
@@ -28,16 +27,15 @@ class TopResponse(_message.Message):
     CONNECTIONS_FIELD_NUMBER: _ClassVar[int]
     member_id: int
     seconds: float
-    total: TopRow
     users: _containers.RepeatedCompositeFieldContainer[TopRow]
     addresses: _containers.RepeatedCompositeFieldContainer[TopRow]
     methods: _containers.RepeatedCompositeFieldContainer[TopRow]
     prefixes: _containers.RepeatedCompositeFieldContainer[TopRow]
     connections: _containers.RepeatedCompositeFieldContainer[TopRow]
-    def __init__(self, member_id: _Optional[int] = ..., seconds: _Optional[float] = ..., total: _Optional[_Union[TopRow, _Mapping]] = ..., users: _Optional[_Iterable[_Union[TopRow, _Mapping]]] = ..., addresses: _Optional[_Iterable[_Union[TopRow, _Mapping]]] = ..., methods: _Optional[_Iterable[_Union[TopRow, _Mapping]]] = ..., prefixes: _Optional[_Iterable[_Union[TopRow, _Mapping]]] = ..., connections: _Optional[_Iterable[_Union[TopRow, _Mapping]]] = ...) -> None: ...
+    def __init__(self, member_id: _Optional[int] = ..., seconds: _Optional[float] = ..., users: _Optional[_Iterable[_Union[TopRow, _Mapping]]] = ..., addresses: _Optional[_Iterable[_Union[TopRow, _Mapping]]] = ..., methods: _Optional[_Iterable[_Union[TopRow, _Mapping]]] = ..., prefixes: _Optional[_Iterable[_Union[TopRow, _Mapping]]] = ..., connections: _Optional[_Iterable[_Union[TopRow, _Mapping]]] = ...) -> None: ...
 
 class TopRow(_message.Message):
-    __slots__ = ("user", "address", "method", "prefix", "requests", "failures", "received_bytes", "sent_bytes", "watchers", "events")
+    __slots__ = ("user", "address", "method", "prefix", "requests", "failures", "received_bytes", "sent_bytes", "watchers", "events", "load")
     USER_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
     METHOD_FIELD_NUMBER: _ClassVar[int]
@@ -48,6 +46,7 @@ class TopRow(_message.Message):
     SENT_BYTES_FIELD_NUMBER: _ClassVar[int]
     WATCHERS_FIELD_NUMBER: _ClassVar[int]
     EVENTS_FIELD_NUMBER: _ClassVar[int]
+    LOAD_FIELD_NUMBER: _ClassVar[int]
     user: str
     address: str
     method: str
@@ -58,4 +57,5 @@ class TopRow(_message.Message):
     sent_bytes: int
     watchers: int
     events: int
-    def __init__(self, user: _Optional[str] = ..., address: _Optional[str] = ..., method: _Optional[str] = ..., prefix: _Optional[bytes] = ..., requests: _Optional[int] = ..., failures: _Optional[int] = ..., received_bytes: _Optional[int] = ..., sent_bytes: _Optional[int] = ..., watchers: _Optional[int] = ..., events: _Optional[int] = ...) -> None: ...
+    load: int
+    def __init__(self, user: _Optional[str] = ..., address: _Optional[str] = ..., method: _Optional[str] = ..., prefix: _Optional[bytes] = ..., requests: _Optional[int] = ..., failures: _Optional[int] = ..., received_bytes: _Optional[int] = ..., sent_bytes: _Optional[int] = ..., watchers: _Optional[int] = ..., events: _Optional[int] = ..., load: _Optional[int] = ...) -> None: ...

@@ -26,14 +26,12 @@ def table_text(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
     return "".join([*lines, _border("└┴┘", widths)])
 
 
-def columns_text(headings: Sequence[str], rows: Sequence[Sequence[str]], *, is_numeric: bool = False) -> str:
-    """Return a table without borders. If `is_numeric`, right-align every column except the last."""
+def columns_text(headings: Sequence[str], rows: Sequence[Sequence[str]], *, number_width: int = 0) -> str:
+    """Return a table without borders. With a `number_width`, right-align every column except the last."""
     rows = [[heading.upper() for heading in headings], *rows]
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)][:-1]
-    if is_numeric:
-        widths = [max(width, 10) for width in widths]
-    align = str.rjust if is_numeric else str.ljust
-    gap = " " if is_numeric else "  "
+    widths = [max(number_width, *map(len, column)) for column in zip(*rows, strict=True)][:-1]
+    align = str.rjust if number_width else str.ljust
+    gap = " " if number_width else "  "
     return "".join(f"{gap.join(map(align, row, widths))}  {row[-1]}\n" for row in rows)
 
 

@@ -13,7 +13,7 @@ cluster, endpoint       `member`, `move-leader` and `downgrade`; `endpoint` and 
 auth, lock, mirror      `auth`, `user` and `role`; `lock` and `elect`; `make-mirror`
 mirror_writer           merges the writes of `make-mirror`
 alarm, check, snapshot  the commands of the same names
-usage, top, doctor      etcdpy's reports; `usage_text`, `top_text` and `doctor_text` format them
+usage, top, doctor      etcdpy's reports; `usage_text` and `doctor_text` format two of them
 backup, rollback/       etcdpy's `backup now` and `rollback`
 files/, listing         etcdpy's `dump` and `apply`; `ls`
 access/                 etcdpy's `auth dump` and `auth apply`

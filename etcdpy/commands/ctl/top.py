@@ -9,10 +9,13 @@ from __future__ import annotations
 import json
 import shutil
 import sys
+import textwrap
 import threading
 import time
 from concurrent.futures import as_completed
-from typing import TYPE_CHECKING, Final
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_PERMISSION_DENIED, TEXT_USER_EMPTY, EtcdError, Unimplemented
@@ -23,24 +26,27 @@ from etcdpy.commands.commandline.errors import (
     check_argument_count,
     value_errors,
 )
+from etcdpy.commands.commandline.table import columns_text, table_text
 from etcdpy.commands.ctl.client import go_error_text, open_quiet_client
 from etcdpy.commands.ctl.printer import write
-from etcdpy.commands.ctl.top_text import report_text, screen_text
 from etcdpy.foundation.redaction import hide_in_setting
+from etcdpy.foundation.systems.terminal import clear_screen_text
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.operations.doctor import threads
 from etcdpy.operations.doctor.urls import WITHHELD, full_url, is_local, may_receive_token
-from etcdpy.operations.top_report import CANNOT_COUNT, MemberCount, count_rpc, report_json
+from etcdpy.operations.top_report import CANNOT_COUNT, MemberCount, format_report, report_json
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.proto.load import REPORTED_ROWS_MAX, check_request
+from etcdpy.proto.load import REPORTED_ROWS_MAX, TOP, check_request
 from etcdpy.proto.top_pb2 import TopRequest, TopResponse
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.ctl.client import CommandClient
 
+# It is not in `rpcs`, whose RPCs the gRPC proxy forwards regardless of its namespace.
+COUNT: Final = rpcs.UnaryRpc(TOP, TopRequest, TopResponse)
 NEEDS_ROOT: Final = "top needs a user with the role root"
 
 
@@ -61,35 +67,51 @@ def top(arguments: Sequence[str], options: Options) -> None:
     printer = client.printer
     printer.require_format("simple", "table", "json")
     members = _list_members(client)
-    counts = _Round(client, request, members).run()
-    if _have_all_failed(counts):
-        reasons = "".join(f"\n  {count.name or format(count.id, 'x')}: {count.result}" for count in counts)
+    report = report_json(_Round(client, request, members).run(), rows_max)
+    shown = format_report(report)
+    if not shown["tables"]:
+        reasons = "".join(f"\n  {member['name']}: {member['not_counted']}" for member in report["members"])
         raise CommandError(f"no member has counted:{reasons}")
     if printer.format == "json":
-        write(json.dumps(report_json(counts, rows_max), separators=(",", ":")) + "\n")
+        write(json.dumps(report, separators=(",", ":")) + "\n")
     elif printer.format == "table" or "duration" in options.given or not sys.stdout.isatty():
-        write(report_text(report_json(counts, rows_max), has_borders=printer.format == "table"))
+        write(report_text(shown, rows_max, has_borders=printer.format == "table"))
     else:
         while True:  # until Ctrl-C
-            write(screen_text(report_json(counts, rows_max), shutil.get_terminal_size()))
-            if _have_all_failed(counts):  # refusals come at once, so this loop would flood the members
+            write(screen_text(shown, rows_max, *shutil.get_terminal_size()))
+            if not shown["tables"]:  # refusals come at once, so this loop would flood the members
                 time.sleep(options.seconds("duration"))
-            members = _list_members(client, members)
-            counts = _Round(client, request, members).run()
+            with suppress(CommandError):  # the known members may still count
+                members = _list_members(client)
+            shown = format_report(report_json(_Round(client, request, members).run(), rows_max))
 
 
-def _have_all_failed(counts: Sequence[MemberCount]) -> bool:
-    return all(isinstance(count.result, str) for count in counts)
+def report_text(shown: Mapping[str, Any], rows_max: int, *, has_borders: bool = False) -> str:
+    """Return the result of `format_report` as text. The table of members is never shortened."""
+    # The columns are narrow, to leave room for the names on a terminal.
+    table = table_text if has_borders else partial(columns_text, number_width=6)
+    parts = [f"{note}\n" for note in shown["notes"]]
+    for title, rows in shown["tables"].items():
+        lines = [[*row["cells"], row["name"]] for row in rows[: None if title == "Members" else rows_max]]
+        parts.append(table([*shown["headings"], title], lines))
+    return "\n".join(parts)
 
 
-def _list_members(client: CommandClient, known: Sequence[pb.Member] = ()) -> Sequence[pb.Member]:
-    """Return the members, which needs no quorum. If that fails, return the known ones, or else raise."""
-    try:
-        members = client.call(rpcs.MEMBER_LIST, pb.MemberListRequest()).members
-    except CommandError:
-        if not known:
-            raise
-        return known
+def screen_text(shown: Mapping[str, Any], rows_max: int, width: int, height: int) -> str:
+    """Return what replaces the content of a terminal. The tables have as many rows as fit."""
+    # A long line is broken, because its end has the name. The rest is indented, so that it is no row itself.
+    wrapper = textwrap.TextWrapper(max(width, 4), subsequent_indent=width // 4 * " ", break_on_hyphens=False)
+    text = ""
+    for count in range(min(rows_max, height), 0, -1):
+        text = "".join(f"{wrapper.fill(line)}\n" for line in report_text(shown, count).splitlines())
+        if text.count("\n") < height:
+            break
+    return clear_screen_text() + text
+
+
+def _list_members(client: CommandClient) -> Sequence[pb.Member]:
+    """Return the members, which needs no quorum. Raises CommandError."""
+    members = client.call(rpcs.MEMBER_LIST, pb.MemberListRequest()).members
     return sorted(members, key=lambda member: (len(member.name), member.name))
 
 
@@ -148,7 +170,7 @@ class _Round:
                 return
             timeout_s = self._request.duration_ms / 1000 + client.command_timeout
             try:
-                response = client.try_call(count_rpc(), self._request, timeout=timeout_s, endpoint=endpoint)
+                response = client.try_call(COUNT, self._request, timeout=timeout_s, endpoint=endpoint)
             except EtcdError as error:
                 self._results[member_id] = _reason(error)
             else:

@@ -30,7 +30,7 @@ def report_text(
 ) -> str:
     """Format a usage report. `program` turns the words of a suggested command into a shell line."""
     label = hex_label if is_hex else key_label
-    table = table_text if has_borders else partial(columns_text, is_numeric=True)
+    table = table_text if has_borders else partial(columns_text, number_width=10)
     sizes = ["live", "history", "versions"] if report.has_history else ["live"]
     parts = [
         _lines(_database_lines(report.database, endpoint)),

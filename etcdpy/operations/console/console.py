@@ -5,13 +5,14 @@ from __future__ import annotations
 import json
 from base64 import b64decode
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.api.rpc.grpc.backpressure import UNLIMITED
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import token_of, user_info
 from etcdpy.api.rpc.http.gateway import metadata_of, rpc_error_response
 from etcdpy.api.rpc.http.gateway_call import GatewayCall
+from etcdpy.api.rpc.http.gateway_json import encode
 from etcdpy.api.rpc.http.multiplexed import client_of
 from etcdpy.api.rpc.http.web_pages import WebPages
 from etcdpy.api.rpc.services.readable import readable_store
@@ -19,19 +20,20 @@ from etcdpy.net.http1.messages import Response
 from etcdpy.net.http1.responses import JSON, error_response, method_not_allowed, not_found, redirect
 from etcdpy.operations.console.activity import INTERVAL_S, Activity
 from etcdpy.operations.console.findings import Findings
-from etcdpy.operations.console.member_calls import COUNT, MemberCalls
+from etcdpy.operations.console.member_calls import METHODS, MemberCalls
 from etcdpy.operations.console.member_tokens import MemberTokens
 from etcdpy.operations.console.pages import find_page
 from etcdpy.operations.console.password_check import check_password
 from etcdpy.operations.console.top import count_traffic
 from etcdpy.operations.console.usage import scan_usage
+from etcdpy.proto.load import TOP
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.kv_requests import DecodedRange
 from etcdpy.state.auth import InvalidAuthToken
 from etcdpy.state.cluster.urls import is_loopback
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable
+    from collections.abc import Callable, Iterable
 
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
@@ -40,8 +42,6 @@ if TYPE_CHECKING:
     from etcdpy.config.settings import Config
     from etcdpy.foundation.metrics import Family
     from etcdpy.net.http1.messages import Handler, Request
-
-T = TypeVar("T")
 
 PREFIX: Final = "/console/"
 BODY_BYTES_MAX = 1 << 20
@@ -147,7 +147,10 @@ class Console:
             # learn which members exist or are up.
             token = self._require_login(call)
             member_id, _, method = name.removeprefix(_MEMBERS).partition("/")
-            return await self._forward(partial(self._member_calls.forward, member_id, method, body), token)
+            if method not in METHODS:
+                raise RpcError(Code.NOT_FOUND, "Not Found")
+            message, took_ms = await self._forward(method, body, token, member_id)
+            return Response(200, encode(message), JSON, {"Server-Timing": f"member;dur={took_ms:.1f}"})
         if name == "activity":
             self._require_login(call)
             response: dict[str, object] = {"samples": list(self._activity.samples)}
@@ -166,20 +169,20 @@ class Console:
             self._log_as(call, "/etcdpy.Usage/Scan", b"")
             response = await scan_usage(self._member, request, call, body)
         elif name == "top" and self._router is not None:
-            send = partial(self._forward_count, body, self._require_login(call))
+            send = partial(self._forward, TOP, body, self._require_login(call))
             response = await count_traffic(self._member, self._router, call, body, send)
         else:
             raise RpcError(Code.NOT_FOUND, "Not Found")
         return Response(200, json.dumps(response), JSON)
 
-    async def _forward_count(self, body: bytes, token: str | None, member_id: str) -> tuple[object, float]:
-        return await self._forward(partial(self._member_calls.send, member_id, COUNT, body), token)
-
-    async def _forward(self, send: Callable[[str | None], Awaitable[T]], token: str | None) -> T:
+    async def _forward(
+        self, method: str, body: bytes, token: str | None, member_id: str
+    ) -> tuple[Any, float]:
         """Forward a call to another member. If that rejects the token, try once more with a new one."""
         for is_last in (False, True):
             try:
-                return await send(self._member_tokens.for_others(token))
+                sent = self._member_tokens.for_others(token)
+                return await self._member_calls.forward(member_id, method, body, sent)
             except RpcError as error:
                 if error.code is not Code.UNAUTHENTICATED:
                     raise

@@ -14,14 +14,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.permissions import GATEWAY_MARK
-from etcdpy.api.rpc.http.gateway_json import decode, encode
-from etcdpy.net.http1.messages import Response
+from etcdpy.api.rpc.http.gateway_json import decode
 from etcdpy.net.http1.responses import JSON
-from etcdpy.operations.top_report import count_rpc
+from etcdpy.proto.load import TOP
+from etcdpy.proto.top_pb2 import TopRequest, TopResponse
 
 if TYPE_CHECKING:
-    from google.protobuf.message import Message
-
     from etcdpy.api.rpc.grpc.member_view import MemberView
     from etcdpy.client import Tls
     from etcdpy.client.transport.async_transport import AsyncTransport
@@ -36,9 +34,8 @@ METHODS: Final = {
 STATUS_S = 2.0
 # A generous timeout, because defragmenting a large database is slow.
 CALL_S = 600.0
-# The method of `console.top`, which has no gateway path. It counts for a few seconds.
-COUNT: Final = "top"
-COUNT_S = 10.0
+# The console counts for a few seconds at most.
+TOP_S = 10.0
 
 
 class _MayRepeat(RpcError):
@@ -59,23 +56,14 @@ class MemberCalls:
         while self._transports:
             await self._transports.popitem()[1].close()
 
-    async def forward(self, member_id: str, method: str, body: bytes, token: str | None) -> Response:
-        """Forward a request to the member's first reachable client URL and return the response.
+    async def forward(self, member_id: str, method: str, body: bytes, token: str | None) -> tuple[Any, float]:
+        """Send one of `METHODS`, or `TOP`, to the member's first reachable client URL.
 
-        The `Server-Timing` response header holds the duration of the RPC.
+        Return the response, and the duration of the RPC in milliseconds.
 
         Raises:
-            RpcError: the member or method does not exist, or the member is unreachable or rejects the RPC.
+            RpcError: the member does not exist, is unreachable or rejects the RPC.
         """
-        if method not in METHODS:
-            raise RpcError(Code.NOT_FOUND, "Not Found")
-        response, took_ms = await self.send(member_id, method, body, token)
-        return Response(200, encode(response), JSON, {"Server-Timing": f"member;dur={took_ms:.1f}"})
-
-    async def send(
-        self, member_id: str, method: str, body: bytes, token: str | None
-    ) -> tuple[Message, float]:
-        """Like `forward`, also for `COUNT`. Return the response, and the duration in milliseconds."""
         urls = next(
             (member.clientURLs for member in self._member.member_list() if str(member.ID) == member_id), None
         )
@@ -93,7 +81,7 @@ class MemberCalls:
             return response, 1000 * (time.perf_counter() - begin)
         raise RpcError(Code.UNAVAILABLE, reason)
 
-    async def _call(self, url: str, method: str, body: bytes, token: str | None) -> Message:
+    async def _call(self, url: str, method: str, body: bytes, token: str | None) -> Any:
         """Send the RPC to `url` and return the response. Raises RpcError."""
         import grpc
 
@@ -101,19 +89,17 @@ class MemberCalls:
         from etcdpy.client.errors import NotSent, error_from_rpc
         from etcdpy.client.settings import Endpoint
 
-        rpc: Any = count_rpc() if method == COUNT else getattr(rpcs, METHODS[method])
+        rpc = rpcs.UnaryRpc(TOP, TopRequest, TopResponse) if method == TOP else getattr(rpcs, METHODS[method])
         request = rpc.request()
         decode(body, request)
         # The gateway marker keeps the member from using our certificate's common name as the user.
         metadata = ((GATEWAY_MARK, JSON), *(() if token is None else (("token", token),)))
-        timeout_s = {"maintenance/status": STATUS_S, COUNT: COUNT_S}.get(method, CALL_S)
+        timeout_s = {"maintenance/status": STATUS_S, TOP: TOP_S}.get(method, CALL_S)
         transport = self._transport(url)
         try:
-            response: Message = await transport.send(Endpoint.parse(url), rpc, request, timeout_s, metadata)
+            return await transport.send(Endpoint.parse(url), rpc, request, timeout_s, metadata)
         except (grpc.RpcError, EtcdError) as raised:
             error = raised.with_traceback(None) if isinstance(raised, EtcdError) else error_from_rpc(raised)
-        else:
-            return response
         if error.code is grpc.StatusCode.UNAVAILABLE and self._transports.get(url) is transport:
             # Drop the transport, so that the next RPC reconnects without backoff and reloads certificates.
             del self._transports[url]

@@ -7,11 +7,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.permissions import check_admin
-from etcdpy.api.rpc.grpc.traffic import TOP
 from etcdpy.api.rpc.http.gateway_call import GatewayCall
 from etcdpy.api.rpc.http.gateway_json import MalformedJson, decode
-from etcdpy.operations.top_report import CANNOT_COUNT, MemberCount, report_json
-from etcdpy.proto.load import check_request
+from etcdpy.operations.top_report import CANNOT_COUNT, MemberCount, format_report, report_json
+from etcdpy.proto.load import TOP, check_request
 from etcdpy.proto.top_pb2 import TopRequest, TopResponse
 
 if TYPE_CHECKING:
@@ -59,7 +58,7 @@ async def count_traffic(
 
     counts = await asyncio.gather(*map(count, member.member_list()))
     check_admin(member, call)  # the user may have lost the role in the meantime
-    return report_json(counts, ROWS_MAX)
+    return format_report(report_json(counts, ROWS_MAX))
 
 
 async def _count_here(router: Router, caller: GatewayCall, request: TopRequest) -> TopResponse:
@@ -69,10 +68,6 @@ async def _count_here(router: Router, caller: GatewayCall, request: TopRequest) 
     call.counts = router.metrics.counts(method, None)
     try:
         router.start(method, call, request.SerializeToString())
-        while not call.closed:
-            await call.wait_for_output()
-        if call.status.code is not Code.OK:
-            raise RpcError(call.status.code, call.status.message)
-        return TopResponse.FromString(call.take_messages()[0])
+        return TopResponse.FromString(await call.last_message())
     finally:
         call.release()

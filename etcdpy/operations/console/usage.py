@@ -35,13 +35,9 @@ async def scan_usage(
     request.on_half_close = lambda: loop.call_later(HALF_CLOSED_SECONDS, call.cancel)
     try:
         Usage(member).scan(call, message.SerializeToString())
-        while not call.closed:
-            await call.wait_for_output()
+        report = UsageResponse.FromString(await call.last_message()).report
     finally:
         call.cancel()
-    if call.status.code is not Code.OK:
-        raise RpcError(call.status.code, call.status.message)
-    report = UsageResponse.FromString(call.take_messages()[-1]).report
     endpoint = f"{'https' if request.is_secure else 'http'}://{request.host}"
     user = ["--user=root"] if member.state.auth.is_enabled else []
     return report_json(

@@ -168,7 +168,7 @@ def test_watchers_and_events(member, client):
         b"": (1, 0, 0, 0),
     }
     assert sum(row.sent_bytes for row in watches) == sum(part.ByteSize() for part in stream.responses[7:-1])
-    assert other.total == counted.total
+    assert other.methods == counted.methods
     assert other.prefixes[0].prefix == b"/a/"
 
 

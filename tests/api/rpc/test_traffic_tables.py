@@ -53,6 +53,12 @@ def test_a_separator_of_several_bytes():
             pb.TxnRequest(compare=[{"key": b"/l/"}], success=[{"request_put": {"key": KEY}}]),
             b"/a/b/",
         ),
+        (KV + "Txn", pb.TxnRequest(success=[{"request_put": {"key": b"/ab", "value": b"/ac"}}]), b""),
+        (
+            KV + "Txn",
+            pb.TxnRequest(success=[{"request_range": {"key": b"/ab", "range_end": b"/ac"}}]),
+            b"/ab",
+        ),
         (KV + "Txn", pb.TxnRequest(failure=[{"request_delete_range": {"key": KEY}}]), b"/a/b/"),
         (KV + "Txn", pb.TxnRequest(success=[{"request_txn": {"compare": [{"value": VALUE}]}}]), b""),
         ("/v3lockpb.Lock/Lock", lock_pb2.LockRequest(name=KEY), b"/a/b/"),
@@ -80,8 +86,9 @@ def test_heavy_rows_outlast_many_light_ones():
         if number % 20 == 0:
             tables.flow("late", "unix", "Put", b"/late/").requests += 1
     tables.add_flows()
-    assert max(len(table.rows) for table in (tables.by_address, tables.by_prefix)) <= ROWS_MAX
-    assert tables.by_user.rows["spread"].requests == 20 * FLOWS_MAX
-    assert tables.by_address.rows["::1"].sent_bytes == 1 << 30
-    assert tables.by_address.rows["unix"].requests == pytest.approx(FLOWS_MAX, rel=0.05)
-    assert tables.total.requests == 100 * ROWS_MAX + 21 * FLOWS_MAX
+    rows = {name: table.rows for name, table in tables.by_name.items()}
+    assert max(map(len, rows.values())) <= ROWS_MAX
+    assert rows["users"]["spread",].requests == 20 * FLOWS_MAX
+    assert rows["addresses"]["::1",].sent_bytes == 1 << 30
+    assert rows["addresses"]["unix",].requests == pytest.approx(FLOWS_MAX, rel=0.05)
+    assert rows["methods"]["Put",].requests == 100 * ROWS_MAX + 21 * FLOWS_MAX

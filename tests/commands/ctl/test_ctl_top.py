@@ -1,7 +1,6 @@
 """`etcdpyctl top` sums the members, names those that it cannot count, and prints names as text."""
 
 import json
-import os
 import signal
 import sys
 import threading
@@ -13,8 +12,8 @@ import pytest
 from etcdpy.client import Client
 from etcdpy.commands.ctl import top
 from etcdpy.commands.ctl.main import ROOT, main
-from etcdpy.commands.ctl.top_text import report_text, screen_text
-from etcdpy.operations.top_report import MemberCount, report_json
+from etcdpy.commands.ctl.top import report_text, screen_text
+from etcdpy.operations.top_report import MemberCount, format_report, report_json
 from etcdpy.proto.top_pb2 import TopResponse
 from etcdpy.testing.ports import free_ports, keep_reserved
 from tests.support.console import PASSWORD, enable_auth
@@ -127,10 +126,12 @@ def test_a_terminal_pauses_while_no_member_counts(ctl, candidate, tmp_path, monk
 
 def test_rates_are_summed_and_names_are_text():
     row = {"user": ODD, "address": "10.0.0.1:5", "method": "/etcdserverpb.KV/Put", "prefix": ODD.encode()}
-    rows = [{**row, "requests": 100, "watchers": 2}, {"prefix": b"\xff", "sent_bytes": 1_000_000}]
-    total = {"requests": 100, "watchers": 2, "sent_bytes": 1_000_000}
+    rows = [
+        {**row, "requests": 100, "watchers": 2, "load": 400_000},
+        {"prefix": b"\xff", "sent_bytes": 1_000_000, "load": 1_000_000},
+    ]
     members = [
-        MemberCount(seconds, ODD, TopResponse(seconds=seconds, total=total, users=rows, connections=rows))
+        MemberCount(seconds, ODD, TopResponse(seconds=seconds, methods=rows, users=rows, connections=rows))
         for seconds in (1, 4)
     ]
     report = report_json([*members, MemberCount(255, "", ODD)], 10)
@@ -138,15 +139,16 @@ def test_rates_are_summed_and_names_are_text():
     assert (heaviest["prefix"], heaviest["prefix_base64"]) == ("\\xff", "/w==")
     assert (heaviest["sent_bytes_per_second"], round(heaviest["share"], 2)) == (1_250_000, 0.71)
     assert (second["method"], second["requests_per_second"], second["watchers"]) == ("KV/Put", 125, 4)
-    for text in (report_text(report), report_text(report, has_borders=True)):
+    for has_borders in (False, True):
+        text = report_text(format_report(report), 10, has_borders=has_borders)
         assert "Not counted: ff: " in text
         assert all(line.isprintable() and not line.startswith("forged") for line in text.split("\n"))
 
 
 def test_the_report_fits_the_screen():
-    rows = [{"prefix": b"/%d/" % number, "requests": number} for number in range(50)]
+    rows = [{"prefix": b"/%d/" % number, "load": number} for number in range(50)]
     report = report_json([MemberCount(1, "a", TopResponse(seconds=1, prefixes=rows))], 50)
-    text = screen_text(report, os.terminal_size((100, 24)))
+    text = screen_text(format_report(report), 50, 100, 24)
     assert "/49/" in text
     assert 22 <= text.count("\n") <= 24
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import json
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
@@ -61,9 +60,9 @@ def test_a_call_has_the_rights_of_its_token(tmp_path: Path, kind: str) -> None:
         calls = calls_to(config, f"https://127.0.0.1:{free_ports(1)[0]}", url)
         tls = Tls(verify=False, cert=config.cert_file or None, key=config.key_file or None)
         try:
-            response = await calls.forward("7", STATUS, b"{}", None)
-            assert "dbSize" in json.loads(response.body)
-            assert response.headers["Server-Timing"].startswith("member;dur=")
+            response, took_ms = await calls.forward("7", STATUS, b"{}", None)
+            assert response.dbSize > 0
+            assert took_ms > 0
             async with AsyncClient(url, tls=tls) as client:
                 await client.role_add("root")
                 await client.user_add("root", "secret")
@@ -73,7 +72,7 @@ def test_a_call_has_the_rights_of_its_token(tmp_path: Path, kind: str) -> None:
                     await calls.forward("7", STATUS, b"{}", None)
                 request = pb.AuthenticateRequest(name="root", password="secret")
                 token = (await client.call(rpcs.AUTHENTICATE, request)).token
-            assert (await calls.forward("7", STATUS, b"{}", token)).status == 200
+            assert (await calls.forward("7", STATUS, b"{}", token))[0].dbSize > 0
         finally:
             await calls.close()
             await server.stop()
@@ -82,21 +81,20 @@ def test_a_call_has_the_rights_of_its_token(tmp_path: Path, kind: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("client_urls", "member_id", "method", "code", "text"),
+    ("client_urls", "member_id", "code", "text"),
     [
-        (["http://127.0.0.1:1"], "7", STATUS, Code.UNAVAILABLE, "refused"),
-        ([], "7", STATUS, Code.UNAVAILABLE, "the member has not published its client URLs"),
-        ([], "8", STATUS, Code.NOT_FOUND, "member not found"),
-        ([], "7", "kv/range", Code.NOT_FOUND, "Not Found"),
+        (["http://127.0.0.1:1"], "7", Code.UNAVAILABLE, "refused"),
+        ([], "7", Code.UNAVAILABLE, "the member has not published its client URLs"),
+        ([], "8", Code.NOT_FOUND, "member not found"),
     ],
 )
 def test_calls_that_fail(
-    tmp_path: Path, client_urls: list[str], member_id: str, method: str, code: Code, text: str
+    tmp_path: Path, client_urls: list[str], member_id: str, code: Code, text: str
 ) -> None:
     async def scenario() -> None:
         calls = calls_to(Config.for_test(tmp_path), *client_urls)
         with pytest.raises(RpcError, match=text) as raised:
-            await calls.forward(member_id, method, b"{}", None)
+            await calls.forward(member_id, STATUS, b"{}", None)
         assert raised.value.code is code
 
     run(scenario())
@@ -109,7 +107,7 @@ def test_client_urls_that_serve_grpc_only(tmp_path: Path) -> None:
         server = await embed.start(config, Logger.silent())
         calls = calls_to(config, server.client_urls[0])
         try:
-            assert "dbSize" in json.loads((await calls.forward("7", STATUS, b"{}", None)).body)
+            assert (await calls.forward("7", STATUS, b"{}", None))[0].dbSize > 0
         finally:
             await calls.close()
             await server.stop()

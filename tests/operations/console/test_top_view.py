@@ -1,7 +1,7 @@
 """The view of who causes the load, on all members."""
 
 from etcdpy.client import Client, prefix
-from etcdpy.operations.top_report import MemberCount, report_json
+from etcdpy.operations.top_report import MemberCount, format_report, report_json
 from tests.support.console import expect
 
 ODD = "/<img src=x>/\x1b/"
@@ -29,7 +29,7 @@ def test_the_view_pauses_while_no_member_counts(etcd_cluster, new_page):
         const start = window.setTimeout;
         window.setTimeout = (run, ms) => (pauses.push(ms), start(run, ms));"""
     )
-    report = report_json([MemberCount(1, "a", "top is already running 8 times")], 10)
+    report = format_report(report_json([MemberCount(1, "a", "top is already running 8 times")], 10))
     page.route("**/console/top", lambda route: route.fulfill(json=report))
     page.goto(f"{etcd_cluster.members[0].url}/console/#/top")
     expect(page.get_by_text("Not counted: a: ")).to_be_visible()

@@ -17,39 +17,25 @@ FIELDS_MAX: Final = 16
 _KUBERNETES: Final = b"/registry/"
 _KUBERNETES_SERVICES: Final = b"/registry/services/"
 
-
-class KeyPlace:
-    """The numbers of the nested fields that lead to a key. If `has_end`, the next field ends its range."""
-
-    def __init__(self, numbers: list[int], *, has_end: bool = False) -> None:
-        self.outer = numbers[:-1]
-        self.number = numbers[-1]
-        self.has_end = has_end
-
-
-def _operations(branch: int) -> list[KeyPlace]:
-    """Return the places of the key in the first put, range or delete of a Txn's branch."""
-    return [KeyPlace([branch, kind, 1], has_end=kind != 2) for kind in (2, 1, 3)]
-
-
-_KEY: Final = [KeyPlace([1])]
-_RANGE: Final = [KeyPlace([1], has_end=True)]
-_LEADER: Final = [KeyPlace([1, 1])]
-# By the path of the method. The first place that has a key counts.
-_PLACES: Final = {
-    "/etcdserverpb.KV/Range": _RANGE,
-    "/etcdserverpb.KV/RangeStream": _RANGE,
-    "/etcdserverpb.KV/Put": _KEY,
-    "/etcdserverpb.KV/DeleteRange": _RANGE,
-    "/etcdserverpb.KV/Txn": [*_operations(2), *_operations(3), KeyPlace([1, 3])],
-    "/v3lockpb.Lock/Lock": _KEY,
-    "/v3lockpb.Lock/Unlock": _KEY,
-    "/v3electionpb.Election/Campaign": _KEY,
-    "/v3electionpb.Election/Leader": _KEY,
-    "/v3electionpb.Election/Observe": _KEY,
-    "/v3electionpb.Election/Proclaim": _LEADER,
-    "/v3electionpb.Election/Resign": _LEADER,
+_TXN: Final = "/etcdserverpb.KV/Txn"
+# The first field of these requests is a key. The value says whether the second one ends its range.
+_HAS_END: Final = {
+    "/etcdserverpb.KV/Range": True,
+    "/etcdserverpb.KV/RangeStream": True,
+    "/etcdserverpb.KV/DeleteRange": True,
+    "/etcdserverpb.KV/Put": False,
+    "/v3lockpb.Lock/Lock": False,
+    "/v3lockpb.Lock/Unlock": False,
+    "/v3electionpb.Election/Campaign": False,
+    "/v3electionpb.Election/Leader": False,
+    "/v3electionpb.Election/Observe": False,
 }
+# The first field of these is a LeaderKey, which begins with the name of the election.
+_WITH_LEADER: Final = ("/v3electionpb.Election/Proclaim", "/v3electionpb.Election/Resign")
+# The tags of the range, the put and the delete in a RequestOp.
+_RANGE_TAG: Final = 0x0A
+_PUT_TAG: Final = 0x12
+_DELETE_TAG: Final = 0x1A
 
 
 class Prefixes:
@@ -61,22 +47,34 @@ class Prefixes:
 
     def of_request(self, path: str, data: bytes) -> bytes:
         """Return the prefix of a request's first key. It is empty if there is none, or if it is malformed."""
-        places = _PLACES.get(path)
-        if places is None:
-            return b""
         try:
-            for place in places:
-                start = 0
-                end = len(data)
-                for number in place.outer:
-                    start, end = _find_field(data, start, end, number)
-                key_start, key_end = _find_field(data, start, end, place.number)
-                if key_start < key_end:
-                    start, end = _find_field(data, key_end, end, 2) if place.has_end else (0, 0)
-                    return self.of_range(_cut(data, key_start, key_end), _cut(data, start, end))
+            has_end = _HAS_END.get(path)
+            if has_end is not None:
+                return self._of_message(data, 0, len(data), 1, has_end)
+            if path == _TXN:
+                return self._of_txn(data)
+            if path in _WITH_LEADER:
+                start, end = _find_field(data, 0, len(data), 1)
+                return self._of_message(data, start, end, 1, False)
         except (ValueError, IndexError):
             pass
         return b""
+
+    def _of_txn(self, data: bytes) -> bytes:
+        """Return the prefix of the first operation of `success` or `failure`, else of the first compare."""
+        for branch in range(2, 4):
+            start, end = _find_field(data, 0, len(data), branch)
+            if start < end:
+                tag, start, end = read_field(data, start, end)
+                if tag in (_RANGE_TAG, _PUT_TAG, _DELETE_TAG):
+                    return self._of_message(data, start, end, 1, tag != _PUT_TAG)
+        start, end = _find_field(data, 0, len(data), 1)
+        return self._of_message(data, start, end, 3, False)
+
+    def _of_message(self, data: bytes, start: int, end: int, key_field: int, has_end: bool) -> bytes:
+        key_start, key_end = _find_field(data, start, end, key_field)
+        start, end = _find_field(data, key_end, end, 2) if has_end and key_end else (0, 0)
+        return self.of_range(data[key_start:key_end], data[start:end])
 
     def of_range(self, key: bytes, range_end: bytes) -> bytes:
         """Return the prefix of a key, or of the range that starts there."""
@@ -110,10 +108,6 @@ def _find(key: bytes, separator: bytes, start: int, end: int) -> int:
         if key[position] == byte:
             return position
     return -1
-
-
-def _cut(data: bytes, start: int, end: int) -> bytes:
-    return data[start : min(end, start + PREFIX_BYTES_MAX)] if start < end else b""
 
 
 def _find_field(data: bytes, position: int, end: int, number: int) -> tuple[int, int]:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.api.rpc.grpc.call_metrics import UNCOUNTED
 from etcdpy.api.rpc.grpc.errors import Code
 from etcdpy.api.rpc.grpc.permissions import token_of
+from etcdpy.proto.load import TOP
 from etcdpy.state.auth import AuthError
 
 if TYPE_CHECKING:
@@ -29,7 +30,6 @@ if TYPE_CHECKING:
     from etcdpy.state.auth import Account
     from etcdpy.state.mvcc.watch import Watcher
 
-TOP: Final = "/etcdpy.Top/Count"
 WATCH: Final = "/etcdserverpb.Watch/Watch"
 KEEP_ALIVE: Final = "/etcdserverpb.Lease/LeaseKeepAlive"
 # A client can send any path, so those that match no method share this name.

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, cast
 
-from etcdpy.proto.load import EVENT_LOAD, REQUEST_LOAD, WATCHER_LOAD
+from etcdpy.proto.load import TABLES
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.request_keys import Prefixes
@@ -20,9 +20,15 @@ if TYPE_CHECKING:
 # Adding this many flows to the tables takes about a millisecond.
 FLOWS_MAX: Final = 1024
 ROWS_MAX: Final = 1024
+# Rough ratios of CPU time to that of one byte received or sent.
+REQUEST_LOAD: Final = 4096
+EVENT_LOAD: Final = 1024
+# An idle watcher costs only memory. This keeps a client with thousands of them in the tables.
+WATCHER_LOAD: Final = 16
 
-# A user, an address with its port, the path of a method, and a prefix.
-Names = tuple[str, str, str, bytes]
+# The values of the fields that name a row. Those of a flow are a user, an address with its port, the path of
+# a method, and a prefix.
+Names = tuple[str | bytes, ...]
 
 
 class Sums:
@@ -32,18 +38,7 @@ class Sums:
         batch: for a flow, the `Tables.batch` to which it belongs.
     """
 
-    __slots__ = (
-        "batch",
-        "credit",
-        "events",
-        "failures",
-        "received_bytes",
-        "requests",
-        "sent_bytes",
-        "watchers",
-    )
-
-    def __init__(self, credit: int = 0, batch: object = None) -> None:
+    def __init__(self, credit: int, batch: object = None) -> None:
         self.credit = credit
         self.batch = batch
         self.requests = 0
@@ -71,10 +66,10 @@ class Table:
     """The heaviest rows, by their name."""
 
     def __init__(self) -> None:
-        self.rows: dict[object, Sums] = {}
+        self.rows: dict[Names, Sums] = {}
         self._credit = 0
 
-    def add(self, name: object, flow: Sums) -> None:
+    def add(self, name: Names, flow: Sums) -> None:
         row = self.rows.get(name)
         if row is None:
             if len(self.rows) >= ROWS_MAX:
@@ -98,18 +93,13 @@ class Tables:
 
     def __init__(self, prefixes: Prefixes) -> None:
         self.prefixes = prefixes
-        self.total = Sums()
-        self.by_user = Table()
-        self.by_address = Table()
-        self.by_method = Table()
-        self.by_prefix = Table()
-        self.by_connection = Table()
+        self.by_name = {name: Table() for name in TABLES}
         self.batch = object()
-        self._flows: dict[object, Sums] = {}
+        self._flows: dict[Names, Sums] = {}
 
     def flow(self, user: str, peer: str, path: str, prefix: bytes) -> Sums:
         """Return the flow with these names. Update it before the next call of this method."""
-        names: object = (user, peer, path, prefix)
+        names: Names = (user, peer, path, prefix)
         flow = self._flows.get(names)
         if flow is None:
             if len(self._flows) >= FLOWS_MAX:
@@ -121,12 +111,11 @@ class Tables:
     def add_flows(self) -> None:
         """Add the flows to the tables, and start a new batch."""
         for names, flow in self._flows.items():
-            user, peer, path, prefix = cast("Names", names)
-            self.total.add(flow)
-            self.by_user.add(user, flow)
-            self.by_address.add(peer.rpartition(":")[0].strip("[]") or peer, flow)
-            self.by_method.add(path, flow)
-            self.by_prefix.add(prefix, flow)
-            self.by_connection.add(names, flow)
+            user, peer, path, prefix = cast("tuple[str, str, str, bytes]", names)
+            self.by_name["users"].add((user,), flow)
+            self.by_name["addresses"].add((peer.rpartition(":")[0].strip("[]") or peer,), flow)
+            self.by_name["methods"].add((path,), flow)
+            self.by_name["prefixes"].add((prefix,), flow)
+            self.by_name["connections"].add(names, flow)
         self._flows = {}
         self.batch = object()

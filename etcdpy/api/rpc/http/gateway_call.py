@@ -299,6 +299,14 @@ class GatewayCall(Call):
         await self._changed.wait()
         self._changed.clear()
 
+    async def last_message(self) -> bytes:
+        """Wait until the call has ended, and return its last message. Raises RpcError."""
+        while not self.closed:
+            await self.wait_for_output()
+        if self.status.code is not Code.OK:
+            raise RpcError(self.status.code, self.status.message)
+        return self._outgoing[-1]
+
     async def wait_readable(self) -> None:
         """Wait while reading is paused."""
         await self._readable.wait()

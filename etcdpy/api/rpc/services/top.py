@@ -5,17 +5,17 @@ from __future__ import annotations
 import asyncio
 from heapq import nlargest
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.permissions import auth_info, check_admin
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.request_keys import Prefixes
 from etcdpy.api.rpc.grpc.router import Kind, Method, OnLearner
-from etcdpy.api.rpc.grpc.traffic import TOP, Traffic
+from etcdpy.api.rpc.grpc.traffic import Traffic
 from etcdpy.api.rpc.grpc.traffic_tables import Tables
-from etcdpy.proto.load import REPORTED_ROWS_MAX, SUMS, check_request
-from etcdpy.proto.top_pb2 import TopRequest, TopResponse, TopRow
+from etcdpy.proto.load import REPORTED_ROWS_MAX, SUMS, TABLES, TOP, check_request
+from etcdpy.proto.top_pb2 import TopRequest, TopResponse
 from etcdpy.server.base.scheduler import Lane
 from etcdpy.state.auth import NO_USER, PermissionDenied
 from etcdpy.state.mvcc.watch.watcher import WatcherState
@@ -25,7 +25,6 @@ if TYPE_CHECKING:
 
     from etcdpy.api.rpc.grpc.call import Call
     from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.api.rpc.grpc.traffic_tables import Sums, Table
     from etcdpy.api.rpc.services.watch_rights import StreamRights
 
 # Each count has its own tables, and slows all requests down a little.
@@ -130,31 +129,15 @@ class _Count:
 
 def _response(member_id: int, seconds: float, tables: Tables) -> TopResponse:
     tables.add_flows()
-    return TopResponse(
-        member_id=member_id,
-        seconds=seconds,
-        total=_row(tables.total),
-        users=[_row(sums, user=user) for user, sums in _heaviest(tables.by_user)],
-        addresses=[_row(sums, address=address) for address, sums in _heaviest(tables.by_address)],
-        methods=[_row(sums, method=path) for path, sums in _heaviest(tables.by_method)],
-        prefixes=[_row(sums, prefix=prefix) for prefix, sums in _heaviest(tables.by_prefix)],
-        connections=[
-            _row(sums, user=user, address=peer, method=path, prefix=prefix)
-            for (user, peer, path, prefix), sums in _heaviest(tables.by_connection)
-        ],
-    )
+    response = TopResponse(member_id=member_id, seconds=seconds)
+    for name, fields in TABLES.items():
+        rows = tables.by_name[name].rows.items()
+        for names, sums in nlargest(REPORTED_ROWS_MAX, rows, key=lambda row: row[1].load):
+            values = dict(zip(fields, map(_as_valid, names), strict=True))
+            getattr(response, name).add(**values, **{field: getattr(sums, field) for field in SUMS})
+    return response
 
 
-def _heaviest(table: Table) -> list[tuple[Any, Sums]]:
-    return nlargest(REPORTED_ROWS_MAX, table.rows.items(), key=lambda row: row[1].load)
-
-
-def _row(sums: Sums, user: str = "", address: str = "", method: str = "", prefix: bytes = b"") -> TopRow:
-    return TopRow(
-        # A name in a certificate or a token need not be valid UTF-8.
-        user=user.encode("utf-8", "backslashreplace").decode(),
-        address=address.encode("utf-8", "backslashreplace").decode(),
-        method=method,
-        prefix=prefix,
-        **{name: getattr(sums, name) for name in SUMS},
-    )
+def _as_valid(name: str | bytes) -> str | bytes:
+    """Escape a text for protobuf, because a name in a certificate or a token need not be valid UTF-8."""
+    return name.encode("utf-8", "backslashreplace").decode() if isinstance(name, str) else name

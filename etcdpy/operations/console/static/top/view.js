@@ -2,13 +2,11 @@
 
 import {callConsole, encodeBytes} from "../api.js";
 import {fromLabel, keyLabel} from "../bytes.js";
-import {formatBytes, formatNumber} from "../cluster/units.js";
 import {element, field, refreshChildren, table} from "../dom.js";
 import {link, navigate} from "../location.js";
 import {repeat} from "../repeat.js";
 
 const DURATION_MS = 2000;
-const HEADINGS = ["Share", "Requests/s", "Failed/s", "In/s", "Out/s", "Watchers", "Events/s"];
 
 /** Show the view until the user leaves it. Its parameters are `depth` and `separator`. */
 export async function show(container, parameters, signal) {
@@ -28,7 +26,7 @@ export async function show(container, parameters, signal) {
       refreshChildren(tables, reportTables(report));
     }
     // Refusals come at once, so the next request without a pause would flood the members.
-    if (report.members.every((member) => member.not_counted)) {
+    if (Object.keys(report.tables).length === 0) {
       await new Promise((resolve) => setTimeout(resolve, DURATION_MS));
     }
   }
@@ -52,42 +50,17 @@ function settingsForm(depth, separator, paused) {
   );
 }
 
-function reportTables({members, total, users, addresses, methods, prefixes, connections}) {
-  const name = (text) => element("span", {class: "name"}, text);
-  const userOf = ({user}) => (user ? name(user) : "(no user)");
-  const hasUsers = users.some(({user}) => user);
-  const connectionOf = (row) => [hasUsers && [userOf(row), " "], name(`${row.address} ${row.method} `), prefixOf(row)];
-  const missing = members.filter((member) => member.not_counted);
-  const counted = members.filter((member) => !member.not_counted);
+function reportTables({notes, headings, tables}) {
+  const tableOf = (title, rows) => table(title, ["Name", ...headings], rows.map((row) => [nameOf(row), ...row.cells]));
   return [
-    missing.map((member) => element("p", {class: "hint"}, `Not counted: ${member.name}: ${member.not_counted}`)),
-    ratesTable("Members", "Member", [...counted, {...total, name: "Sum"}], (row) => row.name),
-    hasUsers && ratesTable("Users", "User", users, userOf),
-    ratesTable("Addresses", "Address", addresses, (row) => name(row.address)),
-    ratesTable("Methods", "Method", methods, (row) => name(row.method)),
-    ratesTable("Prefixes", "Prefix", prefixes, prefixOf),
-    ratesTable("Connections", "Connection", connections, connectionOf),
+    notes.map((note) => element("p", {class: "hint"}, note)),
+    Object.entries(tables).map(([title, rows]) => [element("h2", {}, title), tableOf(title, rows)]),
   ];
 }
 
-function prefixOf({prefix_base64: encoded}) {
+/** Return the name of a row. If that has a prefix, it is a link to the keys. */
+function nameOf({name, prefix_base64: encoded}) {
   const prefix = atob(encoded);
-  if (prefix === "" || prefix === "\0") {
-    return prefix ? "(all keys)" : "(no prefix)";
-  }
-  return element("a", {href: link("keys", {prefix}), class: "name"}, keyLabel(prefix));
-}
-
-function ratesTable(title, heading, rows, nameOf) {
-  const cells = (row) => [
-    nameOf(row),
-    `${Math.round(100 * row.share)}%`,
-    formatNumber(row.requests_per_second),
-    formatNumber(row.failures_per_second),
-    formatBytes(row.received_bytes_per_second),
-    formatBytes(row.sent_bytes_per_second),
-    formatNumber(row.watchers),
-    formatNumber(row.events_per_second),
-  ];
-  return rows.length > 0 && [element("h2", {}, title), table(title, [heading, ...HEADINGS], rows.map(cells))];
+  const isLink = prefix !== "" && prefix !== "\0";
+  return element(isLink ? "a" : "span", {class: "name", href: isLink && link("keys", {prefix})}, name);
 }
