@@ -1,13 +1,15 @@
 """Measures `etcdpyctl top`, and fails if it misses a target.
 
-    python -m benchmarks.top [flood] [throughput] [memory] [kubernetes] [--save top]
+    python -m benchmarks.top [flood] [throughput] [memory] [kubernetes] [--candidate PROGRAM] [--save top]
 
 flood       Three members have 199 clients at a steady rate, and one that floods a member with reads, writes
             or large lists. `top` must name that one and its prefix within five seconds, and its rates must
             be within 5 % of those of the clients.
-throughput  One member at full load, in turns with and without a `top` that refreshes. It may lose 10 %.
-memory      A member's growth from a million different prefixes, and the tables' size after a million
-            different addresses. Each may be 5 MiB.
+throughput  One member at full load, with and without `top` in turns of half a second, so that a drift of the
+            machine's speed affects both alike. It may lose 10 %.
+memory      How much more a member grows with `top` than without it, from reads of a million keys with
+            different prefixes. A million connections would take too long, so different addresses are put
+            directly into the tables. Each may take 5 MiB.
 kubernetes  Lists the prefixes of a real control plane. It runs in a network namespace, and only on request.
 """
 
@@ -19,43 +21,42 @@ import os
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 import tracemalloc
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager, nullcontext
+from contextlib import closing
 from pathlib import Path
-from statistics import median
+from statistics import mean, stdev
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.api.rpc.grpc.request_keys import PREFIX_BYTES_MAX, Prefixes
 from etcdpy.api.rpc.grpc.traffic_tables import Tables
 from etcdpy.client import Client, prefix
-from etcdpy.operations.top_report import count_rpc
-from etcdpy.proto.top_pb2 import TopRequest
+from etcdpy.commands.ctl.top import COUNT
+from etcdpy.proto.top_pb2 import TopRequest, TopResponse
 from tests.support.programs import candidate_kind
 from tests.support.quorum import MixedCluster
 from tests.support.server import Server
 
 from .cluster import MEMBERS, SecureCluster
 from .control_plane.kubernetes import ControlPlane, install
-from .tools import build_loadgen, cpu_seconds, machine, memory_bytes, report, run_loadgen
+from .tools import build_loadgen, machine, memory_bytes, report, run_loadgen
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+
+    from tests.support.programs import Kind
 
 SECONDS_MAX, ERROR_MAX, LOSS_MAX, MIB_MAX = 5, 0.05, 0.1, 5
 MILLION = 1_000_000
 QUIET_CLIENTS = (67, 66, 66)
 LIST_KEYS = 1000
 FLOODS = {"sget": 500, "bare-put": 500, "bare-list": 50}  # with their concurrent calls
-FULL_LOADS: dict[str, dict[str, Any]] = {
-    "sget": {"seconds": 2},
-    "put": {"seconds": 2},
-    "txn": {"seconds": 2},
-    "keepalive": {"seconds": 2},
-    "watch": {"count": 5000, "watchers": 100},
-}
+REQUESTS, EVENTS = "grpc_server_msg_received_total", "etcd_debugging_mvcc_events_total"
+FULL_LOADS = {"sget": REQUESTS, "put": REQUESTS, "txn": REQUESTS, "keepalive": REQUESTS, "watch": EVENTS}
+LOAD_S, TURN_S = 26, 0.5
+WATCHERS = 100
 LOGIN_FLAGS = ("--bcrypt-cost=4",)
 
 
@@ -64,8 +65,8 @@ def run_top(*flags: str) -> dict[str, Any]:
     return dict(json.loads(subprocess.check_output(command)))
 
 
-def flood(directory: Path, _rounds: int) -> Iterator[tuple[str, dict[str, Any], bool]]:
-    with MixedCluster(directory, [candidate_kind("etcdpy")] * MEMBERS, LOGIN_FLAGS) as cluster:
+def flood(directory: Path, kind: Kind) -> Iterator[tuple[str, dict[str, Any], bool]]:
+    with MixedCluster(directory, [kind] * MEMBERS, LOGIN_FLAGS) as cluster:
         first = cluster.members[0].endpoint
         run_loadgen(first, "fill", prefix="/flood/keys/", keys=LIST_KEYS, count=LIST_KEYS, value=1000)
         with Client(first) as client:
@@ -126,48 +127,65 @@ def _rate(samples: Path, first_s: float, last_s: float) -> float:
     return sum(first_s <= start < last_s for start in starts) / (last_s - first_s)
 
 
-@contextmanager
-def counting(server: Server, depth: int = 2, duration_ms: int = 2000) -> Iterator[None]:
-    """Send one Count RPC after the other, as `top` does on a terminal."""
-
-    def repeat() -> None:
-        while not done.is_set():
-            client.call(count_rpc(), TopRequest(duration_ms=duration_ms, depth=depth, separator=b"/"))
-
-    done = threading.Event()
-    with Client(server.endpoint, timeout=duration_ms / 1000 + 30) as client, ThreadPoolExecutor(1) as threads:
-        repeating = threads.submit(repeat)
-        try:
-            yield
-        finally:
-            done.set()
-        repeating.result()
+def _count(client: Client, seconds: float, depth: int = 2) -> TopResponse:
+    """Send the RPC of one report."""
+    request = TopRequest(duration_ms=round(1000 * seconds), depth=depth, separator=b"/")
+    return client.call(COUNT, request, timeout=seconds + 30)
 
 
-def throughput(directory: Path, rounds: int) -> Iterator[tuple[str, dict[str, Any], bool]]:
-    with Server(candidate_kind("etcdpy"), directory) as server:
-        run_loadgen(server.endpoint, "fill")
-        for operation, settings in FULL_LOADS.items():
-            rate_ratios, cpu_ratios = [], []
-            for number in range(rounds):
-                rates, costs = {}, {}
-                for is_counted in (True, False) if number % 2 else (False, True):
-                    with counting(server) if is_counted else nullcontext():
-                        before = cpu_seconds(server.pid)
-                        load = run_loadgen(server.endpoint, operation, **settings)
-                        costs[is_counted] = (cpu_seconds(server.pid) - before) / load.operations
-                    rates[is_counted] = load.rate
-                rate_ratios.append(rates[True] / rates[False])
-                cpu_ratios.append(costs[True] / costs[False])
-            figures = {
-                "rate_ratio": round(median(rate_ratios), 3),
-                "rate_ratio_range": [round(min(rate_ratios), 3), round(max(rate_ratios), 3)],
-                "cpu_ratio": round(median(cpu_ratios), 3),
-            }
-            yield operation, figures, median(rate_ratios) >= 1 - LOSS_MAX
+def throughput(directory: Path, kind: Kind) -> Iterator[tuple[str, dict[str, Any], bool]]:
+    for operation, metric in FULL_LOADS.items():
+        with (
+            Server(kind, directory / operation) as server,
+            Client(server.endpoint) as client,
+            ThreadPoolExecutor(1) as threads,
+        ):
+            run_loadgen(server.endpoint, "fill")
+            settings: dict[str, float] = {"seconds": LOAD_S}
+            if operation == "watch":  # this load cannot end by the clock
+                trial = run_loadgen(server.endpoint, operation, count=3000, watchers=WATCHERS)
+                settings = {"count": round(LOAD_S * trial.rate / WATCHERS), "watchers": WATCHERS}
+            load = threads.submit(run_loadgen, server.endpoint, operation, **settings)
+            time.sleep(1)
+            ratios = []
+            while not load.done():
+                before, first, second, after = (
+                    _turn(server, client if is_counted else None, metric)
+                    for is_counted in (False, True, True, False)
+                )
+                ratios.append((first + second) / (before + after or 1))
+            del ratios[-2:]  # the load has ended in one of these rounds
+        figures = {
+            "rate": round(load.result().rate),
+            "rate_ratio": round(mean(ratios), 3),
+            "standard_error": round(stdev(ratios) / len(ratios) ** 0.5, 3),
+            "rounds": len(ratios),
+        }
+        yield operation, figures, mean(ratios) >= 1 - LOSS_MAX
 
 
-def memory(directory: Path, _rounds: int) -> Iterator[tuple[str, dict[str, Any], bool]]:
+def _turn(server: Server, counting: Client | None, metric: str) -> float:
+    """Return the rate of a metric during one turn, in which `counting` runs `top`."""
+    first_value, began = _read_metric(server, metric), time.monotonic()
+    if counting is None:
+        time.sleep(TURN_S)
+    else:
+        _count(counting, TURN_S)
+    return (_read_metric(server, metric) - first_value) / (time.monotonic() - began)
+
+
+def _read_metric(server: Server, metric: str) -> float:
+    with urllib.request.urlopen(f"http://{server.endpoint}/metrics", timeout=30) as response:
+        lines = response.read().decode().splitlines()
+    return sum(float(line.rpartition(" ")[2]) for line in lines if line.startswith(metric))
+
+
+def memory(directory: Path, kind: Kind) -> Iterator[tuple[str, dict[str, Any], bool]]:
+    plain = _growth(Server(kind, directory / "plain"), 0)
+    counted = _growth(Server(kind, directory / "counted"), 1.5 * plain["seconds"] + 2)
+    mib = counted["growth_mib"] - plain["growth_mib"]
+    figures = {"added_mib": round(mib, 2), "with_top": counted, "without_top": plain}
+    yield "keys", figures, mib < MIB_MAX and counted["counted_reads"] == MILLION
     tables = Tables(Prefixes(b"/", 2))
     tracemalloc.start()
     for number in range(MILLION):
@@ -176,22 +194,31 @@ def memory(directory: Path, _rounds: int) -> Iterator[tuple[str, dict[str, Any],
     mib = tracemalloc.get_traced_memory()[1] / 2**20
     tracemalloc.stop()
     yield "addresses, users and prefixes", {"tables_peak_mib": round(mib, 2)}, mib < MIB_MAX
-    spread = {"keys": MILLION, "namespaces": MILLION}
-    with Server(candidate_kind("etcdpy"), directory) as server:
-        before = cpu_seconds(server.pid)
-        plain = run_loadgen(server.endpoint, "sget", count=MILLION // 5, **spread)
-        plain_cost = (cpu_seconds(server.pid) - before) / plain.operations
-        own_bytes = memory_bytes(server.pid)["own"]
-        with counting(server, depth=3, duration_ms=round(1500 * MILLION / plain.rate)):
-            before = cpu_seconds(server.pid)
-            run_loadgen(server.endpoint, "sget", count=MILLION, **spread)
-            cpu_ratio = (cpu_seconds(server.pid) - before) / MILLION / plain_cost
-            mib = (memory_bytes(server.pid)["own"] - own_bytes) / 2**20
-    yield "prefixes", {"member_growth_mib": round(mib, 2), "cpu_ratio": round(cpu_ratio, 3)}, mib < MIB_MAX
 
 
-def kubernetes(directory: Path, _rounds: int) -> Iterator[tuple[str, dict[str, Any], bool]]:
-    cluster = SecureCluster(directory, [candidate_kind("etcdpy")] * MEMBERS)
+def _growth(server: Server, count_s: float) -> dict[str, float]:
+    """Return the peak of a member's growth from a million reads, which one report of `count_s` may cover."""
+    with server, Client(server.endpoint) as client, ThreadPoolExecutor(2) as threads:
+        run_loadgen(server.endpoint, "sget")  # the first connections and requests make any member grow
+        first_bytes = peak_bytes = memory_bytes(server.pid)["own"]
+        count = threads.submit(_count, client, count_s, 3) if count_s else threads.submit(TopResponse)
+        time.sleep(0.5)
+        spread = {"count": MILLION, "keys": MILLION, "namespaces": MILLION}
+        load = threads.submit(run_loadgen, server.endpoint, "sget", **spread)
+        is_running = True
+        while is_running:
+            time.sleep(0.1)
+            is_running = not (load.done() and count.done())
+            peak_bytes = max(peak_bytes, memory_bytes(server.pid)["own"])
+    return {
+        "growth_mib": round((peak_bytes - first_bytes) / 2**20, 2),
+        "seconds": round(MILLION / load.result().rate, 1),
+        "counted_reads": sum(row.requests for row in count.result().methods if row.method.endswith("Range")),
+    }
+
+
+def kubernetes(directory: Path, kind: Kind) -> Iterator[tuple[str, dict[str, Any], bool]]:
+    cluster = SecureCluster(directory, [kind] * MEMBERS)
     cluster.flags += ("--client-cert-auth", f"--trusted-ca-file={cluster.authority.ca}")
     with cluster, closing(ControlPlane(cluster)) as plane, ThreadPoolExecutor(1) as threads:
         plane.start()
@@ -212,7 +239,7 @@ CASES = {case.__name__: case for case in (flood, throughput, memory, kubernetes)
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("cases", nargs="*", default=["flood", "throughput", "memory"])
-    parser.add_argument("--rounds", type=int, default=5, help="of the case `throughput`")
+    parser.add_argument("--candidate", default="etcdpy", help="the path of another build of the server")
     parser.add_argument("--save", metavar="NAME", help="write the result to benchmarks/results/NAME.json")
     parser.add_argument("--in-namespace", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
@@ -229,7 +256,7 @@ def main() -> None:
     missed = []
     for case in options.cases:
         with tempfile.TemporaryDirectory(prefix="etcdpy-bench-") as directory:
-            for name, figures, is_met in CASES[case](Path(directory), options.rounds):
+            for name, figures, is_met in CASES[case](Path(directory), candidate_kind(options.candidate)):
                 result[f"{case}: {name}"] = figures
                 print(f"{case}: {name}: {json.dumps(figures)}", file=sys.stderr, flush=True)
                 missed += [] if is_met else [f"{case}: {name}"]
