@@ -70,8 +70,7 @@ def top(arguments: Sequence[str], options: Options) -> None:
     report = report_json(_Round(client, request, members).run(), rows_max)
     shown = format_report(report)
     if not shown["tables"]:
-        reasons = "".join(f"\n  {member['name']}: {member['not_counted']}" for member in report["members"])
-        raise CommandError(f"no member has counted:{reasons}")
+        raise CommandError("\n  ".join(["no member has counted", *shown["notes"]]))
     if printer.format == "json":
         write(json.dumps(report, separators=(",", ":")) + "\n")
     elif printer.format == "table" or "duration" in options.given or not sys.stdout.isatty():

@@ -69,8 +69,10 @@ def read_accounts(client: CommandClient) -> Reading:
                 reading = _read(client, status)
             except PermissionDenied:
                 raise CommandError("permission denied: only the role root may read the accounts") from None
-            except EtcdError:  # an account may have been deleted after it was listed
-                if status is None or is_current(client, status):
+            except EtcdError as error:
+                if error.text == TEXT_UNREADABLE:  # etcd sends the bytes of any name
+                    raise CommandError(_NOT_UTF8) from None
+                if status is None or is_current(client, status):  # else an account was deleted meanwhile
                     raise
             else:
                 if is_current(client, status):
@@ -91,20 +93,16 @@ def _read(client: CommandClient, status: pb.AuthStatusResponse) -> Reading:
     def get_role(name: str) -> Sequence[auth.Permission]:
         return () if name == ROOT else client.try_call(rpcs.ROLE_GET, pb.AuthRoleGetRequest(role=name)).perm
 
-    users: Sequence[str] = ()
-    roles: Sequence[str] = ()
+    users = client.try_call(rpcs.USER_LIST, pb.AuthUserListRequest()).users
+    roles = client.try_call(rpcs.ROLE_LIST, pb.AuthRoleListRequest()).roles
     reading = Reading(Accounts(), status)
     try:
-        users = client.try_call(rpcs.USER_LIST, pb.AuthUserListRequest()).users
-        roles = client.try_call(rpcs.ROLE_LIST, pb.AuthRoleListRequest()).roles
         with ThreadPoolExecutor(CONCURRENT_READS) as pool:
             reading.accounts.users.update(zip(users, pool.map(get_user, users), strict=True))
             for role, permissions in zip(roles, pool.map(get_role, roles), strict=True):
                 reading.add_role(role, permissions)
-    except EtcdError as error:
-        # etcd sends such a name as it is. etcdpy lists it with U+FFFD, and then finds no such account.
-        is_replaced = isinstance(error, FailedPrecondition) and "\ufffd" in "".join([*users, *roles])
-        if is_replaced or error.text == TEXT_UNREADABLE:
+    except FailedPrecondition:
+        if "\ufffd" in "".join([*users, *roles]):  # etcdpy lists a replacement, and finds no such account
             raise CommandError(_NOT_UTF8) from None
         raise
     return reading

@@ -17,7 +17,6 @@ from etcdpy.commands.ctl.access.plan import (
     NoSafeOrder,
     find_changes,
     find_problems,
-    find_target,
     order_changes,
 )
 from etcdpy.commands.ctl.access.report import AccessReport
@@ -44,7 +43,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
     from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.access.accounts import Accounts, Change
+    from etcdpy.commands.ctl.access.accounts import Change
     from etcdpy.commands.ctl.access.cluster import Request
     from etcdpy.commands.ctl.client import CommandClient
 
@@ -110,7 +109,7 @@ class _Run:
         self._burst_end = 0.0
         self._reading = read_accounts(client)
         current = self._reading.accounts
-        self._target = self._target_of(current)
+        self._target = file.target(current)
         self.report = AccessReport(client, find_changes(current, self._target))
 
     def check(self) -> None:
@@ -178,11 +177,8 @@ class _Run:
 
     def _verify(self) -> None:
         current = read_accounts(self._client).accounts
-        if find_changes(current, self._target_of(current)):
+        if find_changes(current, self._file.target(current)):
             raise CommandError(f"another client has changed the accounts meanwhile. {_CONTINUE}")
-
-    def _target_of(self, current: Accounts) -> Accounts:
-        return find_target(current, self._file.accounts, prunes=self._client.options.is_set("prune"))
 
     def _refuse(self, problems: list[Problem]) -> NoReturn:
         self.report.problems = problems

@@ -54,11 +54,19 @@ class AccessFile:
         self.accounts = Accounts()
         self.password_sources: dict[str, tuple[str, Token]] = {}
         self._path = path
+        self._prunes = prunes
         with file_errors(path):
             text = decode_source(read_source(path))
             check_complete(text, BEGIN_MARK)
             self._tokens = nested_tokens(text, syntax_of(path, "dump") or syntax_of_dump(text), 0)
-            self._parse(prunes)
+            self._parse()
+
+    def target(self, current: Accounts) -> Accounts:
+        """Return the accounts that the cluster should have. A prune keeps the built-in role root."""
+        file = self.accounts
+        if not self._prunes:
+            return Accounts(current.roles | file.roles, current.users | file.users)
+        return Accounts({ROOT: {}} | file.roles if ROOT in current.roles else file.roles, file.users)
 
     def read_passwords(self, new_users: Iterable[str]) -> dict[str, str]:
         """Return the passwords of those users that have one."""
@@ -80,7 +88,7 @@ class AccessFile:
                         raise FileError(value.line, f"the new user {name_label(user)}: {error}") from None
         return passwords
 
-    def _parse(self, prunes: bool) -> None:
+    def _parse(self) -> None:
         root = next(self._tokens, None)
         if root is None:
             raise FileError(1, "the file is empty; it needs the fields roles and users")
@@ -91,7 +99,7 @@ class AccessFile:
             for name, value in self._entries(start, section):
                 read(name, value)
         next(self._tokens, None)  # raises an error for whatever follows the map
-        if prunes and missing:
+        if self._prunes and missing:
             raise FileError(None, f"the field {min(missing)} is missing, so --prune would delete all of them")
 
     def _read_role(self, role: str, start: Token) -> None:

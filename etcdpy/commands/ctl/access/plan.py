@@ -24,13 +24,6 @@ class NoSafeOrder(Exception):
     """The changes cannot be made one by one without an unsafe state."""
 
 
-def find_target(current: Accounts, file: Accounts, *, prunes: bool) -> Accounts:
-    """Return the accounts that the cluster should have. The role root is built in, so a prune keeps it."""
-    if not prunes:
-        return Accounts(current.roles | file.roles, current.users | file.users)
-    return Accounts({ROOT: {}} | file.roles if ROOT in current.roles else file.roles, file.users)
-
-
 def find_changes(current: Accounts, target: Accounts) -> list[Change]:
     """Return the differences: creations, grants, revocations and deletions, in that order."""
     return [

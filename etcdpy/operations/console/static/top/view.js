@@ -21,14 +21,13 @@ export async function show(container, parameters, signal) {
     if (paused.checked) {
       await new Promise((resolve) => paused.addEventListener("change", resolve, {once: true}));
     }
+    // Refusals come at once, so a refresh without this minimum duration would flood the members.
+    const duration = new Promise((resolve) => setTimeout(resolve, DURATION_MS));
     const report = await callConsole("top", request, signal);
     if (!paused.checked) {
       refreshChildren(tables, reportTables(report));
     }
-    // Refusals come at once, so the next request without a pause would flood the members.
-    if (Object.keys(report.tables).length === 0) {
-      await new Promise((resolve) => setTimeout(resolve, DURATION_MS));
-    }
+    await duration;
   }
 
   await repeat(refresh, 0, signal).ended;
