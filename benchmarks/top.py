@@ -1,6 +1,6 @@
 """Measures `etcdpyctl top`, and fails if it misses a target.
 
-    python -m benchmarks.top [flood] [throughput] [memory] [kubernetes] [--candidate PROGRAM] [--save top]
+    python -m benchmarks.top [CASE...] [--candidate PROGRAM] [--save top]
 
 flood       Three members have 199 clients at a steady rate, and one that floods a member with reads, writes
             or large lists. `top` must name that one and its prefix within five seconds, and its rates must
@@ -8,8 +8,9 @@ flood       Three members have 199 clients at a steady rate, and one that floods
 throughput  One member at full load, with and without `top` in turns of half a second, so that a drift of the
             machine's speed affects both alike. It may lose 10 %.
 memory      How much more a member grows with `top` than without it, from reads of a million keys with
-            different prefixes. A million connections would take too long, so different addresses are put
-            directly into the tables. Each may take 5 MiB.
+            different prefixes. That may be 5 MiB.
+addresses   The tables' size after a million different addresses, users and prefixes. They are put in
+            directly, because a million connections would take too long. It may be 5 MiB.
 kubernetes  Lists the prefixes of a real control plane. It runs in a network namespace, and only on request.
 """
 
@@ -186,6 +187,9 @@ def memory(directory: Path, kind: Kind) -> Iterator[tuple[str, dict[str, Any], b
     mib = counted["growth_mib"] - plain["growth_mib"]
     figures = {"added_mib": round(mib, 2), "with_top": counted, "without_top": plain}
     yield "keys", figures, mib < MIB_MAX and counted["counted_reads"] == MILLION
+
+
+def addresses(_directory: Path, _kind: Kind) -> Iterator[tuple[str, dict[str, Any], bool]]:
     tables = Tables(Prefixes(b"/", 2))
     tracemalloc.start()
     for number in range(MILLION):
@@ -193,7 +197,7 @@ def memory(directory: Path, kind: Kind) -> Iterator[tuple[str, dict[str, Any], b
         tables.flow(*names, b"%0*d" % (PREFIX_BYTES_MAX, number)).requests += 1
     mib = tracemalloc.get_traced_memory()[1] / 2**20
     tracemalloc.stop()
-    yield "addresses, users and prefixes", {"tables_peak_mib": round(mib, 2)}, mib < MIB_MAX
+    yield "tables", {"peak_mib": round(mib, 2)}, mib < MIB_MAX
 
 
 def _growth(server: Server, count_s: float) -> dict[str, float]:
@@ -233,12 +237,12 @@ def kubernetes(directory: Path, kind: Kind) -> Iterator[tuple[str, dict[str, Any
     yield "rollout", figures, prefixes[0] == "/registry/pods/"
 
 
-CASES = {case.__name__: case for case in (flood, throughput, memory, kubernetes)}
+CASES = {case.__name__: case for case in (flood, throughput, memory, addresses, kubernetes)}
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("cases", nargs="*", default=["flood", "throughput", "memory"])
+    parser.add_argument("cases", nargs="*", default=["flood", "throughput", "memory", "addresses"])
     parser.add_argument("--candidate", default="etcdpy", help="the path of another build of the server")
     parser.add_argument("--save", metavar="NAME", help="write the result to benchmarks/results/NAME.json")
     parser.add_argument("--in-namespace", action="store_true", help=argparse.SUPPRESS)
