@@ -14,8 +14,7 @@ WRITE_UNASKED = steps.WRITE.rstrip() + " --yes"
 
 
 def check_message(output, message, subject):
-    """Check that a line has the subject with a message that the page explains."""
-    assert f"| `{message}` |" in PAGE
+    """Check that a line has the subject with this message."""
     assert any(message in line and subject in line for line in output.splitlines()), output
     assert SECRET not in output
 

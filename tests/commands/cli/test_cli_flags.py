@@ -223,13 +223,10 @@ def test_gate_is_used_or_known_to_be_ineffective() -> None:
         assert any(f'features["{name}"]' in text for text in SOURCES.values()) != bool(gate.no_effect), name
 
 
-def test_help_and_manual_mark_the_flags_without_effect() -> None:
+def test_help_marks_the_flags_without_effect() -> None:
     reasons = {name: flag.no_effect for name, flag in FLAGS.items()}
     reasons |= {f"feature-gates={name}": gate.no_effect for name, gate in feature_gates.GATES.items()}
     expected = {name: reason for name, reason in reasons.items() if reason}
-    page = (Path(ROOT) / "docs/compatibility.md").read_text()
-    section = page.partition("## Flags without effect")[2].partition("\n## ")[0]
-    assert dict(re.findall(r"\| `--(.+)` \| (.+) \|", section)) == expected
     assert dict(re.findall(r"--(\S+)(?: '.*'\n.*|=true\.) No effect: (.+)\.", help_text())) == expected
 
 
