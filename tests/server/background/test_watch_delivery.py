@@ -166,6 +166,20 @@ def test_a_slow_stream_delays_no_watcher_that_is_alone_on_its_stream(bench):
     assert bench.batches[alone] == [1]
 
 
+def test_a_slow_stream_merges_nothing_for_one_that_keeps_up(bench):
+    bench.watch(b"a", 100)
+    bench.accepts = False
+    bench.put(b"a")
+    bench.accepts = True
+    stream = Stream(bench)
+    fast = [bench.hub.watch(b"a", watch_id=watch_id, sink=stream) for watch_id in range(100)]
+    bench.hub.resume(bench, had_backlog=True)
+    for _ in range(2 * CALM_PAUSES):
+        bench.put(b"a", b"a", b"a")
+        bench.wait(PAUSE_S)
+    assert [bench.batches[watcher] for watcher in fast] == [[1] * 6 * CALM_PAUSES] * 100
+
+
 def test_a_shutdown_delivers_paused_revisions(bench):
     watcher = bench.watch(b"a", 1100)
     bench.put(*[b"a"] * 50)

@@ -321,7 +321,7 @@ class WatchHub:
             victims = self._watchers.victims.get(sink, {})
             for group, returning in self._watchers.synced.groups_for(victims).items():
                 if gains_by_pause(group, returning):
-                    self.outbox.pause(group)
+                    self.outbox.pause(group, may_merge=False)
         self._catch_up.resume(sink, had_backlog)
 
     def end_all(self, error: Exception) -> None:

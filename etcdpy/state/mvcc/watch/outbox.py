@@ -95,13 +95,20 @@ class _Batch:
 
 
 class _Pause:
-    """The batches of a paused group, and the number of pauses since it last had a backlog."""
+    """The batches of a paused group.
 
-    __slots__ = ("batches", "calm")
+    Attributes:
+        calm: the number of pauses since the group last had a backlog.
+        may_merge: whether the whole group has had a backlog. That of one stream says nothing about the
+            others, and the pause alone would make theirs look full.
+    """
 
-    def __init__(self) -> None:
+    __slots__ = ("batches", "calm", "may_merge")
+
+    def __init__(self, may_merge: bool) -> None:
         self.batches: list[_Batch] = []
         self.calm = 0
+        self.may_merge = may_merge
 
 
 class _ProgressCheck:
@@ -199,20 +206,21 @@ class Outbox:
         self._queue.append(batch)
         if self.is_sending and falls_behind(group):
             group.backlog_revision = batch.revision
-            self.pause(group)
+            self.pause(group, may_merge=True)
 
-    def pause(self, group: WatcherGroup) -> None:
+    def pause(self, group: WatcherGroup, *, may_merge: bool) -> None:
         """Collect the new batches of a group that has a backlog, unless nobody would end the pause."""
         if self.on_pause is not None and group not in self._paused:
             if not self._paused:
                 self.on_pause()
-            self._paused[group] = _Pause()
+            self._paused[group] = _Pause(may_merge)
 
     def queue_paused(self) -> None:
         """Move the batches of the paused groups to the queue."""
         for group, pause in self._paused.items():
             if pause.batches:
-                if fills_streams(group):
+                pause.may_merge = pause.may_merge or stays_behind(group)
+                if pause.may_merge and fills_streams(group):
                     group.backlog_revision = self._source.revision
                 self._queue.extend(pause.batches)
                 pause.batches = []
