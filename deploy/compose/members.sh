@@ -19,6 +19,12 @@ run_beside() {
     docker compose run --rm --no-deps --no-TTY "$@"
 }
 
+# is_gone DIRECTORY: `test -d` also fails for one that is in the closed home of another user.
+is_gone() {
+    parent=$(dirname "$1")
+    [ ! -d "$1" ] && { [ -x "$parent" ] || is_gone "$parent"; }
+}
+
 config=$(docker compose config)
 members=$(printf '%s\n' "$config" | sed -n 's/^ *ETCDPY_MEMBERS: //p' | head -n 1 | tr , ' ')
 [ -n "$members" ] || fail "this project has no members. Run the script in the directory where you run docker compose"
@@ -31,10 +37,11 @@ owner=$(docker ps --all --filter="volume=$PWD/secure/$first" \
     fail "these members belong to the project $owner. Run the script from there, with its path in $PWD"
 
 # Compose names a project after its directory, so two clones in equally named directories use the same volumes.
+# A container of `docker run` inherits the project's label from the image, but has no directory.
 project=$(printf '%s\n' "$config" | sed -n 's/^name: //p' | tr -d '"')
 home=$(docker ps --all --filter="label=com.docker.compose.project=$project" \
-    --format='{{.Label "com.docker.compose.project.working_dir"}}' | head -n 1)
-[ ! -d "$home" ] || [ "$home" -ef . ] ||
+    --format='{{.Label "com.docker.compose.project.working_dir"}}' | grep . | head -n 1)
+[ -z "$home" ] || [ "$home" -ef . ] || is_gone "$home" ||
     fail "the project $project belongs to $home. Run the script from there, or put another COMPOSE_PROJECT_NAME" \
         "into .env for a second cluster. If you have moved the cluster here, rename that directory"
 

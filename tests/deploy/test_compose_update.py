@@ -31,9 +31,9 @@ def update(tmp_path):
     (tmp_path / "docker").write_text(DOCKER)
     (tmp_path / "docker").chmod(0o755)
 
-    def run(*members, **variables):
+    def run(*members, prefix=(), **variables):
         environment = {"PATH": f"{tmp_path}:{os.environ['PATH']}", **variables}
-        command = ["sh", DEPLOY / "compose/update.sh", *members]
+        command = [*prefix, "sh", DEPLOY / "compose/update.sh", *members]
         done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
         return done.returncode, done.stdout.split()
 
@@ -56,8 +56,25 @@ def test_clone_that_another_project_includes_gets_no_second_cluster(update):
 def test_clone_with_the_name_of_another_leaves_its_members_alone(update, tmp_path):
     assert update(STARTED_IN=str(tmp_path)) == (1, [])
     (tmp_path / "link").symlink_to(os.getcwd())
-    for directory in ("link", "moved away"):
+    for directory in ("link", "moved away", "moved/with/its parents"):
         assert update("m1", STARTED_IN=str(tmp_path / directory)) == (0, ["m1"])
+
+
+def test_container_that_only_has_the_labels_of_the_image_hides_no_other_clone(update, tmp_path):
+    assert update(STARTED_IN=f"\n{tmp_path}") == (1, [])
+
+
+@pytest.mark.external
+def test_clone_in_the_home_of_another_user_counts(update, tmp_path):
+    home = tmp_path / "alice"
+    (home / "src/store").mkdir(parents=True)
+    as_user = ["unshare", "--user", "--map-user=1000", "--map-group=1000"] if os.getuid() == 0 else []
+    home.chmod(0)
+    try:
+        assert update("m1", prefix=as_user, STARTED_IN=str(tmp_path / "moved away")) == (0, ["m1"])
+        assert update("m1", prefix=as_user, STARTED_IN=str(home / "src/store")) == (1, [])
+    finally:
+        home.chmod(0o700)
 
 
 def test_voter_that_stays_down_is_the_only_member_that_is_touched(update):
