@@ -31,7 +31,7 @@ from etcdpy.net.tls.private_file import has_files_in_memory
 from etcdpy.net.tls.setups import client_port_setup, peer_setups
 from etcdpy.net.tls.verifier import check_allowed
 from etcdpy.server.report import backup_settings
-from etcdpy.server.startup import bootstrap, peer_url
+from etcdpy.server.startup import bootstrap, force_flag, peer_url
 from etcdpy.state.cluster.bootstrap import (
     BootstrapError,
     check_advertised_urls,
@@ -39,6 +39,7 @@ from etcdpy.state.cluster.bootstrap import (
     check_local_name,
 )
 from etcdpy.state.cluster.urls import is_ip, valid_urls
+from etcdpy.storage import wal
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -165,8 +166,9 @@ def _check_writable(flag: str, path: Path, found: Findings, *, is_directory: boo
 
 
 def _check_cluster(config: Config, found: Findings) -> None:
-    """Check `--join` and `--initial-cluster`, if the member would use them, or else its stored peer URLs."""
+    """Check `--join` and `--initial-cluster`, if the member would use them, or else what it has stored."""
     if _has_data(config):
+        _check_force_flag(config, found)
         _check_peer_url(config, found)
         return
     validation.check_new_data_directory(config)
@@ -192,6 +194,15 @@ def _check_cluster(config: Config, found: Findings) -> None:
         if all(url.is_unix or is_ip(url.host) or url.host == "localhost" for url in urls):
             raise
         found.warnings.append(f"{error}; the member starts only if DNS gives both the same address")
+
+
+def _check_force_flag(config: Config, found: Findings) -> None:
+    """Warn of a leftover `--force-new-cluster`. Only the other voters can tell whether the start fails."""
+    if force_flag.is_repeated(config, wal.RealFiles(), bootstrap.layout(config).wal_dir):
+        found.warnings.append(
+            "--force-new-cluster was also set at the previous start, so the member does not start if another "
+            "voter may have data; remove the flag"
+        )
 
 
 def _check_peer_url(config: Config, found: Findings) -> None:

@@ -152,3 +152,16 @@ def test_peer_url_is_compared_with_the_stored_one(check, candidate, tmp_path, sn
     (segment,) = (server.data_directory / "member/wal").glob("*.wal")
     segment.write_bytes(b"damaged" * 100)
     assert warnings(moved) == []
+
+
+@pytest.mark.cluster
+def test_a_force_flag_that_is_left_from_the_previous_start(check, candidate, tmp_path):
+    with Server(candidate, tmp_path / "member", ["--force-new-cluster"]) as server:
+        pass
+    flags = ("--name=a", f"--data-dir={server.data_directory}")
+    assert check(*flags) == (0, [])
+    code, (warning,) = check(*flags, "--force-new-cluster")
+    assert code == 0
+    assert "--force-new-cluster was also set at the previous start" in warning
+    (server.data_directory / "member/wal/forced").unlink()
+    assert check(*flags, "--force-new-cluster") == (0, [])
