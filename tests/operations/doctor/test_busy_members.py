@@ -2,6 +2,7 @@
 
 import time
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -32,3 +33,10 @@ def test_a_busy_member_is_a_note(monkeypatch, run_s, waited_s):
     assert found.findings == ()
     (note,) = found.notes
     assert note == "Busy in the last second: m2 (80% of the time). `etcdpyctl top` shows who causes the load."
+
+
+def test_the_ratio_is_not_negative_when_the_member_runs_out_of_descriptors(monkeypatch):
+    monkeypatch.setattr(Path, "read_bytes", Mock(side_effect=[b"1 500000000000 1\n", OSError()]))
+    overload = OverloadReport(UNLIMITED, Logger.silent(), iter([0.0, 1.0]).__next__)
+    overload.tick({})
+    assert "\netcdpy_event_loop_busy_ratio 0\n" in exposition(overload.families())

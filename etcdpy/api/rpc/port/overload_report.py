@@ -108,7 +108,7 @@ class OverloadReport:
         now = self._clock()
         busy_s = _busy_seconds()
         if now > self._ticked_at:
-            self._busy_ratio = min((busy_s - self._busy_s) / (now - self._ticked_at), 1)
+            self._busy_ratio = min(max(busy_s - self._busy_s, 0) / (now - self._ticked_at), 1)
         self._ticked_at = now
         self._busy_s = busy_s
 
