@@ -1,6 +1,5 @@
 """Finds the changes that a file asks for, a safe order for them, and the reasons to make none of them.
 
-
 A change is safe if it takes no right from a user that has it in the target, and gives none that the user
 lacks there. Granting before revoking achieves the first. For the second, a grant sometimes has to wait: a
 user that leaves a role must not get the role's new permission, nor one that joins it the old.
