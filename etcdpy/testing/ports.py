@@ -19,7 +19,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
 # Below the ephemeral port range, which is 32768 to 60999 on Linux and starts at 49152 elsewhere.
-PORTS = range(10000, 30000)
+# Browsers refuse to open the console on 10080.
+PORTS = range(10081, 30000)
 CAN_SHARE_PORTS = hasattr(socket, "SO_REUSEPORT")
 # On Windows, TIME_WAIT does not prevent a bind. There, only this list and `keep_reserved` reserve a port.
 _recent_ports: deque[int] = deque(maxlen=1000)

@@ -241,7 +241,7 @@ def test_a_key_that_comes_and_goes_just_before_its_transaction(scene, is_respons
         return response
 
     scene.on_write = [flash]
-    assert scene.json(then, "--yes")["keys"] == {"created": ["b"], "modified": ["a"]}
+    assert scene.json(then, "--yes", code=1)["keys"] == {"created": ["b"], "modified": ["a"]}
     assert scene.keys == {"b": "old"}
 
 
@@ -264,7 +264,7 @@ def test_a_transaction_with_an_unknown_outcome(scene, outcome):
         return send()
 
     scene.on_write = [lose, overtake] if outcome == "late" else [lose]
-    report = scene.json(then, "--yes")
+    report = scene.json(then, "--yes", code=1)
     assert (report["keys"], report["transactions"]) == ({"created": list(TWELVE)[1:], "modified": ["k00"]}, 3)
     versions = [pair.version for pair in scene.client.get(prefix(scene.root))]
     assert versions == [1] * 11
@@ -322,7 +322,7 @@ def test_a_broken_watch_continues(scene, monkeypatch):
 
     scene.on_write = [lambda send: send(), break_watch]
     scene.put({f"a{number}": "bad" for number in range(OPERATIONS)})
-    assert scene.json(then, "--yes")["keys"]["modified"] == MODIFIED["modified"]
+    assert scene.json(then, "--yes", code=1)["keys"]["modified"] == MODIFIED["modified"]
     assert (scene.keys, len(opened)) == (expected, 2)
 
 
