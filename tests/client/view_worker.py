@@ -62,7 +62,9 @@ def main(endpoints, kind):
                 view.wait_for_revision(revision, CALL_TIMEOUT_S)
                 source = "own write" if view.revision >= revision else "own write is missing"
             snapshot = view.snapshot()
-            print_state(source, snapshot.revision, snapshot)
+            invalid = snapshot.errors
+            valid = {key: snapshot[key] for key in snapshot if key not in invalid}
+            print_state(source, snapshot.revision, valid)
 
 
 if __name__ == "__main__":
