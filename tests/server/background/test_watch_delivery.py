@@ -155,6 +155,19 @@ def test_revisions_keep_sharing_responses_until_the_load_ends(bench, fall_behind
     assert sizes == [1] * 10
 
 
+def test_progress_requests_do_not_hide_the_load_of_a_paused_group(bench):
+    watcher = bench.watch(b"a", 1000)
+    fall_behind_in_the_stream(bench)
+    bench.wait(PAUSE_S * 1.5)
+    for _ in range(2 * CALM_PAUSES):
+        bench.batches[watcher].clear()
+        for _ in range(4):
+            bench.put(*[b"a"] * 3)
+            bench.hub.request_progress((), lambda _: None)
+            bench.wait(PAUSE_S / 4)
+    assert bench.batches[watcher] == [3] * 4
+
+
 def test_a_slow_stream_delays_no_watcher_that_is_alone_on_its_stream(bench):
     bench.watch(b"a", 1000)
     bench.accepts = False

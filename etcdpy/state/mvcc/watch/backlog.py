@@ -48,6 +48,8 @@ def gains_by_pause(group: WatcherGroup, returning: int) -> bool:
     return BURST_REVISIONS * fewest >= BACKLOG_RESPONSES
 
 
-def stays_behind(group: WatcherGroup) -> bool:
+def stays_behind(group: WatcherGroup, paused_revisions: int) -> bool:
     """Return whether a single pause has given a group more responses than clients read in that time."""
-    return group.unsent_revisions * len(group.watchers) > _PAUSE_RESPONSES and fills_streams(group)
+    revisions = max(paused_revisions, group.unsent_revisions)
+    is_heavy = revisions * len(group.watchers) > _PAUSE_RESPONSES
+    return is_heavy and revisions * group.fewest_on_a_stream() >= BACKLOG_RESPONSES

@@ -101,13 +101,15 @@ class _Pause:
         calm: the number of pauses since the group last had a backlog.
         may_merge: whether the whole group has had a backlog. That of one stream says nothing about the
             others, and the pause alone would make theirs look full.
+        revisions: those of the current pause, including any that a progress request has sent early.
     """
 
-    __slots__ = ("batches", "calm", "may_merge")
+    __slots__ = ("batches", "calm", "may_merge", "revisions")
 
     def __init__(self, may_merge: bool) -> None:
         self.batches: list[_Batch] = []
         self.calm = 0
+        self.revisions = 0
         self.may_merge = may_merge
 
 
@@ -202,6 +204,7 @@ class Outbox:
         pause = self._paused.get(group)
         if pause is not None:
             pause.batches.append(batch)
+            pause.revisions += 1
             return
         self._queue.append(batch)
         if self.is_sending and falls_behind(group):
@@ -219,7 +222,7 @@ class Outbox:
         """Move the batches of the paused groups to the queue."""
         for group, pause in self._paused.items():
             if pause.batches:
-                pause.may_merge = pause.may_merge or stays_behind(group)
+                pause.may_merge = pause.may_merge or stays_behind(group, pause.revisions)
                 if pause.may_merge and fills_streams(group):
                     group.backlog_revision = self._source.revision
                 self._queue.extend(pause.batches)
@@ -229,7 +232,8 @@ class Outbox:
         """Queue the batches of the paused groups, and pause those again that have got many."""
         self.queue_paused()
         for group, pause in self._paused.items():
-            pause.calm = 0 if stays_behind(group) else pause.calm + 1
+            pause.calm = 0 if stays_behind(group, pause.revisions) else pause.calm + 1
+            pause.revisions = 0
         self._paused = {group: pause for group, pause in self._paused.items() if pause.calm < CALM_PAUSES}
         if self._paused and self.on_pause is not None:
             self.on_pause()
