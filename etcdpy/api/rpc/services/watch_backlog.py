@@ -1,4 +1,4 @@
-"""Decides whether a Watch stream is so far behind that revisions may share a response.
+"""Detects a backlog on a Watch stream, which allows merging several revisions into one response.
 
 Unsent bytes do not prove that. A few large values have many bytes, and concurrent writes give all watches of
 a stream several responses at the same moment, however fast its client reads. So the responses are counted.

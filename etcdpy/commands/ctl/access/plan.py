@@ -1,4 +1,4 @@
-"""Finds the changes that a file asks for, a safe order for them, and the reasons to make none of them.
+"""Plans `auth apply`: finds the changes, validates them, and puts them in a safe order.
 
 A change is safe if it takes no right from a user that has it in the target, and gives none that the user
 lacks there. Granting before revoking achieves the first. For the second, a grant sometimes has to wait: a

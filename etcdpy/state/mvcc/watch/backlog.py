@@ -1,4 +1,4 @@
-"""Decides when watchers are so far behind that revisions may share a response.
+"""Detects watcher backlogs, which allow merging several revisions into one response.
 
 Many programs read only the first event of a response. That works with etcd, which merges revisions only for a
 watcher that starts in the past, or whose stream has 128 unsent responses. We never merge sooner.
@@ -28,18 +28,18 @@ CALM_PAUSES: Final = 4
 
 
 def is_backlog(revisions: int, watchers: int) -> bool:
-    """Return whether so many past revisions wait for each watcher that they should share responses."""
+    """Return whether lagging watchers have missed enough revisions to get merged responses."""
     return revisions >= BACKLOG_RESPONSES and revisions * watchers > _STEP_RESPONSES
 
 
-def fills_streams(group: WatcherGroup) -> bool:
-    """Return whether the unsent revisions of a group meet etcd's condition on each of its streams."""
-    return group.unsent_revisions * group.fewest_on_a_stream() >= BACKLOG_RESPONSES
+def fills_streams(group: WatcherGroup, revisions: int) -> bool:
+    """Return whether this many unsent revisions meet etcd's condition on each stream of a group."""
+    return revisions * group.fewest_on_a_stream() >= BACKLOG_RESPONSES
 
 
 def falls_behind(group: WatcherGroup) -> bool:
     """Return whether a group has more unsent revisions than concurrent writes explain."""
-    return group.unsent_revisions >= BURST_REVISIONS and fills_streams(group)
+    return group.unsent_revisions >= BURST_REVISIONS and fills_streams(group, group.unsent_revisions)
 
 
 def gains_by_pause(group: WatcherGroup, returning: int) -> bool:
@@ -51,5 +51,4 @@ def gains_by_pause(group: WatcherGroup, returning: int) -> bool:
 def stays_behind(group: WatcherGroup, paused_revisions: int) -> bool:
     """Return whether a single pause has given a group more responses than clients read in that time."""
     revisions = max(paused_revisions, group.unsent_revisions)
-    is_heavy = revisions * len(group.watchers) > _PAUSE_RESPONSES
-    return is_heavy and revisions * group.fewest_on_a_stream() >= BACKLOG_RESPONSES
+    return revisions * len(group.watchers) > _PAUSE_RESPONSES and fills_streams(group, revisions)

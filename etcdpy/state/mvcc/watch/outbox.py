@@ -223,7 +223,7 @@ class Outbox:
         for group, pause in self._paused.items():
             if pause.batches:
                 pause.may_merge = pause.may_merge or stays_behind(group, pause.revisions)
-                if pause.may_merge and fills_streams(group):
+                if pause.may_merge and fills_streams(group, group.unsent_revisions):
                     group.backlog_revision = self._source.revision
                 self._queue.extend(pause.batches)
                 pause.batches = []
