@@ -59,6 +59,7 @@ if PURE not in os.environ:
     prefer_sources(etcdpy.__path__[0])
 
 from etcdpy.net.tls import watched_files  # noqa: E402
+from etcdpy.server.process import exception_handler  # noqa: E402
 from tests.support import groups, lists, speed  # noqa: E402 - needs the path above
 from tests.support.client import Client  # noqa: E402
 from tests.support.programs import Kind, candidate_kind, reference_kind  # noqa: E402
@@ -88,6 +89,14 @@ def patient_handshakes() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(watched_files, "WAIT_S_MAX", watched_files.HUNG_S)
         patch.setattr(watched_files, "REUSE_S", 0)
+        yield
+
+
+@pytest.fixture(autouse=True)
+def keep_python_logs() -> Iterator[None]:
+    """A server's `main` in this process would send the logs of all later tests to their standard error."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(exception_handler, "capture_python_logs", lambda _: None)
         yield
 
 

@@ -44,7 +44,6 @@ SECRETS = [
 def keep_process_state(monkeypatch):
     monkeypatch.setattr(signal, "signal", lambda *_: None)
     monkeypatch.setattr("etcdpy.embed.raise_descriptor_limit", lambda: None)
-    monkeypatch.setattr("etcdpy.server.process.exception_handler.capture_python_logs", lambda _: None)
 
 
 def check_output(capfd):

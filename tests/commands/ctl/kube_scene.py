@@ -99,7 +99,9 @@ class KubeScene(Scene):
         return output
 
     def paste(self, output):
-        return self.run("--dial-timeout=30s", *shlex.split(output.splitlines()[-1])[1:], "--yes")
+        commands = [line for line in output.splitlines() if line.lstrip().startswith("etcdpyctl ")]
+        assert commands, output
+        return self.run("--dial-timeout=30s", *shlex.split(commands[-1])[1:], "--yes")
 
 
 @pytest.fixture(scope="module")
