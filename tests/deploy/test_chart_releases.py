@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import json
+import shutil
 import subprocess
 
 import pytest
@@ -145,6 +146,15 @@ def test_harmful_upgrades_are_refused_and_their_remedies_work(space):
 
     space.kubectl("annotate", "statefulset", "etcd", "etcdpy/chart-")
     space.refuses("", "from another chart")
+
+
+def test_the_chart_does_not_replace_its_parent(space, tmp_path):
+    shutil.copytree(CHART, tmp_path / "charts/etcdpy")
+    (tmp_path / "Chart.yaml").write_text("{apiVersion: v2, name: shop, version: 1.0.0}")
+    (tmp_path / "values.yaml").write_text("etcdpy: {image: {repository: x}, fullnameOverride: etcd}")
+    for _ in range(2):
+        space.helm("upgrade", "--install", "etcd", tmp_path)
+    space.refuses("", "has etcdpy as a subchart")
 
 
 def test_certificates_are_renewed_only_when_asked_or_needed(space):

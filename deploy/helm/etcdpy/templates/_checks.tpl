@@ -179,6 +179,9 @@ etcdpy/tls: {{ compact $tls | join ", " | quote }}
     {{- if not (hasKey $old "etcdpy/chart") }}
       {{- fail (printf "the StatefulSet %s is from another chart. Install a new release, and move the data by a snapshot" .metadata.name) }}
     {{- end }}
+    {{- if and (contains "/charts/" (get $old "etcdpy/chart")) (not (include "etcdpy.isSubchart" $)) }}
+      {{- fail (printf "the release %s has etcdpy as a subchart, and this upgrade would delete all its other parts. Upgrade it with its own chart" $.Release.Name) }}
+    {{- end }}
     {{- if ne .metadata.name $name }}
       {{- fail (printf "the name cannot change from %s to %s, because that would start an empty cluster. Set fullnameOverride=%s" .metadata.name $name .metadata.name) }}
     {{- end }}
