@@ -41,11 +41,28 @@ set_partition() {
     shift
     if [ -n "$release" ]; then
         # The last --set wins, so no flag can release the pods.
-        helm upgrade "$release" "$(dirname "$0")/helm/etcdpy" -n "$namespace" --reset-then-reuse-values \
-            "$@" --set partition="$number"
+        helm upgrade "$release" "$chart" -n "$namespace" --reset-then-reuse-values "$@" --set partition="$number"
     else
-        kube patch statefulset "$name" -p '{"spec":{"updateStrategy":{"rollingUpdate":{"partition":'"$number"'}}}}'
+        kube patch statefulset "$name" -p "$(partition_patch "$number")"
     fi
+    pinned=$number
+}
+
+partition_patch() {
+    echo '{"spec":{"updateStrategy":{"rollingUpdate":{"partition":'"$1"'}}}}'
+}
+
+# A pinned pod keeps its old settings even if it is deleted. If they are why it is down, no repair reaches it.
+explain_pinned_pods() {
+    [ "$pinned" -gt 0 ] || return 0
+    echo "The pods below $name-$pinned keep their old settings until this script has finished."
+    echo "If a pod is down because of those settings, release all pods. The cluster can lose its quorum meanwhile:"
+    if [ -n "$release" ]; then
+        echo "  helm upgrade $release '$chart' -n $namespace --reset-then-reuse-values --set partition=0"
+    else
+        echo "  kubectl -n $namespace patch statefulset $name -p '$(partition_patch 0)'"
+    fi
+    echo "Then delete that pod."
 }
 
 # The pod is asked by its name in DNS, because its peers cannot reach it before that name resolves.
@@ -55,6 +72,9 @@ is_ready() {
         "$1.$name.$namespace.svc"
 }
 
+chart=$(dirname "$0")/helm/etcdpy
+pinned=0
+trap 'explain_pinned_pods >&2' EXIT
 release=$(read_field '.metadata.annotations.meta\.helm\.sh/release-name')
 old_count=$(read_field .spec.replicas)
 [ "$old_count" -gt 0 ] || fail "the StatefulSet has no pods, so nothing was changed"

@@ -68,6 +68,15 @@ def test_no_pod_is_stopped_while_another_is_down(tmp_path, down, released):
     assert partitions(changes) == released
 
 
+@pytest.mark.parametrize("release", ["", "mine"])
+def test_a_stopped_run_prints_the_command_that_releases_the_pods(tmp_path, release):
+    done, _ = roll(tmp_path, release=release, down="store-0")
+    (command,) = re.findall(r"^  (.*)", done.stderr, re.MULTILINE)
+    subprocess.run(["sh", "-c", f"./{command}"], cwd=tmp_path, check=True)
+    assert partitions((tmp_path / "log").read_text().splitlines()) == [3, 0]
+    assert roll(tmp_path, release=release)[0].stderr == ""
+
+
 @pytest.mark.parametrize("flag", ["--dry-run", "--dry-run=server", "--kube-context=other", "--context", "-n"])
 def test_a_flag_that_only_the_first_step_would_obey_is_refused(tmp_path, flag):
     done, changes = roll(tmp_path, flag, release="mine")
