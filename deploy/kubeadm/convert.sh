@@ -30,8 +30,13 @@ stopped=/etc/kubernetes/etcd.yaml.stopped
 for path in $data/member $data/member/snap $data/member/wal; do
     if [ -L $path ] || mountpoint -q $path; then fail "$path is a link or a mount point"; fi
 done
-ctr -n k8s.io images pull "$tools"
-ctr -n k8s.io images pull "$image"
+# An interrupted conversion may have moved the data aside, and a member without data starts an empty cluster.
+for other in import export; do
+    [ $other = $direction ] || [ ! -d $data/unfinished-$other/old ] || fail "an $other is unfinished. Run it again first"
+done
+for needed in "$tools" "$image"; do
+    ctr -n k8s.io images list -q | grep -qxF "$needed" || ctr -n k8s.io images pull "$needed"
+done
 
 trap '[ ! -e $stopped ] || echo "$0: the member is stopped. Run this again, and do not move its manifest back" >&2' EXIT
 [ ! -e $manifest ] || mv -f $manifest $stopped

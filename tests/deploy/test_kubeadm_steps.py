@@ -26,7 +26,10 @@ BACK = "exec " + next(block for block in BLOCKS if "convert.sh export" in block)
 NODE = """
 steps=0
 step() { steps=$((steps + 1)); [ $steps != $AT ] || eval "$TROUBLE"; }
-ctr() { step || return; [ $3 = run ] || return 0; while [ $1 != etcdutl ]; do shift; done; "$@"; }
+ctr() {
+  [ $4 != list ] || return 0
+  step || return; [ $3 = run ] || return 0; while [ $1 != etcdutl ]; do shift; done; "$@"
+}
 mv() { step && [ $1 != /var/lib/etcd ] && command mv "$@"; }
 rm() { step && command rm "$@"; }
 sed() { step && command sed "$@"; }
@@ -104,6 +107,26 @@ def test_conversion_can_be_repeated_after_trouble_at_any_step(tmp_path, trouble,
     node.paste(CONVERT, FAKE_TOOL)
     assert node.state() == ("etcdpy-image", "lmdb 1")
     assert list(node.data.parent.iterdir()) == [node.data]
+
+
+def test_going_back_is_refused_while_a_conversion_has_moved_the_data(tmp_path):
+    node = Node(tmp_path)
+    (node.data / "unfinished-import/old").mkdir(parents=True)
+    node.manifest.rename(tmp_path / "etc/kubernetes/etcd.yaml.stopped")
+    assert node.paste(BACK, FAKE_TOOL) == 1
+    assert not node.manifest.exists()
+
+
+def test_images_on_the_node_need_no_registry(tmp_path):
+    node = Node(tmp_path)
+    (node.data / "member").mkdir()
+    tool = """ctr() { case $* in
+        *list*) echo etcdpy-image ;;
+        *pull*) return 1 ;;
+        *) mkdir -p /var/lib/etcd/unfinished-import/member ;;
+    esac; }
+    """
+    assert node.paste(CONVERT, tool) == 0
 
 
 def test_only_etcdpy_gets_its_own_flags(tmp_path):
