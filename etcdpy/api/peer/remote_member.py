@@ -254,7 +254,10 @@ class RemoteMember:
         try:
             answer = await request
         except OSError as error:
-            self._deactivate(f"failed to post to {url}: {error}")
+            # A dial of a restarted peer's old address can time out after its new streams have opened.
+            # Nothing would activate the peer again, because no further stream or post follows.
+            if not self.is_connected_both_ways:
+                self._deactivate(f"failed to post to {url}: {error}")
             self._next_url(url)
             return False
         if not self._check_response(answer.headers):

@@ -183,6 +183,27 @@ def test_lost_peer_is_reported_and_reconnected() -> None:
     run(scenario)
 
 
+def test_a_post_that_fails_after_the_streams_have_opened_leaves_the_peer_active(monkeypatch) -> None:
+    async def scenario() -> None:
+        times_out = asyncio.Event()
+
+        async def dial_old_address(*_, **__):
+            await times_out.wait()
+            raise TimeoutError
+
+        async with pair() as (one, two):
+            monkeypatch.setattr(HttpClient, "request", dial_old_address)
+            one.transport.add(2, [two.url])
+            one.transport.send([heartbeat(2, 1)])
+            two.transport.add(1, [one.url])
+            await wait_until(lambda: one.transport.find(2).is_connected_both_ways)
+            times_out.set()
+            await one.member.unreachable.get()
+            assert one.transport.active_since(2) is not None
+
+    run(scenario)
+
+
 def test_stream_is_reopened_after_an_exception_in_the_receiver() -> None:
     async def scenario() -> None:
         async with pair() as (one, two):
