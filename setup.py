@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 ROOT = Path(__file__).resolve().parent
 SETTINGS = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["etcdpy"]
-BUILD_DIRECTORY = "build/compiled"
+BUILD_DIRECTORY = "build/setup"
 C_DIRECTORY = f"{BUILD_DIRECTORY}/c"
 # The C code for one run of the compiler. More would take more memory, and leave cores idle at the end.
 BATCH_BYTES = 1 << 20
@@ -167,7 +167,6 @@ def compiled_modules() -> list[Extension]:
 
     paths = find_modules(SETTINGS["compiled"]) - find_modules(SETTINGS["not-compiled"])
     gc.disable()  # mypyc frees next to nothing
-    shutil.rmtree(BUILD_DIRECTORY, ignore_errors=True)  # files of an earlier build must not be included
     extensions = mypycify(
         [*MYPY_FLAGS, f"--cache-dir={os.devnull}", *sorted(paths)],
         opt_level=str(SETTINGS["optimization"]),
@@ -211,7 +210,7 @@ def join_sources(name: str, sources: list[str]) -> list[str]:
 
 def build(extensions: list[Extension]) -> None:
     setup(
-        options={"build": {"build_base": f"{BUILD_DIRECTORY}/base"}} if extensions else {},
+        options={"build": {"build_base": f"{BUILD_DIRECTORY}/base"}},
         ext_modules=extensions,
         cmdclass={"build_ext": ParallelBuild, "clean_inplace": CleanInplace},
     )
@@ -220,11 +219,16 @@ def build(extensions: list[Extension]) -> None:
 def main() -> None:
     os.chdir(ROOT)
     compiles = MUST_COMPILE or (PURE == "" and sys.platform != "win32" and can_compile())
-    if not compiles or not is_building():
+    if not is_building():
         setup(
             setup_requires=[MYPY, "types-protobuf"] if compiles else [],
             cmdclass={"build_ext": ParallelBuild, "clean_inplace": CleanInplace},
         )
+        return
+    # setuptools installs whatever an earlier build has left there, even modules that no longer exist.
+    shutil.rmtree(BUILD_DIRECTORY, ignore_errors=True)
+    if not compiles:
+        build([])
         return
     try:
         build(compiled_modules())
