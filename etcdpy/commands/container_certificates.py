@@ -162,7 +162,7 @@ def _create_authority(directory: Path) -> None:
     )
     _write(directory / CA_KEY_FILE, _key_pem(key), 0o600)
     _write(directory / CA_FILE, certificate.public_bytes(PEM), 0o644)
-    sys.stdout.write(f"Created a CA; clients need {CA_FILE}\n")
+    sys.stdout.write(f"Created a CA. Clients that use TLS need {CA_FILE}\n")
 
 
 def _read_authority(directory: Path) -> Authority:

@@ -9,7 +9,7 @@ from tests.operations.backup import drill
 from tests.support.groups import needs
 
 RELEASE = "f34cd77d"
-(UPGRADE,) = blocks("Upgrade")
+SAVE, UPGRADE = blocks("Upgrade")
 ALL = list(PORTS)
 OLD_BACKUP = """\
 cp deploy/compose/backup.yml docker-compose.override.yml
@@ -54,6 +54,7 @@ def test_plain_cluster_keeps_its_data_and_settings(old, runs_up_first):
     old.login = AS_ROOT
     old.put("kept")
     assert old.published() == {"0.0.0.0"}
+    old.run(SAVE.replace(" ~", " .") + "test -s before-upgrade.db")
     with old.under_load():
         old.check_out()
         if runs_up_first:

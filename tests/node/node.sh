@@ -31,7 +31,7 @@ fetch() {
         kubernetes-{server,node,client}=1.34 kubernetes-helm coredns & local conda=$!
     test -f base.tar || DEBOOTSTRAP_DIR=$WORK/extra/usr/share/debootstrap unshare --mount --pid --fork sh -ec '
         mount -t tmpfs -o mode=755 tmpfs base
-        extra/usr/sbin/debootstrap --variant=minbase --include=python-is-python3,python3-pip,python3-venv,systemd,logrotate \
+        extra/usr/sbin/debootstrap --variant=minbase --include=python-is-python3,python3-pip,python3-venv,systemd,dbus,logrotate \
             bookworm base >debootstrap.log
         rm -rf base/usr/lib/python3*/EXTERNALLY-MANAGED base/var/cache/apt base/var/lib/apt base/usr/share/doc base/usr/share/locale
         find base/usr/lib/python3.11 -name "*.pyc" -delete

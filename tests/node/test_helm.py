@@ -19,7 +19,7 @@ pytestmark = [
 PAGE = "deploy/helm/README.md"
 _, INSTALL = blocks(PAGE, "Install")
 PUT, FETCH, LOG_IN = blocks(PAGE, "Connect")
-(UPGRADE,) = blocks(PAGE, "Upgrade")
+SAVE, UPGRADE = blocks(PAGE, "Upgrade")
 DOCTOR, RECOVER = blocks(PAGE, "Disaster recovery")
 GO_BACK = f"{RECOVER.strip()} --go-back"
 ARCHIVE = f"{KUBECTL} exec etcd-0 -- etcdctl --user=root:secret backup now"
@@ -61,6 +61,7 @@ def test_upgrade_from_the_previous_release_loses_no_write_and_lets_clients_conne
     kept = f"{KUBECTL} get secret etcd-ca etcd-client -o jsonpath='{{..data}}' | sha256sum"
     secrets = node.paste(kept)
     pods = node.pod_uids()
+    node.paste(SAVE.replace("etcdctl ", "etcdctl --user=root:secret ") + "test -s ~/before-upgrade.db")
     with node.writing():
         notes = node.paste(f"TAG={etcdpy.__version__}\n{UPGRADE}")
     assert node.pod_uids().isdisjoint(pods)

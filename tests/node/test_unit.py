@@ -1,4 +1,4 @@
-"""The unit under a real systemd, with the commands of docs/operate/cluster.md."""
+"""The unit under a real systemd, with the commands of cluster.md and upgrade.md in docs/operate."""
 
 import re
 import time
@@ -11,6 +11,7 @@ from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.external, pytest.mark.timeout(2400)]
 INSTALL, MAKE_DIRECTORY = blocks("docs/operate/cluster.md", "Run it under systemd")
+*_, CHECK, UPGRADE, _ = re.findall(r"```sh\n([^`]+)", (ROOT / "docs/operate/upgrade.md").read_text())
 (LOGROTATE,) = re.findall(r"```text\n(/var/log/etcdpy[^`]+)", (ROOT / "docs/operate/undo.md").read_text())
 AUDIT_LOG = "/var/log/etcdpy/audit.log"
 ARCHIVE = "file:///mnt/backup/etcdpy"
@@ -30,6 +31,9 @@ def test_service_survives_a_crash_a_rotation_and_a_recovery_by_root(node):
     paste(f"echo ETCD_AUDIT_LOG_PATH={AUDIT_LOG} >/etc/default/etcdpy")
     paste(INSTALL.replace("ETCDPY_PURE=0", "ETCDPY_PURE=1"))  # the node has no compiler
     paste("etcdpyctl put greeting hello")
+
+    assert "is valid" in paste(CHECK.replace("ETCDPY_PURE=0", "ETCDPY_PURE=1"))
+    paste(UPGRADE)
 
     paste(MAKE_DIRECTORY)
     paste(f"echo ETCD_BACKUP_URL={ARCHIVE} >>/etc/default/etcdpy && systemctl kill --signal=KILL etcdpy")
