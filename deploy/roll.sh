@@ -75,6 +75,7 @@ is_ready() {
 chart=$(dirname "$0")/helm/etcdpy
 pinned=0
 trap 'explain_pinned_pods >&2' EXIT
+trap 'exit 1' INT TERM # dash would die of these without running the trap above
 release=$(read_field '.metadata.annotations.meta\.helm\.sh/release-name')
 old_count=$(read_field .spec.replicas)
 [ "$old_count" -gt 0 ] || fail "the StatefulSet has no pods, so nothing was changed"

@@ -18,18 +18,20 @@ case "$*" in
     *spec.replicas*) cat replicas ;;
     *replicaCount=5*) echo 5 >replicas ;;
     *"exec $DOWN "* | *broken*) exit 1 ;;
+    *"rollout status"*) [ -z "$SIGNAL" ] || kill -s "$SIGNAL" $PPID ;;
 esac
 """
 
 
-def roll(directory, *arguments, release="", down="none", replicas=3):
+def roll(directory, *arguments, release="", down="none", replicas=3, signal=""):
     """Return the script's result, and its requests that change something."""
     for name in ("kubectl", "helm", "sleep"):
         (directory / name).write_text(PROGRAM)
         (directory / name).chmod(0o755)
     (directory / "replicas").write_text(str(replicas))
     (directory / "log").touch()
-    variables = {"PATH": f"{directory}{os.pathsep}{os.environ['PATH']}", "RELEASE": release, "DOWN": down}
+    path = f"{directory}{os.pathsep}{os.environ['PATH']}"
+    variables = {"PATH": path, "RELEASE": release, "DOWN": down, "SIGNAL": signal}
     command = ["sh", DEPLOY / "roll.sh", "space", "store", *arguments]
     done = subprocess.run(command, cwd=directory, env=variables, capture_output=True, text=True)
     lines = (directory / "log").read_text().splitlines()
@@ -75,6 +77,13 @@ def test_a_stopped_run_prints_the_command_that_releases_the_pods(tmp_path, relea
     subprocess.run(["sh", "-c", f"./{command}"], cwd=tmp_path, check=True)
     assert partitions((tmp_path / "log").read_text().splitlines()) == [3, 0]
     assert roll(tmp_path, release=release)[0].stderr == ""
+
+
+def test_an_interrupted_run_prints_that_command_too(tmp_path):
+    done, changes = roll(tmp_path, release="mine", signal="TERM")  # a background job's shell cannot catch SIGINT
+    assert done.returncode != 0
+    assert partitions(changes) == [3, 2]
+    assert "--set partition=0" in done.stderr
 
 
 @pytest.mark.parametrize("flag", ["--dry-run", "--dry-run=server", "--kube-context=other", "--context", "-n"])
