@@ -54,9 +54,9 @@ def test_plain_cluster_keeps_its_data_and_settings(old, runs_up_first):
     old.login = AS_ROOT
     old.put("kept")
     assert old.published() == {"0.0.0.0"}
-    old.run(SAVE.replace(" ~", " .") + "test -s before-upgrade.db")
     with old.under_load():
         old.check_out()
+        old.run(SAVE.replace(" ~", " .") + "test -s before-upgrade.db")
         if runs_up_first:
             old.run(START)
             old.lose_volume("m3")
