@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import ssl
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final, TypedDict
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 import grpc
 
@@ -282,7 +283,8 @@ class Endpoint:
     def target(self) -> str:
         """The endpoint in the syntax of the gRPC library."""
         if self.is_unix:
-            return f"unix:{self.path}"
+            # The library would encode the path as UTF-8, whatever the system's encoding of file names is.
+            return f"unix:{quote(os.fsencode(self.path), safe='/:@%')}"
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 

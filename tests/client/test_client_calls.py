@@ -169,6 +169,7 @@ def test_closed_client_refuses_calls(either_server: Etcd) -> None:
         ("https://etcd.example:443/", "etcd.example:443", True),
         ("unix:///run/etcd.sock", "unix:/run/etcd.sock", False),
         ("unixs:relative", "unix:relative", True),
+        ("unix:///run/#1/grün", "unix:/run/%231/gr%C3%BCn", False),
         ("unix:/run/etcd.sock", "unix:/run/etcd.sock", False),
         ("unix:2379", "unix:2379", False),
         (":99", "localhost:99", False),
