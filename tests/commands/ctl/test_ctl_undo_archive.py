@@ -95,7 +95,8 @@ def run_history(scene, chance, *, has_foreign_writes):
             if not scene.archive:
                 continue
         expected, conflicts = merged(before, after, now) if has_foreign_writes else (before, [])
-        report = scene.paste(output, *flags, code=1 if conflicts else 0)
+        # With so few values, a deployment can look like a move, whose last copy a revert would keep.
+        report = scene.paste(output, *flags, "--discard-moved", code=1 if conflicts else 0)
         assert (scene.keys, report["keys"].get("modified", [])) == (expected, conflicts)
         disturb()
 
