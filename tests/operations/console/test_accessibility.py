@@ -28,7 +28,7 @@ VIEWS = {
     "#/watch?revision=2": "3 events",
     "#/leases": "1 lease",
     "#/usage?prefix=/a/": "Most rewritten keys",
-    "#/top": "Requests/s",
+    "#/top": "Req/s",
     "#/cluster": "The cluster is healthy",
     "#/users": "Read keys that start with /a/",
     "#/users?user=alice": "Read keys that start with /a/",

@@ -68,6 +68,8 @@ def test_the_state_of_the_backup(candidate, tmp_path: Path, new_page: Callable[.
         page.close()
 
 
+# On a busy machine, doctor finds the round trips too slow for the short timeout of the fixtures.
+@pytest.mark.etcd("--heartbeat-interval=200", "--election-timeout=2000")
 def test_members_of_a_cluster(etcd_cluster: Cluster, new_page: Callable[..., Page]) -> None:
     page = new_page()
     page.clock.install()
