@@ -1,13 +1,12 @@
-# Python 3.11 is the one with which most tests run and docs/performance.md was measured.
 # The list has its own stage, so that other changes to pyproject.toml do not install the dependencies again.
-FROM python:3.11 AS requirements
+FROM python:3.15 AS requirements
 COPY pyproject.toml ./
 RUN python -c 'import tomllib; \
 project = tomllib.load(open("pyproject.toml", "rb"))["project"]; \
 extras = project["optional-dependencies"]; \
 print(*project["dependencies"], *extras["backup"], *extras["tracing"], sep="\n")' >/requirements.txt
 
-FROM python:3.11 AS dependencies
+FROM python:3.15 AS dependencies
 COPY --from=requirements /requirements.txt /
 COPY pins.txt /
 ENV PIP_CONSTRAINT=/pins.txt PIP_BUILD_CONSTRAINT=/pins.txt
@@ -28,12 +27,12 @@ ARG ETCDPY_PURE
 RUN ETCDPY_PURE=${ETCDPY_PURE:-0} pip --python /opt/etcdpy/bin/python install --no-cache-dir --no-deps --root /package . \
     && find /package -name '*.so' -exec strip --strip-unneeded {} +
 
-FROM python:3.11-slim
+FROM python:3.15-slim
 LABEL org.opencontainers.image.title="etcdpy" \
       org.opencontainers.image.description="An etcd-compatible Raft key-value server in Python" \
       org.opencontainers.image.version="0.10.0" \
       org.opencontainers.image.licenses="Apache-2.0" \
-      org.opencontainers.image.base.name="docker.io/library/python:3.11-slim"
+      org.opencontainers.image.base.name="docker.io/library/python:3.15-slim"
 # Two layers, so that a change to etcdpy neither rebuilds nor transfers its dependencies.
 COPY --from=dependencies /opt/etcdpy /opt/etcdpy
 COPY --from=build /package/opt/etcdpy /opt/etcdpy

@@ -9,11 +9,14 @@ It is a WSGI application, so it also runs as `gunicorn --chdir examples 'web_set
 
 import json
 import sys
-from collections.abc import Iterable
+from typing import TYPE_CHECKING
 from wsgiref.simple_server import make_server
-from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 from etcdpy.client import Client, prefix
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+    from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 
 def create_app() -> WSGIApplication:

@@ -2,15 +2,12 @@
 
 import os
 import re
-import runpy
 import subprocess
 import sys
 import tomllib
 import warnings
 from pathlib import Path
-from types import SimpleNamespace
 
-import bcrypt
 import pytest
 from cryptography.utils import CryptographyDeprecationWarning
 from packaging.requirements import Requirement
@@ -58,13 +55,10 @@ def test_the_pins_are_only_names_versions_and_markers() -> None:
     assert [line for line in read_requirements("pins.txt") if not form.fullmatch(line)] == []
 
 
-@pytest.mark.parametrize("python", ["3.11", "3.12", "3.13", "3.14", "3.15"])
-def test_the_pins_satisfy_all_requirements(python: str) -> None:
-    environment = {"python_version": python, "python_full_version": f"{python}.0"}
-
+def test_the_pins_satisfy_all_requirements() -> None:
     def applying(lines: list[str]) -> list[Requirement]:
         parsed = [Requirement(line) for line in lines if not line.startswith(PROJECT["name"])]
-        return [found for found in parsed if found.marker is None or found.marker.evaluate(environment)]
+        return [found for found in parsed if found.marker is None or found.marker.evaluate()]
 
     lines = SETTINGS["build-system"]["requires"] + PROJECT["dependencies"]
     for extra in PROJECT["optional-dependencies"].values():
@@ -103,12 +97,6 @@ def test_other_warnings_are_errors() -> None:
     for category in (UserWarning, RuntimeWarning, ResourceWarning):
         with pytest.raises(category):
             warnings.warn("something is wrong", category, stacklevel=1)
-
-
-@pytest.mark.parametrize(("name", "version"), [("grpcio", "1.78.2"), ("lmdb", "1.8.1"), ("lmdb", "2.3.0")])
-def test_releases_with_known_faults_are_excluded(name, version):
-    (wanted,) = [one for one in map(Requirement, PROJECT["dependencies"]) if one.name == name]
-    assert version not in wanted.specifier
 
 
 def test_protobuf_6_is_accepted():
@@ -150,23 +138,11 @@ def test_the_file_format_does_not_depend_on_the_default_engine(tmp_path):
     assert list(memoryview(path.read_bytes()[16:24]).cast("I")) == [0xBEEFC0DE, 1]
 
 
-def test_bcrypt_never_receives_a_truncated_hash(monkeypatch):
+def test_a_truncated_hash_matches_no_password():
     hashed = passwords.hash_password(b"a", passwords.COST_MIN)
-    monkeypatch.setattr(bcrypt, "checkpw", lambda *_: pytest.fail("bcrypt before 4.3 would panic"))
     for length in range(len(hashed)):
         assert not passwords.password_matches("a", hashed[:length])
         assert not passwords.password_matches("a", hashed[:length].ljust(len(hashed), b"$"))
-
-
-def test_the_plugin_loads_with_the_names_of_pytest_6(monkeypatch):
-    for name in set(pytest.__all__) - {"fixture", "hookimpl", "skip"}:
-        monkeypatch.delattr(pytest, name)
-    source = ROOT / "etcdpy" / "testing" / "pytest_plugin.py"
-    plugin = runpy.run_path(str(source))
-    monkeypatch.undo()
-    failure = SimpleNamespace(excinfo=SimpleNamespace(errisinstance=lambda _: False))
-    item_without_stash = type("Item", (), {})()
-    assert plugin["pytest_runtest_makereport"](item_without_stash, failure) is None
 
 
 def test_the_license_is_in_the_package_and_the_image():

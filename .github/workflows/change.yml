@@ -18,6 +18,6 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       # Root installs the programs that the tests need, and creates network namespaces.
       - run: sudo env "PATH=$PATH" bash .ci/run

@@ -16,7 +16,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - run: bash .ci/newest
   windows:
     runs-on: windows-2025
@@ -27,7 +27,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - run: python -m pip install -c pins.txt '.[test]'
       - run: pytest -n auto --dist loadfile
       - run: pytest -m "not external" -n auto --dist loadfile tests/windows
@@ -41,5 +41,5 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - run: sudo env "PATH=$PATH" bash .ci/slow

@@ -22,12 +22,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: |
-            3.11
-            3.12
-            3.13
-            3.14
-            3.15
+          python-version-file: .python-version
       - run: bash .ci/release ${OPTION:+"$OPTION"}
         env:
           OPTION: ${{ matrix.option }}

@@ -85,7 +85,7 @@ def main(incidents: Sequence[Incident], description: str) -> int:
         group = list(sharing)
         references = tls_variants(reference) if group[0].has_tls else [reference]
         ours, *theirs = (run_group(group, kind, options) for kind in (candidate, *references))
-        judged += map(judge, group, ours, map(best_of, group, *theirs))
+        judged += map(judge, group, ours, map(best_of, group, *theirs, strict=False), strict=False)
         if options.save:
             save(options.save, result)
     print(markdown(judged, options.scale))

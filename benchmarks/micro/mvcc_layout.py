@@ -17,11 +17,14 @@ import random
 import struct
 import tempfile
 import time
-from collections.abc import Callable
 from itertools import islice
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import lmdb
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 BATCH = 10_000
 LIST_KEYS = 10_000

@@ -12,11 +12,14 @@ import json
 import random
 import tempfile
 import time
-from collections.abc import Callable
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from etcdpy.state.mvcc import Store
 from etcdpy.storage.backend import Backend
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 LIST_KEYS = 10_000
 

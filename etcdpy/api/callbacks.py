@@ -1,13 +1,13 @@
 """Lets a coroutine await an operation of the member, which reports its result to a callback."""
 
 import asyncio
-from collections.abc import Callable
-from typing import TypeVar
+from typing import TYPE_CHECKING
 
-T = TypeVar("T")
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 
-async def result_of(start: Callable[[Callable[[T], None]], None]) -> T:
+async def result_of[T](start: Callable[[Callable[[T], None]], None]) -> T:
     """Start an operation, and return the value that it passes to its callback."""
     future: asyncio.Future[T] = asyncio.get_running_loop().create_future()
 

@@ -6,7 +6,7 @@ import copy
 import functools
 import inspect
 import math
-from typing import TYPE_CHECKING, ParamSpec, TypeVar
+from typing import TYPE_CHECKING
 
 from etcdpy.client.arguments import checked_timeout
 from etcdpy.client.errors import EtcdError
@@ -19,11 +19,10 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
     from typing import Self
 
-    from etcdpy.client.op import Operation
-    from etcdpy.client.rpcs import Request, Response, ServerStreamRpc, UnaryRpc
+    from google.protobuf.message import Message
 
-P = ParamSpec("P")
-T = TypeVar("T")
+    from etcdpy.client.op import Operation
+    from etcdpy.client.rpcs import ServerStreamRpc, UnaryRpc
 
 
 class Calls:
@@ -72,7 +71,7 @@ class Calls:
         return view
 
     @sync_or_async
-    async def call(
+    async def call[Request: Message, Response: Message](
         self,
         rpc: UnaryRpc[Request, Response],
         request: Request,
@@ -99,7 +98,7 @@ class Calls:
         )
 
     @sync_or_async_iterator
-    async def receive(
+    async def receive[Request: Message, Response: Message](
         self,
         rpc: ServerStreamRpc[Request, Response],
         request: Request,
@@ -116,13 +115,13 @@ class Calls:
             yield response
 
     @sync_or_async
-    async def run(self, operation: Operation[T]) -> T:
+    async def run[T](self, operation: Operation[T]) -> T:
         """Run an operation built with `op`: `client.run(op.get("k"))` is the same as `client.get("k")`."""
         return await self._run(operation)
 
     # Internal coroutines, shared by the blocking and the asyncio methods.
 
-    async def _run(self, operation: Operation[T]) -> T:
+    async def _run[T](self, operation: Operation[T]) -> T:
         response = await self._caller.call(
             operation.rpc,
             operation.request,
@@ -132,7 +131,7 @@ class Calls:
         )
         return operation.parse(response)
 
-    async def _send(
+    async def _send[Request: Message, Response: Message](
         self,
         rpc: UnaryRpc[Request, Response],
         request: Request,
@@ -151,7 +150,7 @@ class Calls:
             writes=writes,
         )
 
-    def _receive(
+    def _receive[Request: Message, Response: Message](
         self,
         rpc: ServerStreamRpc[Request, Response],
         request: Request,
@@ -161,7 +160,7 @@ class Calls:
     ) -> AsyncIterator[Response]:
         return self._caller.receive(rpc, request, timeout=timeout, endpoint=endpoint or self._endpoint)
 
-    async def _retry(
+    async def _retry[T](
         self,
         call: Callable[[], Awaitable[T]],
         may_retry: Callable[[EtcdError], bool],
@@ -184,7 +183,7 @@ class Calls:
                 await self._caller.transport.sleep(pause_s)
 
 
-def operation_method(build: Callable[P, Operation[T]]) -> sync_or_async[Calls, P, T]:
+def operation_method[**P, T](build: Callable[P, Operation[T]]) -> sync_or_async[Calls, P, T]:
     """Turn a function from `op` into a method that has the same signature and runs the operation."""
 
     async def run(calls: Calls, /, *args: P.args, **kwargs: P.kwargs) -> T:

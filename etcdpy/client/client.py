@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.client.auth import AuthCalls
 from etcdpy.client.cluster import ClusterCalls
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
     from etcdpy.client.recipes.work_queue import AsyncWorkQueue, WorkQueue
     from etcdpy.client.settings import SettingsArguments
 
-T = TypeVar("T")
 LOCK_TTL_S: Final = 15
 RETRY_DELAY_S: Final = 1.0
 _TIMEOUT_S: Final = 10.0
@@ -156,7 +155,7 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
 
         return WorkQueue(self, name, ttl, lease, retry_delay, max_deliveries)
 
-    def transact(self, body: Callable[[Transaction], T]) -> T:
+    def transact[T](self, body: Callable[[Transaction], T]) -> T:
         """Run a function that reads and writes keys. Retry it if a key that it read changes concurrently.
 
         Args:
@@ -255,7 +254,7 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
 
         return AsyncWorkQueue(self, name, ttl, lease, retry_delay, max_deliveries)
 
-    async def transact(self, body: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
+    async def transact[T](self, body: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
         """Run a function that reads and writes keys. Retry it if a key that it read changes concurrently.
 
         Args:

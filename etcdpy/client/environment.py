@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.client.etcdctl_settings import (
     KEEPALIVE_TIME_S_MIN,
@@ -22,8 +22,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from etcdpy.client.settings import Tls
-
-T = TypeVar("T")
 
 
 def _parse_timeout(text: str) -> float:
@@ -116,7 +114,7 @@ def _parse_endpoints(text: str) -> tuple[str, ...]:
     return endpoints
 
 
-def _parse(flag: str, parse: Callable[[str], T], default: T) -> T:
+def _parse[T](flag: str, parse: Callable[[str], T], default: T) -> T:
     """Parse a flag's environment variable. If it is invalid, raise a ValueError that names the variable."""
     text = _text(flag)
     try:

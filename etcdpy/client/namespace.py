@@ -19,8 +19,6 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-    from etcdpy.client.rpcs import Request
-
 
 # Messages with `key` and `range_end`. Permissions also have these fields, but are never translated.
 _RANGES: Final = (pb.RangeRequest, pb.DeleteRangeRequest, pb.Compare)
@@ -39,7 +37,7 @@ class Namespace:
     def __init__(self, prefix: bytes) -> None:
         self.prefix = prefix
 
-    def enter_copy(self, request: Request) -> Request:
+    def enter_copy[Request: Message](self, request: Request) -> Request:
         """Return a copy of a request with its keys prefixed. Raises ValueError for a permission request."""
         if isinstance(request, _PERMISSION_REQUESTS):
             raise ValueError(

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum
-from typing import TYPE_CHECKING, Any, Final, Generic, Literal, Protocol, SupportsIndex, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, SupportsIndex
 
 from etcdpy.client import rpcs
 from etcdpy.client.compare import Compare
@@ -32,7 +32,6 @@ from etcdpy.proto import rpc_pb2 as pb
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-T = TypeVar("T", covariant=True)
 SortBy = Literal["key", "version", "create", "mod", "value"]
 
 _SORT_TARGETS: Final[dict[SortBy, pb.RangeRequest.SortTarget]] = {
@@ -57,7 +56,7 @@ KEEP: Final = Keep.KEEP
 
 
 @dataclass(frozen=True, slots=True)
-class Operation(Generic[T]):
+class Operation[T]:
     """An unsent request, and the function that parses its response.
 
     Attributes:
@@ -70,7 +69,7 @@ class Operation(Generic[T]):
     writes: bool
 
 
-class KeyOperation(Operation[T]):
+class KeyOperation[T](Operation[T]):
     """An operation that can be part of a transaction."""
 
     __slots__ = ()
@@ -231,7 +230,7 @@ def lease_id(lease: SupportsLease | int) -> int:
     return int(found)
 
 
-def _as_list(given: object, kind: type[T], expected: str) -> list[T]:
+def _as_list[T](given: object, kind: type[T], expected: str) -> list[T]:
     """Normalize one or several conditions or operations to a list. Raises TypeError for other types."""
     parts: list[Any] = (
         list(given) if isinstance(given, Iterable) and not isinstance(given, _ITERABLE_MISTAKES) else [given]

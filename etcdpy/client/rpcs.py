@@ -11,7 +11,7 @@ in between. A second Authenticate only creates another token, which expires unus
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 from etcdpy.proto import election_pb2 as election
 from etcdpy.proto import health_pb2 as health
@@ -21,12 +21,9 @@ from etcdpy.proto import rpc_pb2 as pb
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
-Request = TypeVar("Request", bound="Message")
-Response = TypeVar("Response", bound="Message")
-
 
 @dataclass(frozen=True, slots=True, eq=False)
-class UnaryRpc(Generic[Request, Response]):
+class UnaryRpc[Request: "Message", Response: "Message"]:
     """An RPC with one request and one response."""
 
     path: str
@@ -36,7 +33,7 @@ class UnaryRpc(Generic[Request, Response]):
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class ServerStreamRpc(Generic[Request, Response]):
+class ServerStreamRpc[Request: "Message", Response: "Message"]:
     """An RPC with one request and a stream of responses."""
 
     path: str
@@ -45,7 +42,7 @@ class ServerStreamRpc(Generic[Request, Response]):
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class BidirectionalRpc(Generic[Request, Response]):
+class BidirectionalRpc[Request: "Message", Response: "Message"]:
     """An RPC with a stream of requests and a stream of responses."""
 
     path: str

@@ -16,20 +16,13 @@ import functools
 import inspect
 import logging
 from collections.abc import Coroutine
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Concatenate, cast, overload
 
 from etcdpy.client.errors import EtcdError
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Generator, Iterator
     from typing import Self
-
-
-P = ParamSpec("P")
-T = TypeVar("T")
-S = TypeVar("S")
-SyncT = TypeVar("SyncT")
-AsyncT = TypeVar("AsyncT", bound="AsyncResource")
 
 
 class _TwoFunctions:
@@ -130,7 +123,7 @@ class AsyncResource(_Resource, AsyncMixin):
         await self._leave(error)
 
 
-def run_sync(coroutine: Coroutine[Any, Any, T]) -> T:
+def run_sync[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine that never suspends and return its result."""
     try:
         coroutine.send(None)
@@ -140,7 +133,7 @@ def run_sync(coroutine: Coroutine[Any, Any, T]) -> T:
     raise AssertionError("a coroutine of the synchronous client has suspended")
 
 
-def iterate_sync(iterator: AsyncIterator[T]) -> Iterator[T]:
+def iterate_sync[T](iterator: AsyncIterator[T]) -> Iterator[T]:
     """Iterate over an asynchronous iterator that never suspends."""
     try:
         while True:
@@ -155,7 +148,7 @@ def iterate_sync(iterator: AsyncIterator[T]) -> Iterator[T]:
             run_sync(close())
 
 
-class sync_or_async(_TwoFunctions, Generic[S, P, T]):  # noqa: N801 - it is used as a decorator
+class sync_or_async[S, **P, T](_TwoFunctions):  # noqa: N801 - it is used as a decorator
     """Decorator for a coroutine method: awaited on an `AsyncMixin`, blocking on a `SyncMixin`."""
 
     def __init__(self, function: Callable[Concatenate[S, P], Coroutine[Any, Any, T]]) -> None:
@@ -172,7 +165,7 @@ class sync_or_async(_TwoFunctions, Generic[S, P, T]):  # noqa: N801 - it is used
         def __get__(self, instance: Any, owner: type) -> Any: ...
 
 
-class sync_or_async_iterator(_TwoFunctions, Generic[S, P, T]):  # noqa: N801 - it is used as a decorator
+class sync_or_async_iterator[S, **P, T](_TwoFunctions):  # noqa: N801 - it is used as a decorator
     """Decorator for an async generator method. On a `SyncMixin`, the method returns a plain iterator."""
 
     def __init__(self, function: Callable[Concatenate[S, P], AsyncIterator[T]]) -> None:
@@ -189,7 +182,7 @@ class sync_or_async_iterator(_TwoFunctions, Generic[S, P, T]):  # noqa: N801 - i
         def __get__(self, instance: Any, owner: type) -> Any: ...
 
 
-class sync_or_async_resource(Generic[SyncT, AsyncT]):  # noqa: N801 - it is used as a decorator
+class sync_or_async_resource[SyncT, AsyncT: "AsyncResource"]:  # noqa: N801 - it is used as a decorator
     """Decorator for a coroutine method that returns a context manager, such as a watch or a lease.
 
     On an `AsyncMixin` the call can be awaited or entered directly:
@@ -205,13 +198,13 @@ class sync_or_async_resource(Generic[SyncT, AsyncT]):  # noqa: N801 - it is used
     def __init__(self, sync_type: type[SyncT], async_type: type[AsyncT]) -> None:
         """The arguments exist only for type checkers."""
 
-    def __call__(
+    def __call__[S, **P](
         self, function: Callable[Concatenate[S, P], Coroutine[Any, Any, Any]]
     ) -> _ResourceMethod[P, SyncT, AsyncT]:
         return _ResourceMethod(function)
 
 
-class _ResourceMethod(_TwoFunctions, Generic[P, SyncT, AsyncT]):
+class _ResourceMethod[**P, SyncT, AsyncT: "AsyncResource"](_TwoFunctions):
     """The method that `sync_or_async_resource` returns."""
 
     def __init__(self, function: Callable[..., Coroutine[Any, Any, Any]]) -> None:
@@ -228,7 +221,7 @@ class _ResourceMethod(_TwoFunctions, Generic[P, SyncT, AsyncT]):
         def __get__(self, instance: Any, owner: type) -> Any: ...
 
 
-class PendingResource(Coroutine[Any, Any, AsyncT], Generic[AsyncT]):
+class PendingResource[AsyncT: "AsyncResource"](Coroutine[Any, Any, AsyncT]):
     """A resource that is being opened: `await` it, run it as a task, or enter it with `async with`."""
 
     def __init__(self, coroutine: Coroutine[Any, Any, AsyncT]) -> None:

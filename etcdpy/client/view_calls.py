@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Final, Literal, overload
 
 from etcdpy.client.lease import LeaseCalls
 from etcdpy.client.sync_async import PendingResource, run_sync
@@ -14,7 +14,6 @@ if TYPE_CHECKING:
     from etcdpy.client.recipes.discovery import AsyncRegistration, AsyncService, Registration, Service
     from etcdpy.client.view import AsyncView, View
 
-T = TypeVar("T")
 REGISTRATION_TTL_S: Final = 15
 
 
@@ -35,7 +34,7 @@ class SyncViewCalls(LeaseCalls):
         self, keys: Keys, *, decode: None = None, keep_last_good: bool = False, text_keys: Literal[True]
     ) -> View[bytes, str]: ...
     @overload
-    def view(
+    def view[T](
         self,
         keys: Keys,
         *,
@@ -44,7 +43,7 @@ class SyncViewCalls(LeaseCalls):
         text_keys: Literal[False] = False,
     ) -> View[T]: ...
     @overload
-    def view(
+    def view[T](
         self,
         keys: Keys,
         *,
@@ -132,7 +131,7 @@ class AsyncViewCalls(LeaseCalls):
         self, keys: Keys, *, decode: None = None, keep_last_good: bool = False, text_keys: Literal[True]
     ) -> PendingResource[AsyncView[bytes, str]]: ...
     @overload
-    def view(
+    def view[T](
         self,
         keys: Keys,
         *,
@@ -141,7 +140,7 @@ class AsyncViewCalls(LeaseCalls):
         text_keys: Literal[False] = False,
     ) -> PendingResource[AsyncView[T]]: ...
     @overload
-    def view(
+    def view[T](
         self,
         keys: Keys,
         *,

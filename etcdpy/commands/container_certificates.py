@@ -140,7 +140,7 @@ def _names_in(path: Path) -> list[x509.GeneralName]:
     try:
         extensions = x509.load_pem_x509_certificate(path.read_bytes()).extensions
         return list(extensions.get_extension_for_class(x509.SubjectAlternativeName).value)
-    except (FileNotFoundError, ValueError, x509.ExtensionNotFound):
+    except FileNotFoundError, ValueError, x509.ExtensionNotFound:
         return []
 
 
@@ -177,7 +177,7 @@ def _read_authority(directory: Path) -> Authority:
         raise CannotIssue(f"{CA_FILE} is not a PEM certificate. {advice}") from None
     try:
         key = serialization.load_pem_private_key((directory / CA_KEY_FILE).read_bytes(), None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         raise CannotIssue(f"{CA_KEY_FILE} is not a PEM key without a passphrase. {advice}") from None
     if not isinstance(key, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey):
         raise CannotIssue(f"{CA_KEY_FILE} must be an ECDSA or RSA key")

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field, fields
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from etcdpy.config.value_types import (
     BOOL,
@@ -41,7 +41,6 @@ from etcdpy.state.cluster.urls import Url
 if TYPE_CHECKING:
     from etcdpy.config.value_types import ValueType
 
-T = TypeVar("T")
 
 NAME_DEFAULT = "default"
 DATA_DIR_DEFAULT = Path("${name}.etcd")
@@ -65,7 +64,7 @@ PEER_TLS = "peer-transport-security/"
 DISCOVERY = "discovery-config/"
 
 
-def flag(
+def flag[T](
     value_type: ValueType[T],
     default: T,
     description: str,

@@ -8,7 +8,7 @@ import signal
 import socket
 import threading
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from etcdpy.config.logs.line_queue import flush_all, queue_standard_error
 from etcdpy.foundation.systems.signals import die_by, on_stop_signal
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
 
     from etcdpy.config.logs.logger import Logger
 
-T = TypeVar("T")
 
 # The signals that stop a server, with the names that Go writes to the log.
 SIGNAL_NAMES = {signal.SIGINT: "interrupt", signal.SIGTERM: "terminated"}
@@ -27,7 +26,7 @@ SIGNAL_NAMES = {signal.SIGINT: "interrupt", signal.SIGTERM: "terminated"}
 THREADS_WAIT_S = 3.0
 
 
-def run(program: Coroutine[Any, Any, T]) -> T:
+def run[T](program: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine on a new event loop (uvloop, if it is installed).
 
     If a thread is still hanging after the coroutine finishes, force the process to exit. Use the signal or

@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 from etcdpy.foundation import durations, text_input
 from etcdpy.foundation.durations import DURATION_MAX_NS, NANOSECONDS, duration_text
@@ -21,7 +21,6 @@ from etcdpy.state.cluster.urls import BadUrl, Url, parse_urls
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-T = TypeVar("T")
 
 PARSE_ERROR = "parse error"
 DAY_S = 24 * 3600
@@ -62,7 +61,7 @@ class WrongType(ValueError):
 
 
 @dataclass(frozen=True, slots=True)
-class ValueType(Generic[T]):
+class ValueType[T]:
     """The type of a flag's value: how to parse, load and format it.
 
     Attributes:
@@ -266,7 +265,7 @@ JOIN_URLS: ValueType[tuple[Url, ...]] = ValueType(
 )
 
 
-def path(default: T) -> ValueType[Path | T]:
+def path[T](default: T) -> ValueType[Path | T]:
     """Create a path type in which an empty string means `default`."""
 
     def parse(text: str) -> Path | T:

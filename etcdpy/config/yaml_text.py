@@ -136,7 +136,7 @@ def _parse_json(text: str, error: ConfigError) -> Document:
     try:
         content = json.loads(text)
         json.dumps(content, ensure_ascii=False).encode()  # rejects a lone surrogate
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise error from None
     return Document(content)
 

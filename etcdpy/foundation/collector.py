@@ -9,19 +9,14 @@ from __future__ import annotations
 
 import gc
 from functools import cache
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-T = TypeVar("T")
 
-
-def untracked(container: T) -> T:
-    """Hide a container or an instance from the collector, and return it. A cycle through it would leak.
-
-    Before Python 3.14, a dict starts hidden, and becomes visible whenever a container is put into it.
-    """
+def untracked[T](container: T) -> T:
+    """Hide a container or an instance from the collector, and return it. A cycle through it would leak."""
     if gc.is_tracked(container):  # for an object without the collector's header, the call would crash
         _untrack_function()(container)
     return container

@@ -18,7 +18,7 @@ from etcdpy.foundation.systems.shells import SHELL
 # As in pyproject.toml. A checkout that is not installed has no metadata to read them from.
 EXTRAS: Final = {
     "backup": ("obstore>=0.12.1", "pyrage>=1.4.0"),
-    "tracing": ("opentelemetry-exporter-otlp-proto-grpc>=1.46.1", "opentelemetry-sdk>=1.46.1"),
+    "tracing": ("opentelemetry-exporter-otlp-proto-grpc>=1.46.2", "opentelemetry-sdk>=1.46.2"),
 }
 
 

@@ -1,12 +1,9 @@
 """Limits how many events of one kind are reported, so that a flood neither fills a log nor hides others."""
 
 from collections.abc import Hashable
-from typing import Generic, TypeVar
-
-K = TypeVar("K", bound=Hashable)
 
 
-class Repeats(Generic[K]):
+class Repeats[K: Hashable]:
     """Admits `each_max` events of each kind, and `total_max` of all kinds, until the next `reset`."""
 
     def __init__(self, each_max: int, total_max: int) -> None:

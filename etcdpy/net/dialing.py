@@ -12,7 +12,7 @@ import threading
 from concurrent.futures import Future
 from contextlib import suppress
 from copy import copy
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from etcdpy.foundation.systems.sockets import check_port, connect_timeout, dialed_host, error_reason
 from etcdpy.net.name_lookups import find_addresses
@@ -23,13 +23,12 @@ if TYPE_CHECKING:
     # An item of the result of `getaddrinfo`.
     AddressInfo = tuple[int, int, int, str, tuple[Any, ...]]
 
-T = TypeVar("T")
 
 # How long an attempt may be silent before the next one starts. Go has the same delay.
 NEXT_ADDRESS_S: Final = 0.3
 
 
-async def dial(
+async def dial[T](
     open_connection: Callable[..., Awaitable[T]], host: str, port: int, *, local_address: str | None = None
 ) -> T:
     """Connect to a host, and return the result of `open_connection`.

@@ -8,14 +8,13 @@ import socket
 import struct
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol
 
 from etcdpy.foundation.systems.sockets import HAS_RESOLV_CONF
 
 if TYPE_CHECKING:
     import dns.resolver
 
-Resolver = TypeVar("Resolver", bound="dns.resolver.BaseResolver")
 
 CLIENT_SERVICES = (("https", "etcd-client-ssl"), ("http", "etcd-client"))
 RESOLV_CONF = Path("/etc/resolv.conf")
@@ -63,7 +62,7 @@ class DnsResolver:
 
         try:
             answer = await self._query(name)
-        except (dns.resolver.NXDOMAIN, dns.resolver.NoAnswer):
+        except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
             raise LookupFailed(f"lookup {name}: no such host") from None
         except (dns.exception.DNSException, OSError) as error:
             raise LookupFailed(f"lookup {name}: {error}") from error
@@ -87,7 +86,7 @@ class DnsResolver:
 
         return await self._configure(dns.asyncresolver.Resolver).resolve(name, "SRV", search=True)
 
-    def _configure(self, kind: type[Resolver]) -> Resolver:
+    def _configure[Resolver: dns.resolver.BaseResolver](self, kind: type[Resolver]) -> Resolver:
         if self._server is None:
             return system_resolver(kind)
         resolver = kind(configure=False)
@@ -105,7 +104,7 @@ class BlockingResolver(DnsResolver):
         return self._configure(dns.resolver.Resolver).resolve(name, "SRV", search=True)
 
 
-def system_resolver(kind: type[Resolver]) -> Resolver:
+def system_resolver[Resolver: "dns.resolver.BaseResolver"](kind: type[Resolver]) -> Resolver:
     """Return a resolver with the system's settings.
 
     dnspython refuses a resolv.conf that is missing, has no name server or has an invalid value. Go and the C
@@ -144,7 +143,7 @@ def _is_domain(text: str) -> bool:
 
     try:
         dns.name.from_text(text)
-    except (dns.exception.DNSException, ValueError, struct.error):  # the last is for an escape above \255
+    except dns.exception.DNSException, ValueError, struct.error:  # the last is for an escape above \255
         return False
     return True
 

@@ -70,7 +70,7 @@ def read_switch(database: Path) -> bool | None:
                 check.check_table(NAMES[Bucket.AUTH])
             with open_tables(database, file.fileno(), names, lambda _warning: None) as view:
                 stored = view.get(Bucket.AUTH, ENABLED_KEY)
-    except (OSError, BadPages, BackendError):
+    except OSError, BadPages, BackendError:
         return None
     return None if stored is None else stored == b"\x01"
 

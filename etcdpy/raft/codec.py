@@ -9,9 +9,8 @@ validates the content, for example that the entries of an append are consecutive
 `MalformedMessage`, so the core can rely on assertions.
 """
 
-from collections.abc import Callable, Iterable
 from functools import lru_cache
-from typing import Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from google.protobuf.message import DecodeError
 from google.protobuf.message import Message as PbMessage
@@ -34,10 +33,12 @@ from .messages import (
     Snapshot,
 )
 
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
 NUMBER_MAX: Final = 1 << 63
 """Upper limit for decoded terms and indexes, so that incrementing them cannot overflow 64 bits."""
 
-_Parsed = TypeVar("_Parsed")
 
 # Looking up a byte is faster than formatting it.
 _BYTES: Final = tuple(bytes((value,)) for value in range(256))
@@ -176,7 +177,7 @@ def snapshot_from_pb(parsed: raft_pb2.Snapshot) -> Snapshot:
     return Snapshot(metadata.index, metadata.term, _conf_state(metadata.conf_state), parsed.data)
 
 
-def _parse(parse: Callable[[bytes], _Parsed], data: bytes) -> _Parsed:
+def _parse[Parsed](parse: Callable[[bytes], Parsed], data: bytes) -> Parsed:
     try:
         return parse(data)
     except DecodeError as error:

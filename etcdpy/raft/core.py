@@ -12,10 +12,9 @@ Like any other vote, the member's own vote counts only once it is persisted; unt
 """
 
 from collections.abc import Callable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from . import early_election, election, follower, leader
-from .config import Config
 from .errors import LogDiverged
 from .log import Log
 from .messages import (
@@ -32,6 +31,9 @@ from .messages import (
 )
 from .read_only import ReadQueue
 from .tracker import ProgressTracker
+
+if TYPE_CHECKING:
+    from .config import Config
 
 _VOTE_REQUESTS: Final = frozenset({MessageType.VOTE, MessageType.PRE_VOTE})
 _WITHOUT_TERM: Final = frozenset({MessageType.PROP, MessageType.READ_INDEX})

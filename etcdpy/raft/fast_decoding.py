@@ -51,7 +51,7 @@ def fast_decode_entry(data: bytes, position: int, end: int) -> Entry | None:
                 position += number
             else:
                 return None
-    except (ValueError, IndexError, OverflowError):
+    except ValueError, IndexError, OverflowError:
         return None
     return entry if position == end else None
 
@@ -78,7 +78,7 @@ def fast_decode_message(data: bytes) -> Message | None:
                 entries.append(entry)
             else:
                 return None
-    except (ValueError, IndexError, OverflowError):
+    except ValueError, IndexError, OverflowError:
         return None
     return message
 

@@ -9,13 +9,16 @@ While a snapshot from the leader is not yet saved, `applied` and `applying` are 
 """
 
 from bisect import bisect_right
-from collections.abc import Iterable, Sequence
 from operator import attrgetter
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from . import codec
 from .errors import LogDiverged
-from .messages import Entry, Snapshot
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from .messages import Entry, Snapshot
 
 _TERM: Final = attrgetter("term")
 # The first index of this many compacted terms is remembered.

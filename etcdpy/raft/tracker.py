@@ -1,10 +1,13 @@
 """The members of the Raft configuration: voters and learners, replication progress, and quorum rules."""
 
 from collections import deque
-from collections.abc import Mapping
 from enum import IntEnum
+from typing import TYPE_CHECKING
 
 from .messages import ConfState
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
 
 
 class VoteResult(IntEnum):
@@ -70,7 +73,7 @@ class ProgressTracker:
     def conf_state(self) -> ConfState:
         return ConfState(sorted(self.voters), sorted(self.learners))
 
-    def copy(self) -> "ProgressTracker":
+    def copy(self) -> ProgressTracker:
         """Copy the configuration. Both copies share the `Progress` objects."""
         copy = ProgressTracker(self.conf_state(), 0, self._inflight_messages_max)
         copy.progress_by_id = dict(self.progress_by_id)
@@ -120,7 +123,7 @@ class Progress:
         "state",
     )
 
-    def __init__(self, next_index: int, inflights: "Inflights", *, is_active: bool) -> None:
+    def __init__(self, next_index: int, inflights: Inflights, *, is_active: bool) -> None:
         assert next_index > 0, next_index
         self.match = 0
         self.next = next_index

@@ -214,7 +214,7 @@ class Cluster:
                 with _HTTP.open(f"{member.url}/health?serializable=true", timeout=1) as response:
                     response.read()
                     return
-            except (urllib.error.URLError, OSError):
+            except urllib.error.URLError, OSError:
                 time.sleep(LOOK_SECONDS)
         raise MemberFailed(f"{member.name} does not serve:\n{member.log_tail()}")
 
@@ -317,7 +317,7 @@ def _term_led(member: ClusterMember) -> int:
     except urllib.error.HTTPError as refusal:
         refusal.close()
         return int(_reports_leadership(member))
-    except (urllib.error.URLError, OSError):
+    except urllib.error.URLError, OSError:
         return 0
     header = status["header"]
     return int(header["raft_term"]) if status.get("leader", "0") == header["member_id"] else 0

@@ -161,5 +161,5 @@ def is_available() -> bool:
     try:
         with Network() as network:
             return network.add().firewall.is_available()
-    except (NetworkError, OSError):
+    except NetworkError, OSError:
         return False

@@ -7,7 +7,6 @@ else is imported when a test uses a fixture. See `docs/program/testing.md`.
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
-from weakref import WeakKeyDictionary
 
 import pytest
 
@@ -21,8 +20,8 @@ if TYPE_CHECKING:
 MARKER = "etcd"
 CLUSTER_SIZE = 3
 LOG_LINES_SHOWN = 20
-# The clusters that each test uses. They are not kept in `item.stash`, because pytest 6 lacks it.
-_clusters: WeakKeyDictionary[pytest.Item, list[Cluster]] = WeakKeyDictionary()
+# The clusters that each test uses.
+_CLUSTERS: pytest.StashKey[list[Cluster]] = pytest.StashKey()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -48,7 +47,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     """Add the last log lines of the servers to the report of a failed test."""
     if call.excinfo is None or call.excinfo.errisinstance(pytest.skip.Exception):
         return
-    for cluster in _clusters.get(item, []):
+    for cluster in item.stash.get(_CLUSTERS, []):
         for member in cluster.members:
             title = f"log of etcd {member.name}" if len(cluster.members) > 1 else "log of etcd"
             item.add_report_section(call.when, title, member.log_tail(LOG_LINES_SHOWN))
@@ -100,4 +99,4 @@ def _marker_settings(request: pytest.FixtureRequest) -> tuple[list[str], int]:
 
 
 def _add_log_to_report(request: pytest.FixtureRequest, cluster: Cluster) -> None:
-    _clusters.setdefault(request.node, []).append(cluster)
+    request.node.stash.setdefault(_CLUSTERS, []).append(cluster)

@@ -59,7 +59,7 @@ def attack_by_many(under_attack: AttackedServer, data: bytes, *, window: int = 2
         try:
             while (await peer.read_frame())[:2] != (wire.PING, wire.ACK):
                 pass
-        except (ConnectionError, asyncio.IncompleteReadError):
+        except ConnectionError, asyncio.IncompleteReadError:
             pass  # a limit was exceeded, and the server has closed the connection
 
     async def attack() -> None:

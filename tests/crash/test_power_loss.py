@@ -173,6 +173,6 @@ def test_missing_syncs_would_be_found(recording: Recording, place: Path) -> None
     for end, survives in losses(recording):
         try:
             check(place, image_after_loss(recording, end, survives, syncs=False), 0)
-        except (AssertionError, BackendError, lmdb.Error):
+        except AssertionError, BackendError, lmdb.Error:
             return
     raise AssertionError("no database was damaged")

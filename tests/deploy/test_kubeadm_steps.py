@@ -6,7 +6,7 @@ import signal
 import subprocess
 import sys
 import textwrap
-from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
 
@@ -16,6 +16,9 @@ from tests.deploy.manifests import DEPLOY
 from tests.manual.chaining import find_fault
 from tests.support.programs import clean_environment
 from tests.support.server import Server
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 PAGE = (DEPLOY / "kubeadm/README.md").read_text()
 BLOCKS = [textwrap.dedent(block) for block in re.findall(r"```(?:ba)?sh\n([^`]+)", PAGE)]

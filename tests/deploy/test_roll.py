@@ -80,7 +80,9 @@ def test_a_stopped_run_prints_the_command_that_releases_the_pods(tmp_path, relea
 
 
 def test_an_interrupted_run_prints_that_command_too(tmp_path):
-    done, changes = roll(tmp_path, release="mine", signal="TERM")  # a background job's shell cannot catch SIGINT
+    done, changes = roll(
+        tmp_path, release="mine", signal="TERM"
+    )  # a background job's shell cannot catch SIGINT
     assert done.returncode != 0
     assert partitions(changes) == [3, 2]
     assert "--set partition=0" in done.stderr

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import random
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import pytest
 
@@ -36,7 +36,6 @@ ROLES = ("root", "r1", "r2", "r3", "absent")
 PASSWORDS = ("p1", "p2", "")
 KEYS = (b"a", b"a/1", b"a/2", b"b", b"b/1", b"c", b"z", b"\xff")
 ENDS = (b"", b"", b"\0", b"a/2", b"b", b"c", b"z", b"\xff")
-T = TypeVar("T")
 
 LEASES = (71, 72)
 KINDS = (auth_pb2.Permission.READ, auth_pb2.Permission.WRITE, auth_pb2.Permission.READWRITE)
@@ -125,7 +124,7 @@ class AuthSequence:
         weights = [weight for weight, _ in self._makers]
         return self._rng.choices([maker for _, maker in self._makers], weights)[0]()
 
-    def _choice(self, choices: Sequence[T]) -> T:
+    def _choice[T](self, choices: Sequence[T]) -> T:
         return self._rng.choice(choices)
 
     def _random_bool(self) -> bool:

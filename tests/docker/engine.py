@@ -28,10 +28,18 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 ROOT = Path(__file__).resolve().parents[2]
-SLIM, FULL = "python:3.11-slim", "python:3.11"
+PYTHON_VERSION = (ROOT / ".python-version").read_text().strip()
+SLIM, FULL = f"python:{PYTHON_VERSION}-slim", f"python:{PYTHON_VERSION}"
+# The previous release builds on the version that Debian has.
+DEBIAN_SLIM, DEBIAN_FULL = "python:3.11-slim", "python:3.11"
 DEBIAN_PACKAGES = "ca-certificates,python-is-python3,python3-pip,python3-venv"
-ADD_COMPILER = f"""\
-FROM {SLIM}
+ADD_PYTHON = f"""\
+FROM {DEBIAN_SLIM}
+COPY . /opt/python
+RUN ln -s /opt/python/bin/python /opt/python/bin/python3 /opt/python/bin/pip /usr/local/bin
+"""
+ADD_COMPILER = """\
+FROM {}
 RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev python3-dev
 """
 # Containers reach package indexes as this machine does.
@@ -47,7 +55,7 @@ for setting; do cp "$setting" "root$setting"; done
 tar -C root -cf root.tar .
 sync root.tar
 """
-PROGRAMS = ("curl", "debootstrap", "docker", "dockerd", "iptables", "slirp4netns", "ss")
+PROGRAMS = ("curl", "debootstrap", "docker", "dockerd", "iptables", "micromamba", "slirp4netns", "ss")
 STOP_SECONDS = 60
 # Docker would use another containerd whose socket it finds, and would leave its mounts behind.
 WITH_OWN_NAMESPACES = (
@@ -100,15 +108,17 @@ def _running(command: list[str], log_path: Path) -> Iterator[int]:
 
 
 def make_base_images() -> None:
-    """Make the images that our Dockerfile begins with."""
+    """Make the images that our Dockerfile and that of the previous release begin with."""
     # CI's constraints name a file that the images lack, so they are left out.
     names = [name for name in os.environ if name.startswith("PIP_") and not name.endswith("_CONSTRAINT")]
     variables = [f"--change=ENV {name}={os.environ[name]}" for name in names]
-    docker("import", *variables, base_archive(), SLIM)
-    if is_pure():
-        docker("tag", SLIM, FULL)
-    else:
-        docker("build", "--tag", FULL, "-", text=ADD_COMPILER)
+    docker("import", *variables, base_archive(), DEBIAN_SLIM)
+    docker("build", "--tag", SLIM, "--file=-", python_directory(), text=ADD_PYTHON)
+    for slim, full in ((DEBIAN_SLIM, DEBIAN_FULL), (SLIM, FULL)):
+        if is_pure():
+            docker("tag", slim, full)
+        else:
+            docker("build", "--tag", full, "-", text=ADD_COMPILER.format(slim))
 
 
 def is_pure() -> bool:
@@ -133,6 +143,19 @@ def base_archive() -> Path:
     return archive
 
 
+def python_directory() -> Path:
+    """Return the files of a Python from conda-forge, which works when they are copied to /opt/python."""
+    with locked_cache("debian.lock") as cache:
+        path = cache / f"python-{PYTHON_VERSION}"
+        if not path.exists():
+            with tempfile.TemporaryDirectory(dir=cache) as parent:
+                create = ["micromamba", "create", "--quiet", "--yes", f"--prefix={parent}/python"]
+                options = ["--relocate-prefix=/opt/python", "--override-channels", "--channel=conda-forge"]
+                subprocess.run([*create, *options, f"python={PYTHON_VERSION}", "pip"], check=True)
+                Path(parent, "python").rename(path)
+    return path
+
+
 def docker(*arguments: str | Path, text: str | None = None) -> str:
     """Run `docker` in the root of the repository with `text` as its input, and return its output."""
     done = subprocess.run(
@@ -143,4 +166,4 @@ def docker(*arguments: str | Path, text: str | None = None) -> str:
 
 
 if __name__ == "__main__":
-    print(missing_requirement() or base_archive())  # noqa: T201 - a program
+    print(missing_requirement() or f"{base_archive()}\n{python_directory()}")  # noqa: T201 - a program

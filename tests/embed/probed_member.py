@@ -73,7 +73,7 @@ def report() -> dict[str, object]:
     gc.garbage.clear()
     gc.collect()
     objects = Counter(one.__qualname__ for one in list(map(type, live_objects())))
-    # These belong to their route. The collector tracks a dict of strings only since Python 3.14.
+    # These belong to their route.
     routes = list(filter(Route.__instancecheck__, live_objects()))
     objects["dict"] -= len({id(route.metadata) for route in routes if gc.is_tracked(route.metadata)})
     return {"cycles": cycles, "objects": objects}

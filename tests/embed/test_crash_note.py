@@ -3,15 +3,19 @@
 import os
 import resource
 import signal
-from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
 
 from etcdpy.storage.backend.file_check import PageFile
 from etcdpy.storage.backend.structure import TABLE, TableCheck
 from etcdpy.testing.cluster import MemberFailed
-from tests.support.programs import Kind
 from tests.support.server import Server
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from tests.support.programs import Kind
 
 CHECKING = "checking the whole database"
 

@@ -1,17 +1,20 @@
 """What a start does with a torn log, and with a database whose first block is unreadable."""
 
 from pathlib import Path
+from typing import TYPE_CHECKING
 from unittest.mock import Mock
-
-import pytest
 
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
 from etcdpy.server.startup import bootstrap
 from etcdpy.storage.wal.record import content_end
 from tests.support.bad_sector import fail_with_eio
-from tests.support.programs import Kind
 from tests.support.server import Server
+
+if TYPE_CHECKING:
+    import pytest
+
+    from tests.support.programs import Kind
 
 
 def test_a_discarded_tail_is_logged(candidate: Kind, tmp_path: Path) -> None:

@@ -4,7 +4,7 @@ import asyncio
 import gc
 import socket
 import threading
-from pathlib import Path
+from typing import TYPE_CHECKING
 
 import grpc
 import pytest
@@ -19,6 +19,9 @@ from etcdpy.state.cluster.urls import Url
 from etcdpy.storage.backend import BackendFull
 from etcdpy.storage.backend.backend import write_batch
 from tests.state.mvcc_watch.conftest import RecordingSink
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 
 async def call(channel: grpc.aio.Channel, path: str, request: object, response: type) -> object:

@@ -78,7 +78,7 @@ def test_port_closes_if_the_start_is_cancelled(tmp_path, waits_for):
 def test_a_founder_does_not_wait_for_the_client_port_of_one_that_needs_it(tmp_path, monkeypatch):
     monkeypatch.setattr(cluster_api, "LIST_TIMEOUT_S", 3600)
     ports = free_ports(2)
-    first, second = map(at_port, configurations(tmp_path, 2, unsafe_no_fsync=True), ports)
+    first, second = map(at_port, configurations(tmp_path, 2, unsafe_no_fsync=True), ports, strict=False)
     second = replace(second, join=first.advertise_client_urls + second.advertise_client_urls)
 
     async def main():

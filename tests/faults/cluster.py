@@ -19,12 +19,10 @@ if TYPE_CHECKING:
     import random
     from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
     from pathlib import Path
-    from typing import TypeVar
 
     from etcdpy.testing.cluster import ClusterMember
     from tests.support.programs import Kind
 
-    T = TypeVar("T")
 
 # Only a cluster that is stuck reaches this limit, also on a busy machine.
 RECOVERY_S_MAX = 90.0
@@ -99,7 +97,7 @@ class FaultyCluster(MixedCluster):
             node.id = result.header.member_id
         return await self.retry("a leader", self._find_leader)
 
-    async def retry(self, what: str, attempt: Callable[[], Awaitable[T | None]]) -> T:
+    async def retry[T](self, what: str, attempt: Callable[[], Awaitable[T | None]]) -> T:
         """Return the first result that is not None. Raises Stuck, or MemberFailed if a member has exited."""
         deadline, error = time.monotonic() + RECOVERY_S_MAX, None
         while time.monotonic() < deadline:

@@ -69,8 +69,7 @@ def _plugin():
 
 
 def _is_fixture(value):
-    """Before pytest 8.4, a fixture is a function with an attribute."""
-    return hasattr(value, "_fixture_function_marker") or hasattr(value, "_pytestfixturefunction")
+    return hasattr(value, "_fixture_function_marker")
 
 
 def _yielded_type(fixture):

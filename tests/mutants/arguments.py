@@ -6,12 +6,15 @@ replaced by constants of its type, and by the argument of the same type that has
 
 import ast
 import functools
-from collections.abc import Iterator
 from difflib import get_close_matches
 from itertools import takewhile
-from pathlib import Path
+from typing import TYPE_CHECKING
 
 from tests.mutants.areas import DECISIONS, ROOT
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
 
 CONSTANTS = {
     "bool": ["False", "True"],

@@ -7,8 +7,10 @@ import resource
 import signal
 import tempfile
 import traceback
-from collections.abc import Iterator
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 MEMORY_BYTES_MAX = 3 << 30
 TIMEOUTS = (-signal.SIGPROF, -signal.SIGALRM)

@@ -7,11 +7,13 @@ import copy
 import gc
 import importlib
 from collections.abc import Callable, Iterable, Iterator
-from pathlib import Path
 from types import CodeType, FunctionType
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from tests.mutants.areas import ROOT
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 Definition = ast.FunctionDef | ast.AsyncFunctionDef
 # Gets a node and its copy, whose children are edited already. Returns what takes the node's place.

@@ -8,13 +8,15 @@ for the arguments of decisions.
 import ast
 import hashlib
 from collections import Counter
-from collections.abc import Iterator
-from types import CodeType
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from tests.mutants.arguments import wrong_arguments
 from tests.mutants.functions import Definition, Function, changed
 from tests.mutants.probes import Probe
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from types import CodeType
 
 SWAPS = [
     *((ast.Lt, ast.LtE), (ast.Gt, ast.GtE), (ast.Eq, ast.NotEq), (ast.Is, ast.IsNot), (ast.In, ast.NotIn)),

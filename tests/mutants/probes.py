@@ -7,10 +7,12 @@ both sides were equal once. So one run with probes finds many survivors, and sav
 import ast
 import builtins
 from collections import defaultdict
-from types import CodeType
-from typing import Literal, NamedTuple
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from tests.mutants.functions import Function
+if TYPE_CHECKING:
+    from types import CodeType
+
+    from tests.mutants.functions import Function
 
 
 class Probe(NamedTuple):

@@ -4,10 +4,8 @@ import json
 import shutil
 import time
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator
 from itertools import pairwise
-from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import pytest
 from _pytest.runner import runtestprotocol
@@ -17,6 +15,10 @@ from tests.mutants.children import TIMEOUTS, in_child, limit_time
 from tests.mutants.functions import Function, load
 from tests.mutants.operators import Mutant, digest
 from tests.mutants.probes import Recorder
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from pathlib import Path
 
 MEASUREMENTS = ROOT / "build" / "mutants"
 # For the fixtures of a test, which may have been shared when it was measured.
@@ -33,7 +35,7 @@ class Runner:
     """Measures the tests, and then calls `on_ready`, which may call `judge`."""
 
     def __init__(
-        self, area: Area, mutants: list[Mutant], on_ready: Callable[["Runner"], None], *, reuse: bool
+        self, area: Area, mutants: list[Mutant], on_ready: Callable[[Runner], None], *, reuse: bool
     ) -> None:
         self.area, self.mutants, self.on_ready, self.reuse = area, mutants, on_ready, reuse
         self.probes = {

@@ -2,7 +2,7 @@
 
 import subprocess
 import sys
-from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
 
@@ -11,6 +11,9 @@ from tests.mutants.areas import AREAS, DECISIONS, ROOT
 from tests.mutants.functions import functions_of
 from tests.mutants.operators import argument_mutants_of, mutants_of
 from tests.mutants.survivors import read_survivors
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 EXAMPLE = """
 def example(items, low):

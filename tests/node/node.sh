@@ -23,6 +23,14 @@ wait_for() { for _ in $(seq 400); do "$@" >/dev/null 2>&1 && return; sleep 1; do
 daemon() { setsid -f "$@" </dev/null >>"/var/log/$1.log" 2>&1; }
 cgroup() { echo "$(findmnt -nft cgroup2 -o TARGET)$(sed -n 's/^0:://p' /proc/self/cgroup)/etcdpy-node-$(stat -c %i "$WORK")"; }
 
+# wheels CHECKOUT: downloads what its image needs.
+wheels() {
+    cd "$WORK"
+    python3 -c 'import sys, tomllib; p = tomllib.load(sys.stdin.buffer)["project"]; e = p["optional-dependencies"]
+print("setuptools", *p["dependencies"], *e["backup"], *e["tracing"], sep="\n")' <"$1/pyproject.toml" >requirements.txt
+    PIP_CONSTRAINT=$1/pins.txt PIP_BUILD_CONSTRAINT=$1/pins.txt pip -q --disable-pip-version-check download -d wheels -r requirements.txt
+}
+
 fetch() {
     mkdir -p "$WORK"/{debs,extra,base} && cd "$WORK"
     (cd debs && apt-get -qq download containerd runc containernetworking-plugins docker.io docker-registry \
@@ -31,14 +39,14 @@ fetch() {
         kubernetes-{server,node,client}=1.34 kubernetes-helm coredns & local conda=$!
     test -f base.tar || DEBOOTSTRAP_DIR=$WORK/extra/usr/share/debootstrap unshare --mount --pid --fork sh -ec '
         mount -t tmpfs -o mode=755 tmpfs base
-        extra/usr/sbin/debootstrap --variant=minbase --include=python-is-python3,python3-pip,python3-venv,systemd,dbus,logrotate \
+        extra/usr/sbin/debootstrap --variant=minbase --include=systemd,dbus,logrotate \
             bookworm base >debootstrap.log
-        rm -rf base/usr/lib/python3*/EXTERNALLY-MANAGED base/var/cache/apt base/var/lib/apt base/usr/share/doc base/usr/share/locale
-        find base/usr/lib/python3.11 -name "*.pyc" -delete
+        rm -rf base/var/cache/apt base/var/lib/apt base/usr/share/doc base/usr/share/locale
+        micromamba create -qy -p "$PWD/base/opt/python" --relocate-prefix /opt/python --override-channels -c conda-forge python=3.15 pip
+        ln -s /opt/python/bin/python /opt/python/bin/python3 /opt/python/bin/python3.15 /opt/python/bin/pip base/usr/local/bin
+        rm -rf base/opt/python/include base/opt/python/share/man && find base/opt/python -name "*.pyc" -delete
         tar -C base -cf base.tar .' & local base=$!
-    python3 -c 'import sys, tomllib; p = tomllib.load(sys.stdin.buffer)["project"]; e = p["optional-dependencies"]
-print("setuptools", *p["dependencies"], *e["backup"], *e["tracing"], sep="\n")' <"$SRC/pyproject.toml" >requirements.txt
-    PIP_CONSTRAINT=$SRC/pins.txt PIP_BUILD_CONSTRAINT=$SRC/pins.txt pip -q --disable-pip-version-check download -d wheels -r requirements.txt
+    wheels "$SRC"
     echo 'int pause(void); int main(void) { pause(); }' | cc -static -xc -o pause -
     wait $conda && wait $base
 }
@@ -117,9 +125,12 @@ END
 }
 
 release() { sed -n 's/^appVersion: //p' /src/deploy/helm/etcdpy/Chart.yaml; }
+builder() {
+    printf 'FROM python:3.15-slim\nCOPY . /wheels\nENV PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels\n' | docker build -qt python:3.15 -f - /files/wheels
+}
 images() {
-    docker import --change='ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin LANG=C.UTF-8' /files/base.tar python:3.11-slim
-    printf 'FROM python:3.11-slim\nCOPY . /wheels\nENV PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels\n' | docker build -qt python:3.11 -f - /files/wheels
+    docker import --change='ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin LANG=C.UTF-8' /files/base.tar python:3.15-slim
+    builder
     local tag=$(release)
     docker build --network=host --build-arg=ETCDPY_PURE=1 -t "$IMAGE:$tag" -t "$IMAGE/etcd:3.7.5-$tag" .
     docker push -q "$IMAGE:$tag" && docker push -q "$IMAGE/etcd:3.7.5-$tag"

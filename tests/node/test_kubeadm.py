@@ -23,7 +23,7 @@ def test_member_goes_back_to_etcd_and_is_converted(node):
     export, check_export = blocks(PAGE, "Go back to etcd")
     tools = with_registry(*blocks(PAGE, "Get the tools")) + "ETCD_IMAGE=localhost:5000/etcd:3.6\n"
     node.paste(
-        tools + r"printf 'FROM python:3.11-slim\nCOPY . /usr/local/bin' | "
+        tools + r"printf 'FROM python:3.15-slim\nCOPY . /usr/local/bin' | "
         "docker build -qt $ETCD_IMAGE -f- /files/etcd && docker push -q $ETCD_IMAGE"
     )
     for name, change, is_done in (("first", export, check_export), ("second", convert, check)):

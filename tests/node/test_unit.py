@@ -34,6 +34,7 @@ def test_service_survives_a_crash_a_rotation_and_a_recovery_by_root(node):
 
     assert "is valid" in paste(CHECK.replace("ETCDPY_PURE=0", "ETCDPY_PURE=1"))
     paste(UPGRADE)
+    assert "hello" in paste("/opt/etcdpy-old/bin/python -c 'import etcdpy' && etcdpyctl get greeting")
 
     paste(MAKE_DIRECTORY)
     paste(f"echo ETCD_BACKUP_URL={ARCHIVE} >>/etc/default/etcdpy && systemctl kill --signal=KILL etcdpy")

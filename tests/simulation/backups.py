@@ -10,7 +10,7 @@ import io
 import random
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import TYPE_CHECKING, cast
 
 from etcdpy.api.v2.extension import V2Extension
 from etcdpy.operations.backup.archive import Archive
@@ -41,7 +41,6 @@ if TYPE_CHECKING:
     from tests.simulation.database import View
     from tests.simulation.machine import Process, World
 
-T = TypeVar("T")
 
 INTERVAL_S = 0.3
 RETENTION_S = 4.0
@@ -210,7 +209,7 @@ class _Worker:
         self._loop = process.platform.loop
         self._delay_s = delay_s
 
-    def run(self, job: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
+    def run[T](self, job: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
         def run_job() -> None:
             try:
                 ended = partial(done, job(), None)

@@ -11,7 +11,7 @@ from __future__ import annotations
 import string
 from collections import Counter, deque
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import TYPE_CHECKING, cast
 
 from etcdpy.api.peer.port import PeerPort
 from etcdpy.api.v2.extension import V2Extension
@@ -59,7 +59,6 @@ if TYPE_CHECKING:
     from tests.simulation.clock import SimClock
     from tests.simulation.network import SimNetwork
 
-T = TypeVar("T")
 
 # A small WAL segment size, so that even a short run fills and releases segments.
 SMALL_LIMITS = Limits(segment_bytes=6_000, checkpoint_interval_s=2)
@@ -545,7 +544,7 @@ class Process:
         else:
             self.loop.call_soon(callback)
 
-    def run(self, job: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
+    def run[T](self, job: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
         """Run a worker-thread job immediately, and report its result after a short delay."""
         result = job()
         self._loop.call_later(0.01 * self.world.rng.random(), lambda: done(result, None))

@@ -10,7 +10,7 @@ import queue
 import threading
 import time
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import grpc
 
@@ -85,8 +85,6 @@ UNARY: dict[type[Message], tuple[str, type[Message]]] = {
     election_pb2.CampaignRequest: ("/v3electionpb.Election/Campaign", election_pb2.CampaignResponse),
 }
 
-ResponseType = TypeVar("ResponseType", bound="Message")
-
 
 @dataclass(frozen=True)
 class Refusal:
@@ -132,7 +130,7 @@ class Client:
         self.token = self.ask(request, pb.AuthenticateResponse).token
         return self
 
-    def ask(
+    def ask[ResponseType: Message](
         self, request: Message, response_type: type[ResponseType], timeout: float = CALL_SECONDS_MAX
     ) -> ResponseType:
         """Like `call`, but check the type of the response."""
@@ -198,7 +196,7 @@ class Client:
         parts = self.stream(path, pb.SnapshotRequest(), pb.SnapshotResponse)
         return parts if isinstance(parts, Refusal) else b"".join(part.blob for part in parts)
 
-    def stream(
+    def stream[ResponseType: Message](
         self, path: str, request: Message, response_type: type[ResponseType]
     ) -> list[ResponseType] | Refusal:
         """Return all responses of a server-streaming call."""

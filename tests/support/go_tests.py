@@ -7,7 +7,7 @@ import subprocess
 from collections import defaultdict
 from typing import TYPE_CHECKING
 
-from .programs import KUBERNETES_TOOLCHAIN, clean_environment
+from .programs import clean_environment
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -20,7 +20,7 @@ def run_go_test(program: Path, name: str, **environment: str) -> tuple[dict[str,
     flags = (f"-test.run=^{name}$", "-test.v=test2json", f"-test.timeout={SECONDS_MAX}s")
     done = subprocess.run(
         ["go", "tool", "test2json", program, *flags],
-        env=clean_environment(GOTOOLCHAIN=KUBERNETES_TOOLCHAIN, **environment),
+        env=clean_environment(**environment),
         capture_output=True,
         text=True,
         check=False,

@@ -142,7 +142,7 @@ class _Handler:
         reader = loop.create_task(self._read(path, call, context))
         try:
             status = await call.write_all(context)
-        except (asyncio.CancelledError, aio.BaseError, asyncio.InvalidStateError):
+        except asyncio.CancelledError, aio.BaseError, asyncio.InvalidStateError:
             call.on_disconnect()
             raise
         finally:

@@ -56,10 +56,10 @@ def include_children():
 
 def simulate(system):
     remove(ONLY_LINUX)
-    os.process_cpu_count = os.cpu_count  # Linux's version, since Python 3.13, calls sched_getaffinity
+    os.process_cpu_count = os.cpu_count  # Linux's version calls sched_getaffinity
     for name in LIBRARIES:
         importlib.import_module(name)
-    asyncio.new_event_loop().close()  # since Python 3.14, the first loop imports the system's own code
+    asyncio.new_event_loop().close()  # the first loop imports the system's own code
     sysconfig.get_config_vars()  # they are in a module that is named after the system
     tempfile._O_TMPFILE_WORKS = shutil._USE_CP_COPY_FILE_RANGE = False
     os.environ["ETCDPY_PURE"] = "1"  # compiled code has its platform built in

@@ -95,7 +95,7 @@ class PatroniNode:
         try:
             pid = int((self.directory / "data" / "postmaster.pid").read_text().splitlines()[0])
             os.kill(pid, number)
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             return
         eventually(lambda: not Path(f"/proc/{pid}").exists() or _is_zombie(pid), SECONDS_MAX)
 
@@ -116,7 +116,7 @@ class PatroniNode:
         except urllib.error.HTTPError as error:
             with error:
                 return dict(json.load(error)) if path == "patroni" else {}
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return {}
 
     def post(self, path: str, body: dict[str, Any]) -> str:

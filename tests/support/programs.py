@@ -38,8 +38,6 @@ GO_RELEASES = ("3.5.1", "3.5", "3.6", "3.7")
 REFERENCE_RELEASE = "3.7"
 OLD_RELEASE = "3.5.1"
 KUBERNETES_MODULE = Path(__file__).parent.parent / "kubernetes"
-# Kubernetes needs a newer Go than etcd. With this in `GOTOOLCHAIN`, the installed Go downloads it once.
-KUBERNETES_TOOLCHAIN = "go1.27.3"
 JETCD_PROJECT = Path(__file__).parent.parent / "interop_clients" / "jetcd"
 
 
@@ -148,11 +146,10 @@ def built_programs(release: str) -> Path:
 def built_kubernetes_tests(package: str = ".") -> Path:
     """Return the program with the tests of a Go package in `tests/kubernetes`, built if it is out of date."""
     go = installed_program("go")
-    environment = clean_environment(GOTOOLCHAIN=KUBERNETES_TOOLCHAIN)
     with locked_cache() as cache:
         path = cache / f"{(KUBERNETES_MODULE / package).name}.test"
         command = [go, "test", "-c", "-o", str(path), f"./{package}"]
-        subprocess.run(command, cwd=KUBERNETES_MODULE, env=environment, check=True)
+        subprocess.run(command, cwd=KUBERNETES_MODULE, check=True)
     return path
 
 

@@ -103,7 +103,7 @@ class Relay:
     def _accept(self, listener):
         try:
             accepted, _ = listener.accept()
-        except (BlockingIOError, ConnectionAbortedError):
+        except BlockingIOError, ConnectionAbortedError:
             return
         accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         task = asyncio.create_task(self._serve(listener, accepted))
@@ -131,7 +131,7 @@ class Relay:
                 self._copy(first, reader, target, sender, self._record),
                 self._copy(b"", responses, writer, sender, lambda data: self.rewrite(data), is_response=True),
             )
-        except (OSError, asyncio.CancelledError):
+        except OSError, asyncio.CancelledError:
             pass
         finally:
             self._senders.pop(asyncio.current_task(), None)

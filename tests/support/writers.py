@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import threading
 import time
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self
 
 import grpc
 
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
 
     from .client import WatchStream
 
-T = TypeVar("T", bound="Message")
 
 # Short, so that calls to a leader that has died are retried soon.
 CALL_SECONDS = 1.0
@@ -164,7 +163,7 @@ class _KeyOwner(Writer):
         value = (b"%d" % number).ljust(self._value_size)
         self._retry(pb.PutRequest(key=self.key, value=value), pb.PutResponse)
 
-    def _retry(self, request: Message, response_type: type[T]) -> T:
+    def _retry[T: Message](self, request: Message, response_type: type[T]) -> T:
         deadline = time.monotonic() + TIMEOUT_SECONDS
         while time.monotonic() < deadline:
             if self.must_reconnect:

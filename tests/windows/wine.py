@@ -26,8 +26,9 @@ from tests.support.groups import needs
 from tests.support.programs import CACHE, locked_cache
 
 ROOT = Path(__file__).resolve().parents[2]
-# Later versions call functions that Wine 8 lacks, in `platform` and `shutil`.
-PYTHON_VERSION = "3.11"
+PYTHON_VERSION = (ROOT / ".python-version").read_text().strip()
+# Wine 8 aborts in the calls behind these two. Without them, `platform` and `shutil` use older ones.
+WITHOUT_NEW_CALLS = "import sys, _winapi; sys.modules['_wmi'] = None; del _winapi.CopyFile2\n"
 PROGRAMS = ("wine", "wineserver", "micromamba", "ld", "unshare", "ip")
 # T: is removed after a run. pytest's bytecode contains paths, so Linux must not find it in the checkout.
 WINDOWS_VARIABLES = r"""
@@ -131,6 +132,7 @@ def _install_python(target: Path) -> None:
     create = ["micromamba", "create", "--quiet", "--yes", f"--prefix={target}", "--platform=win-64"]
     channel = ["--override-channels", "--channel=conda-forge"]
     subprocess.run([*create, *channel, f"python={PYTHON_VERSION}"], check=True)
+    (target / "Lib" / "sitecustomize.py").write_text(WITHOUT_NEW_CALLS)
     # Extensions in Rust get random bytes from a library that Wine 8 lacks. An older one has the function.
     with tempfile.TemporaryDirectory() as directory:
         Path(directory, "random.def").write_text("EXPORTS\nProcessPrng = advapi32.SystemFunction036\n")

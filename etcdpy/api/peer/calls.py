@@ -9,7 +9,7 @@ import asyncio
 import json
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from google.protobuf.message import DecodeError
 
@@ -33,7 +33,6 @@ if TYPE_CHECKING:
     from etcdpy.server.core.member import Member
     from etcdpy.state.cluster.member import MemberRecord
 
-T = TypeVar("T")
 
 VERSION_TIMEOUT_S = 2.0
 SPACE_TIMEOUT_S = 2.0
@@ -64,7 +63,7 @@ class PeerCalls(LeaderRequests):
 
     # Implements `LeaderLink`.
 
-    def post(
+    def post[T](
         self,
         member_id: int,
         request: Post,
@@ -93,7 +92,7 @@ class PeerCalls(LeaderRequests):
 
         return self._spawn(send()).cancel
 
-    async def _serve_here(
+    async def _serve_here[T](
         self, request: Post, parse: Callable[[int, bytes], T | None], timeout_s: float
     ) -> T | None:
         responses: asyncio.Queue[tuple[int, bytes]] = asyncio.Queue()
@@ -190,7 +189,7 @@ class PeerCalls(LeaderRequests):
             seconds=REPAIR_TIMEOUT_S,
         )
 
-    async def _collect(
+    async def _collect[T](
         self,
         fetch: Callable[[MemberRecord], Coroutine[object, object, T | None]],
         done: Callable[[Mapping[int, T | None]], None],
@@ -231,7 +230,7 @@ class PeerCalls(LeaderRequests):
         ask = partial(get, path="/metrics", bytes_max=METRICS_BYTES_MAX)
         return await try_urls(self._client, peer.client_urls, ask, SpaceReport.from_metrics) or report
 
-    def _spawn(self, work: Coroutine[object, object, T]) -> asyncio.Task[T]:
+    def _spawn[T](self, work: Coroutine[object, object, T]) -> asyncio.Task[T]:
         task = self._loop.create_task(work)
         self._tasks[task] = None
         task.add_done_callback(self._tasks.pop)
@@ -255,7 +254,7 @@ def _parse_health(status: int, body: bytes) -> PeerHealth | None:
     return PeerHealth(Health[name], float(stall_s) if stall_s else None)
 
 
-async def try_urls(
+async def try_urls[T](
     client: HttpClient,
     urls: tuple[str, ...],
     ask: Callable[[str], Awaitable[ClientResponse]],
@@ -272,7 +271,7 @@ async def try_urls(
             if answer.status == 412 and answer.text == HISTORY_ID_MISMATCH:
                 continue
             parsed = parse(answer.status, answer.body)
-        except (OSError, ValueError, DecodeError, MalformedMember):
+        except OSError, ValueError, DecodeError, MalformedMember:
             continue
         if parsed is not None:
             return parsed

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.cluster.bootstrap import BootstrapError, new_cluster
@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from etcdpy.net.tls.tunnel import Tunnel
     from etcdpy.state.cluster.urls import Url
 
-Reply = TypeVar("Reply", bound="Message")
 
 REGISTRY = "/_etcd/registry"
 RETRY_S_MAX = 64.0
@@ -151,7 +150,9 @@ class Registry:
         answer = await self._call_until_available("/etcdserverpb.KV/Range", request, pb.RangeResponse)
         return list(answer.kvs)
 
-    async def _call_until_available(self, path: str, request: Message, response: type[Reply]) -> Reply:
+    async def _call_until_available[Reply: Message](
+        self, path: str, request: Message, response: type[Reply]
+    ) -> Reply:
         pause_s = 1.0
         while True:
             try:
@@ -169,7 +170,7 @@ class Registry:
         answer = await self._call("/etcdserverpb.Auth/Authenticate", request, pb.AuthenticateResponse)
         self._metadata = [("token", answer.token)]
 
-    async def _call(self, path: str, request: Message, response: type[Reply]) -> Reply:
+    async def _call[Reply: Message](self, path: str, request: Message, response: type[Reply]) -> Reply:
         import grpc
 
         temporary = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED)

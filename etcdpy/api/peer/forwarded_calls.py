@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections import deque
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.base import renewal_batches
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
     from etcdpy.server.base.proposals import Done
     from etcdpy.server.core.member import Member
 
-T = TypeVar("T")
 
 RENEW = "/leases"
 RETRY_PAUSE_S = 0.05
@@ -59,7 +58,7 @@ class Post(NamedTuple):
 class LeaderLink(Protocol):
     """Sends requests to a member. `peer.calls` implements it."""
 
-    def post(
+    def post[T](
         self,
         member_id: int,
         request: Post,

@@ -88,5 +88,5 @@ def parse_hash(body: bytes) -> PeerHash | None:
         return PeerHash(
             int(parsed["hash"]), int(parsed["header"]["revision"]), int(parsed.get("compact_revision", 0))
         )
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return None

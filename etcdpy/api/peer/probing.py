@@ -154,5 +154,5 @@ def _time_of(body: bytes) -> float | None:
     """Return the Unix time in the response to a probe, or None if it has none."""
     try:
         return datetime.fromisoformat(json.loads(body)["Now"]).timestamp()
-    except (ValueError, LookupError, TypeError, OverflowError, RecursionError):
+    except ValueError, LookupError, TypeError, OverflowError, RecursionError:
         return None

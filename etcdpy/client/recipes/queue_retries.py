@@ -77,5 +77,5 @@ def decode_dead_letter(id: bytes, stored: bytes) -> DeadLetter:
     try:
         fields = json.loads(line)
         return DeadLetter(id.decode(), value, int(fields["deliveries"]), str(fields["error"]))
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         return DeadLetter(id.decode(), stored, 0, "")

@@ -22,7 +22,7 @@ import time
 from abc import ABC, abstractmethod
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Final, Literal, TypeVar
+from typing import TYPE_CHECKING, Final, Literal
 from weakref import WeakValueDictionary
 
 from etcdpy.client import compare, lease_stream, op, rpcs
@@ -50,7 +50,6 @@ if TYPE_CHECKING:
     from etcdpy.client.transport.caller import Caller
     from etcdpy.client.watch import BaseWatch
 
-T = TypeVar("T")
 # How long a cancelled task waits for the removal of its key. The removal then continues in the background.
 REMOVAL_WAIT_S: Final = 2.0
 RETRY_PAUSE_S: Final = 0.1
@@ -420,10 +419,10 @@ class LineEntry(ABC):
             replace = op.txn(compare.mod_revision(claim.key, "==", found.kv.mod_revision), put)
             await self._repeat(claim, lambda: self._client._run(replace))
 
-    async def _read(self, claim: Claim, operation: op.Operation[T]) -> T:
+    async def _read[T](self, claim: Claim, operation: op.Operation[T]) -> T:
         return await self._repeat(claim, lambda: self._client._run(operation))
 
-    async def _repeat(self, claim: Claim, call: Callable[[], Awaitable[T]]) -> T:
+    async def _repeat[T](self, claim: Claim, call: Callable[[], Awaitable[T]]) -> T:
         """Retry a request after member failures, until the claim ends or its wait times out.
 
         The request must be safe to retry: a read, or a transaction whose conditions are false once it has
@@ -438,7 +437,7 @@ class LineEntry(ABC):
 
         return await self._client._retry(call, may_retry, pause_s=RETRY_PAUSE_S)
 
-    async def _try_members(self, call: Callable[[], Awaitable[T]], is_useful: Callable[[], bool]) -> T:
+    async def _try_members[T](self, call: Callable[[], Awaitable[T]], is_useful: Callable[[], bool]) -> T:
         """Send an idempotent request. If one member times out, retry on each of the other members."""
 
         def may_retry(error: EtcdError) -> bool:

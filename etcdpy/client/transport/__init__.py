@@ -16,7 +16,7 @@ The client's other modules use only the `Transport` interface, so they work with
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine
@@ -25,17 +25,12 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from etcdpy.client import rpcs
-    from etcdpy.client.rpcs import Request, Response
     from etcdpy.client.settings import Endpoint
 
     Metadata = tuple[tuple[str, str], ...]
 
-T = TypeVar("T")
-Sent = TypeVar("Sent", bound="Message", contravariant=True)
-Received = TypeVar("Received", bound="Message", covariant=True)
 
-
-class Stream(Protocol[Sent, Received]):
+class Stream[Sent: Message, Received: Message](Protocol):
     """A bidirectional streaming RPC."""
 
     def send(self, request: Sent) -> None:
@@ -71,7 +66,7 @@ class Transport(Protocol):
     on_channel: Callable[[], None] | None
     """Called whenever a channel is opened. That also happens on the first RPC after a fork."""
 
-    async def send(
+    async def send[Request: Message, Response: Message](
         self,
         endpoint: Endpoint,
         rpc: rpcs.UnaryRpc[Request, Response],
@@ -82,7 +77,7 @@ class Transport(Protocol):
         """Send one request and return its response, without a retry."""
         ...
 
-    def receive(
+    def receive[Request: Message, Response: Message](
         self,
         endpoint: Endpoint,
         rpc: rpcs.ServerStreamRpc[Request, Response],
@@ -93,7 +88,7 @@ class Transport(Protocol):
         """Send one request and iterate over the responses. Closing the iterator cancels the RPC."""
         ...
 
-    async def open_stream(
+    async def open_stream[Request: Message, Response: Message](
         self,
         endpoint: Endpoint,
         rpc: rpcs.BidirectionalRpc[Request, Response],
@@ -109,7 +104,7 @@ class Transport(Protocol):
 
     async def sleep(self, seconds: float) -> None: ...
 
-    async def run_blocking(self, job: Callable[[], T]) -> T:
+    async def run_blocking[T](self, job: Callable[[], T]) -> T:
         """Run a blocking function. The asyncio transport runs it in a thread."""
         ...
 

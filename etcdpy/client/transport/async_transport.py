@@ -7,12 +7,11 @@ import contextlib
 import os
 import time
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import grpc.aio
 
 from etcdpy.client.errors import TEXT_UNREADABLE, Closed
-from etcdpy.client.rpcs import Request, Response
 from etcdpy.client.transport import forks
 from etcdpy.client.transport.routes import RETIRE_S, Routes
 
@@ -20,11 +19,12 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
     from contextlib import AbstractContextManager
 
+    from google.protobuf.message import Message
+
     from etcdpy.client.rpcs import BidirectionalRpc, ServerStreamRpc, UnaryRpc
     from etcdpy.client.settings import Endpoint, Settings
     from etcdpy.client.transport import Metadata
 
-T = TypeVar("T")
 
 # The error text with which `grpc.aio` reports a write to a stream that has already ended.
 _STREAM_ENDED_TEXT: Final = "Internal error from Core"
@@ -33,7 +33,7 @@ _CLOSED_TEXT: Final = "Channel closed!"
 SHIELDED_WAIT_S: Final = 2.0
 
 
-class AsyncStream(Generic[Request, Response]):
+class AsyncStream[Request: Message, Response: Message]:
     """An asyncio bidirectional streaming RPC."""
 
     def __init__(
@@ -142,7 +142,7 @@ class AsyncTransport:
         self._tasks = set()
         self._shielded = set()
 
-    async def send(
+    async def send[Request: Message, Response: Message](
         self,
         endpoint: Endpoint,
         rpc: UnaryRpc[Request, Response],
@@ -168,7 +168,7 @@ class AsyncTransport:
             return response
         return await self.send(endpoint, rpc, request, timeout, metadata)  # the request was not sent
 
-    async def receive(
+    async def receive[Request: Message, Response: Message](
         self,
         endpoint: Endpoint,
         rpc: ServerStreamRpc[Request, Response],
@@ -189,7 +189,7 @@ class AsyncTransport:
         finally:
             forks.cancel_call(call, pid)
 
-    async def open_stream(
+    async def open_stream[Request: Message, Response: Message](
         self,
         endpoint: Endpoint,
         rpc: BidirectionalRpc[Request, Response],
@@ -205,7 +205,7 @@ class AsyncTransport:
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    async def run_blocking(self, job: Callable[[], T]) -> T:
+    async def run_blocking[T](self, job: Callable[[], T]) -> T:
         return await asyncio.to_thread(job)
 
     def new_lock(self) -> AbstractContextManager[object]:

@@ -34,8 +34,9 @@ from etcdpy.proto import rpc_pb2 as pb
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterable
 
+    from google.protobuf.message import Message
+
     from etcdpy.client.namespace import Namespace
-    from etcdpy.client.rpcs import Request, Response
     from etcdpy.client.settings import Settings
     from etcdpy.client.transport import Metadata, Transport
 
@@ -160,7 +161,7 @@ class Caller:
 
     # RPCs.
 
-    async def call(
+    async def call[Request: Message, Response: Message](
         self,
         rpc: rpcs.UnaryRpc[Request, Response] | rpcs.BidirectionalRpc[Request, Response],
         request: Request,
@@ -226,7 +227,7 @@ class Caller:
         settings = self.settings
         return Attempts(repeatable=repeatable, has_user=settings.user is not None, token=settings.token)
 
-    async def _first_response(
+    async def _first_response[Request: Message, Response: Message](
         self,
         target: Endpoint,
         rpc: rpcs.BidirectionalRpc[Request, Response],
@@ -285,7 +286,7 @@ class Caller:
             if deadline is not None and time.monotonic() >= deadline:
                 raise error  # the sleep overran the deadline; another attempt would only hide the cause
 
-    async def receive(
+    async def receive[Request: Message, Response: Message](
         self,
         rpc: rpcs.ServerStreamRpc[Request, Response],
         request: Request,

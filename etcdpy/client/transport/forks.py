@@ -17,13 +17,8 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Protocol
 from weakref import WeakSet
 
-import grpc
-
 from etcdpy.client.errors import ForkError
 
-# Older grpcio versions hang or crash in the child, even in blocking RPCs, if the parent has ever used
-# `grpc.aio`.
-_AIO_FORK_VERSION_MIN: Final = (1, 86)
 _FALSE: Final = ("0", "false", "f", "no", "n")
 _ADVICE: Final = 'fork before the first call, or start the process with the "spawn" method'
 
@@ -129,9 +124,6 @@ def _find_refusal() -> str:
         return ""
     if os.environ.get("GRPC_ENABLE_FORK_SUPPORT", "").lower() in _FALSE:
         return "grpcio does not work after fork(), because GRPC_ENABLE_FORK_SUPPORT is off"
-    version = tuple(int(part) for part in grpc.__version__.split(".")[:2])
-    if version < _AIO_FORK_VERSION_MIN and _process.has_used_aio:
-        return f"grpcio {grpc.__version__} does not work after fork() if the parent has used grpc.aio"
     return ""
 
 

@@ -8,17 +8,18 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
-from typing import TYPE_CHECKING, Generic
+from typing import TYPE_CHECKING
 
 import grpc
 
 from etcdpy.client.errors import Cancelled, Closed, EtcdError, error_from_rpc
-from etcdpy.client.rpcs import Request, Response
 from etcdpy.client.transport import forks
 from etcdpy.client.transport.retry import AUTHENTICATIONS_MAX, is_stream_interrupted, is_token_refused
 
 if TYPE_CHECKING:
     from contextlib import AbstractContextManager
+
+    from google.protobuf.message import Message
 
     from etcdpy.client.rpcs import BidirectionalRpc
     from etcdpy.client.settings import Endpoint
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
     from etcdpy.client.transport.retry import Backoff
 
 
-class PersistentStream(ABC, Generic[Request, Response]):
+class PersistentStream[Request: Message, Response: Message](ABC):
     """Keeps one stream open while `is_needed` returns True. All hooks are called with `lock` held.
 
     Args:

@@ -12,11 +12,10 @@ import sys
 import threading
 import time
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 import grpc
 
-from etcdpy.client.rpcs import Request, Response
 from etcdpy.client.sync_async import run_sync
 from etcdpy.client.transport import forks
 from etcdpy.client.transport.routes import RETIRE_S, Routes
@@ -26,17 +25,18 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
     from contextlib import AbstractContextManager
 
+    from google.protobuf.message import Message
+
     from etcdpy.client.rpcs import BidirectionalRpc, ServerStreamRpc, UnaryRpc
     from etcdpy.client.settings import Endpoint, Settings
     from etcdpy.client.transport import Metadata
 
-T = TypeVar("T")
 
 # Maximum time for which `wait_lost` and `close` wait for a running callback.
 CALLBACK_WAIT_S: Final = 0.1
 
 
-class SyncStream(Generic[Request, Response]):
+class SyncStream[Request: Message, Response: Message]:
     """A blocking bidirectional streaming RPC."""
 
     def __init__(
@@ -127,7 +127,7 @@ class SyncTransport:
         if not self._closing.is_set():
             self._closing = threading.Event()
 
-    async def send(
+    async def send[Request: Message, Response: Message](
         self,
         endpoint: Endpoint,
         rpc: UnaryRpc[Request, Response],
@@ -146,7 +146,7 @@ class SyncTransport:
             self._end_call(call_id)
         return await self.send(endpoint, rpc, request, timeout, metadata)  # the request was not sent
 
-    async def receive(
+    async def receive[Request: Message, Response: Message](
         self,
         endpoint: Endpoint,
         rpc: ServerStreamRpc[Request, Response],
@@ -170,7 +170,7 @@ class SyncTransport:
             if call is not None:
                 forks.cancel_call(call, pid)
 
-    async def open_stream(
+    async def open_stream[Request: Message, Response: Message](
         self,
         endpoint: Endpoint,
         rpc: BidirectionalRpc[Request, Response],
@@ -192,7 +192,7 @@ class SyncTransport:
     async def sleep(self, seconds: float) -> None:
         waits.wait(self._closing.wait, seconds)
 
-    async def run_blocking(self, job: Callable[[], T]) -> T:
+    async def run_blocking[T](self, job: Callable[[], T]) -> T:
         return job()
 
     def new_lock(self) -> AbstractContextManager[object]:

@@ -13,7 +13,7 @@ import inspect
 import sys
 import threading
 from collections.abc import KeysView, Mapping
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, overload
 
 from etcdpy.client.arguments import checked_timeout
 from etcdpy.client.sync_async import AsyncMixin, AsyncResource, SyncResource, sync_or_async
@@ -21,7 +21,6 @@ from etcdpy.client.transport.caller import DEFAULT, Default
 from etcdpy.client.view.arguments import check_function, check_keys
 from etcdpy.client.view.changes import AsyncChanges, Changes
 from etcdpy.client.view.follower import Follower
-from etcdpy.client.view.snapshot import K
 
 if TYPE_CHECKING:
     from collections.abc import Callable, ItemsView, Iterator, ValuesView
@@ -34,13 +33,11 @@ if TYPE_CHECKING:
     from etcdpy.client.view.changes import BaseChanges, ChangeSet
     from etcdpy.client.view.snapshot import ViewSnapshot
 
-T = TypeVar("T")
-D = TypeVar("D")
 _Copies = dict[object, tuple["ViewSnapshot[Any, Any]", list[Any]]]
 """The `dict(view)` calls in progress, by call site. Each has a snapshot and its unread keys, reversed."""
 
 
-class _CopyableKeys(KeysView[K]):
+class _CopyableKeys[K = bytes](KeysView[K]):
     """A snapshot's keys. They make `dict(view)` and `{**view}` read all values from that same snapshot.
 
     Both expressions call `keys`, iterate over the result and look up each key. A program that does the same
@@ -62,7 +59,7 @@ class _CopyableKeys(KeysView[K]):
         return iter(self._snapshot)
 
 
-class BaseView(Mapping[Any, T], Generic[T, K]):
+class BaseView[T, K = bytes](Mapping[Any, T]):
     """Base class of `View` and `AsyncView`. Reads are local and are safe from any thread.
 
     Each read, iteration or copy sees one revision; use `snapshot` for several reads at the same revision.
@@ -157,7 +154,7 @@ class BaseView(Mapping[Any, T], Generic[T, K]):
     @overload
     def get(self, key: Key, /) -> T | None: ...
     @overload
-    def get(self, key: Key, /, default: D) -> T | D: ...
+    def get[D](self, key: Key, /, default: D) -> T | D: ...
     def get(self, key: Key, /, default: object = None) -> object:
         """Return the value of a key, or `default` if the key is not in the view. Raises InvalidValue."""
         return self.snapshot().get(key, default)
@@ -218,7 +215,7 @@ class BaseView(Mapping[Any, T], Generic[T, K]):
         return reader._close
 
 
-class View(BaseView[T, K], SyncResource):
+class View[T, K = bytes](BaseView[T, K], SyncResource):
     """A read-only mapping that stays in sync with the cluster. Leaving its `with` block closes it."""
 
     def changes(self, *, initial: bool = False) -> Changes[T, K]:
@@ -245,7 +242,7 @@ class View(BaseView[T, K], SyncResource):
         return self._start_callback(self.changes(initial=initial), callback)
 
 
-class AsyncView(BaseView[T, K], AsyncResource):
+class AsyncView[T, K = bytes](BaseView[T, K], AsyncResource):
     """A read-only mapping that stays in sync with the cluster. Leaving its `async with` block closes it."""
 
     def changes(self, *, initial: bool = False) -> AsyncChanges[T, K]:

@@ -12,12 +12,12 @@ import inspect
 import logging
 import time
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, Generic, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 from etcdpy.client.arguments import checked_timeout
 from etcdpy.client.errors import Closed
 from etcdpy.client.sync_async import AsyncMixin, AsyncResource, SyncResource, run_sync, sync_or_async
-from etcdpy.client.view.snapshot import K, differences, snapshot_of
+from etcdpy.client.view.snapshot import differences, snapshot_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     from etcdpy.client.view.follower import Follower
     from etcdpy.client.view.snapshot import Entry, Transition, ViewSnapshot
 
-T = TypeVar("T")
 
 # Maximum size of one reader's backlog: about 30,000 small changes.
 BACKLOG_BYTES_MAX: Final = 16 << 20
@@ -34,7 +33,7 @@ _CHANGE_OVERHEAD_BYTES: Final = 500
 
 
 @dataclass(slots=True)
-class Change(Generic[T, K]):
+class Change[T, K = bytes]:
     """A change to a single key in a view.
 
     Attributes:
@@ -56,7 +55,7 @@ class Change(Generic[T, K]):
 
 
 @dataclass(slots=True)
-class ChangeSet(Generic[T, K]):
+class ChangeSet[T, K = bytes]:
     """All changes since the previous change set. It is iterable, and never splits a transaction.
 
     Attributes:
@@ -77,7 +76,7 @@ class ChangeSet(Generic[T, K]):
         return iter(self.changes)
 
 
-class BaseChanges(Generic[T, K]):
+class BaseChanges[T, K = bytes]:
     """Base class of `Changes` and `AsyncChanges`."""
 
     def __init__(self, follower: Follower, *, initial: bool) -> None:
@@ -173,13 +172,13 @@ class BaseChanges(Generic[T, K]):
                 result = callback(found)
                 if isinstance(self, AsyncMixin) and inspect.isawaitable(result):
                     await result
-            except (Exception, asyncio.CancelledError):
+            except Exception, asyncio.CancelledError:
                 if isinstance(self, AsyncMixin) and (task := asyncio.current_task()) and task.cancelling():
                     raise
                 logging.getLogger("etcdpy.client").exception("exception in callback %r", callback)
 
 
-class Changes(BaseChanges[T, K], SyncResource):
+class Changes[T, K = bytes](BaseChanges[T, K], SyncResource):
     """An iterator over a view's change sets. It ends when any thread closes the iterator or the view."""
 
     def __iter__(self) -> Self:
@@ -192,7 +191,7 @@ class Changes(BaseChanges[T, K], SyncResource):
         return found
 
 
-class AsyncChanges(BaseChanges[T, K], AsyncResource):
+class AsyncChanges[T, K = bytes](BaseChanges[T, K], AsyncResource):
     """An asynchronous iterator over a view's change sets. It ends when it or the view is closed."""
 
     def __aiter__(self) -> Self:

@@ -11,9 +11,7 @@ from __future__ import annotations
 from collections.abc import ItemsView, KeysView, Mapping
 from dataclasses import dataclass
 from math import isqrt
-from typing import TYPE_CHECKING, Any, Final, Generic, overload
-
-from typing_extensions import TypeVar
+from typing import TYPE_CHECKING, Any, Final, overload
 
 from etcdpy.client.errors import InvalidValue
 from etcdpy.client.results import key_value
@@ -25,10 +23,7 @@ if TYPE_CHECKING:
     from etcdpy.client.keys import Key
     from etcdpy.client.results import KeyValue
 
-T = TypeVar("T")
-K = TypeVar("K", default=bytes)
 """The type of the keys that a view returns."""
-D = TypeVar("D")
 RECENT_KEYS_MAX: Final = 32
 
 
@@ -57,7 +52,7 @@ Transition = tuple[Entry | None, Entry | None, int]
 
 
 # The key type is `Any`, because with `bytes` type checkers would reject `"key" in snapshot`.
-class ViewSnapshot(Mapping[Any, T], Generic[T, K]):
+class ViewSnapshot[T, K = bytes](Mapping[Any, T]):
     """An immutable mapping that holds a view's contents at one revision, in key order.
 
     Keys can be looked up as `bytes` or `str`. Reading a value that could not be decoded raises
@@ -99,7 +94,7 @@ class ViewSnapshot(Mapping[Any, T], Generic[T, K]):
     @overload
     def get(self, key: Key, /) -> T | None: ...
     @overload
-    def get(self, key: Key, /, default: D) -> T | D: ...
+    def get[D](self, key: Key, /, default: D) -> T | D: ...
     def get(self, key: Key, /, default: object = None) -> object:
         """Return the value of a key, or `default` if the key is not in the snapshot. Raises InvalidValue."""
         entry = self._find(key)
@@ -154,7 +149,7 @@ def snapshot_of(revision: int, entries: dict[bytes, Entry]) -> ViewSnapshot[Any,
     return ViewSnapshot(revision, entries, {}, {}, sum(entry.is_listed for entry in entries.values()))
 
 
-def next_snapshot(
+def next_snapshot[T, K = bytes](
     snapshot: ViewSnapshot[T, K], revision: int, writes: list[tuple[bytes, Entry | None, int]]
 ) -> tuple[ViewSnapshot[T, K], list[Transition]]:
     """Apply writes to a snapshot. Return the new snapshot and the transitions.
@@ -182,7 +177,7 @@ def next_snapshot(
     return ViewSnapshot(revision, base, older, recent, length), transitions
 
 
-def differences(before: ViewSnapshot[T, K], after: ViewSnapshot[T, K]) -> list[Transition]:
+def differences[T, K = bytes](before: ViewSnapshot[T, K], after: ViewSnapshot[T, K]) -> list[Transition]:
     """Return one transition for each key that differs between two snapshots, ordered by revision."""
     old = before._entries()
     new = after._entries()

@@ -10,7 +10,7 @@ from __future__ import annotations
 import sys
 from dataclasses import dataclass, field
 from itertools import pairwise, takewhile
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.commands.commandline.go_text import parse_int, parse_uint
 from etcdpy.commands.commandline.programs import OWN_COMMANDS, SYNONYMS, find_program
@@ -24,8 +24,6 @@ from etcdpy.foundation.text_input import parse_bool, split_list
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-
-T = TypeVar("T")
 
 SUGGESTION_DISTANCE_MAX: Final = 2
 
@@ -126,7 +124,7 @@ class Options:
     def is_set(self, name: str) -> bool:
         return self._value(name, bool)
 
-    def _value(self, name: str, kind: type[T]) -> T:
+    def _value[T](self, name: str, kind: type[T]) -> T:
         value = self.values[name]
         assert isinstance(value, kind), f"--{name} is {value!r}"
         return value

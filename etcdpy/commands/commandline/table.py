@@ -32,7 +32,7 @@ def columns_text(headings: Sequence[str], rows: Sequence[Sequence[str]], *, numb
     widths = [max(number_width, *map(len, column)) for column in zip(*rows, strict=True)][:-1]
     align = str.rjust if number_width else str.ljust
     gap = " " if number_width else "  "
-    return "".join(f"{gap.join(map(align, row, widths))}  {row[-1]}\n" for row in rows)
+    return "".join(f"{gap.join(map(align, row, widths, strict=False))}  {row[-1]}\n" for row in rows)
 
 
 def _border(corners: str, widths: Sequence[int]) -> str:

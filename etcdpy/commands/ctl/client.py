@@ -44,8 +44,10 @@ from etcdpy.foundation.text_input import check_variable_names
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
+    from google.protobuf.message import Message
+
     from etcdpy.client.errors import EtcdError
-    from etcdpy.client.rpcs import Request, Response, ServerStreamRpc, UnaryRpc
+    from etcdpy.client.rpcs import ServerStreamRpc, UnaryRpc
     from etcdpy.client.settings import Settings, Tls
     from etcdpy.client.transport.caller import Caller
     from etcdpy.client.transport.sync_transport import SyncTransport
@@ -101,7 +103,7 @@ class CommandClient:
         is_set = "command-timeout" in self.options.given or os.environ.get(variable_name("command-timeout"))
         return self.command_timeout if is_set else None
 
-    def call(
+    def call[Request: Message, Response: Message](
         self,
         rpc: UnaryRpc[Request, Response],
         request: Request,
@@ -122,7 +124,7 @@ class CommandClient:
         with command_errors(code):
             return self.try_call(rpc, request, timeout=timeout, no_timeout=no_timeout, endpoint=endpoint)
 
-    def try_call(
+    def try_call[Request: Message, Response: Message](
         self,
         rpc: UnaryRpc[Request, Response],
         request: Request,
@@ -139,7 +141,7 @@ class CommandClient:
         limit = None if no_timeout else (self.command_timeout if timeout is None else timeout)
         return run_sync(self.caller.call(rpc, request, timeout=limit, endpoint=endpoint))
 
-    def receive(
+    def receive[Request: Message, Response: Message](
         self, rpc: ServerStreamRpc[Request, Response], request: Request, timeout: float | None
     ) -> Iterator[Response]:
         """Call a server-streaming RPC and yield its responses. Raises the client library's EtcdError."""

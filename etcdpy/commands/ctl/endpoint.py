@@ -23,7 +23,9 @@ from etcdpy.proto import rpc_pb2 as pb
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from etcdpy.client.rpcs import Request, Response, UnaryRpc
+    from google.protobuf.message import Message
+
+    from etcdpy.client.rpcs import UnaryRpc
     from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.ctl.client import CommandClient
 
@@ -124,7 +126,7 @@ def hashkv(arguments: Sequence[str], options: Options) -> None:
         raise CommandError(failure)
 
 
-def _call_each(
+def _call_each[Request: Message, Response: Message](
     client: CommandClient, rpc: UnaryRpc[Request, Response], request: Request, subject: str
 ) -> tuple[list[tuple[str, Response]], str]:
     """Call each endpoint and print the failures. Return the responses by endpoint, and the last failure."""

@@ -177,7 +177,7 @@ def replay_into(
     for entry in entries:
         try:
             _apply_entry(membership, v2, entry)
-        except (MembershipError, MalformedMember, BadVersion, DecodeError):
+        except MembershipError, MalformedMember, BadVersion, DecodeError:
             continue  # the member also rejected or skipped this entry
     return membership
 

@@ -31,7 +31,7 @@ def check_against_log(path: Path, consistent_index: int, *, needs_all_writes: bo
         if layout.backend != path:
             return
         entries = read_member(layout).entries
-    except (CommandError, DecodeError, wal.WalError, OSError):  # the log is elsewhere or unreadable
+    except CommandError, DecodeError, wal.WalError, OSError:  # the log is elsewhere or unreadable
         return
     missing = sum(entry.Index > consistent_index and bool(entry.Data) for entry in entries)
     if missing and needs_all_writes:

@@ -11,7 +11,6 @@ import os
 import shutil
 import stat
 import subprocess
-import sys
 import tarfile
 import zipfile
 from contextlib import ExitStack, contextmanager
@@ -29,7 +28,6 @@ from etcdpy.commands.utl.file_kind import (
     has_lmdb_magic,
     truncated,
 )
-from etcdpy.foundation.installation import install_command
 from etcdpy.foundation.systems.files import posix_files, reopenable_file, volume_bytes_of
 from etcdpy.storage import bolt
 
@@ -58,27 +56,25 @@ EARLY_END_TEXTS: Final = ("premature end", "unexpected end", "ends unexpectedly"
 
 @dataclass(frozen=True, slots=True)
 class Compression:
-    """A compression format. It is read with one of `modules`, falling back to the external program `name`."""
+    """A compression format. It is read with `module`, or with the program `name` if Python lacks that."""
 
     name: str
     magics: tuple[bytes, ...]
-    modules: tuple[str, ...]
+    module: str | None
     flags: tuple[str, ...] = ()
-    package: str = ""
 
 
 COMPRESSIONS: Final = (
-    Compression("gzip", (b"\x1f\x8b",), ("gzip",)),
-    Compression("bzip2", (b"BZh",), ("bz2",)),
-    Compression("xz", (b"\xfd7zXZ\x00",), ("lzma",)),
+    Compression("gzip", (b"\x1f\x8b",), "gzip"),
+    Compression("bzip2", (b"BZh",), "bz2"),
+    Compression("xz", (b"\xfd7zXZ\x00",), "lzma"),
     Compression(
         "zstd",
         (b"\x28\xb5\x2f\xfd", b"\x50\x2a\x4d\x18"),  # pzstd begins with a skippable frame
-        ("compression.zstd", "backports.zstd"),
+        "compression.zstd",
         (f"--long={ZSTD_WINDOW_LOG_MAX}",),
-        "backports.zstd" if sys.version_info < (3, 14) else "",
     ),
-    Compression("lz4", (b"\x04\x22\x4d\x18",), ()),
+    Compression("lz4", (b"\x04\x22\x4d\x18",), None),
 )
 
 
@@ -285,11 +281,11 @@ def _opened(open_file: Opener) -> IO[bytes]:
 @contextmanager
 def _open_decompressed(compression: Compression, file: IO[bytes], name: str) -> Iterator[IO[bytes]]:
     """Yield a stream of the decompressed content. Raises EOFError if the file is truncated."""
-    for module_name in compression.modules:
-        try:
-            module = importlib.import_module(module_name)
-        except ImportError:
-            continue
+    try:
+        module = importlib.import_module(compression.module) if compression.module else None
+    except ImportError:
+        module = None
+    if module is not None:
         options: dict[str, Any] = {}
         if compression.name == "zstd":
             options["options"] = {module.DecompressionParameter.window_log_max: ZSTD_WINDOW_LOG_MAX}
@@ -298,9 +294,8 @@ def _open_decompressed(compression: Compression, file: IO[bytes], name: str) -> 
         return
     program = shutil.which(compression.name)
     if program is None:
-        package = f" or run `{install_command(compression.package)}`" if compression.package else ""
         raise CommandError(
-            f"{name} is compressed with {compression.name}: install the program {compression.name}{package}, "
+            f"{name} is compressed with {compression.name}: install the program {compression.name}, "
             f"or unpack the file first with `{compression.name} -d`"
         )
     command = [program, "-d", "-c", *compression.flags]

@@ -155,7 +155,7 @@ class RotatedFile(FileSink):
             if self._bytes and self._bytes + len(line) > self._bytes_max:
                 try:
                     self._rotate()
-                except (OSError, RuntimeError):  # RuntimeError: the `compress` thread cannot start
+                except OSError, RuntimeError:  # RuntimeError: the `compress` thread cannot start
                     # Keep writing to the oversized file, and retry after another `maxsize` megabytes.
                     self._bytes = 0
             self._bytes += len(line)

@@ -1,9 +1,12 @@
 """Formats metrics in the Prometheus text format, version 0.0.4."""
 
-from collections.abc import Iterable
 from decimal import Decimal
+from typing import TYPE_CHECKING
 
-from etcdpy.foundation.metrics.histogram import Histogram
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from etcdpy.foundation.metrics.histogram import Histogram
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores"
 
@@ -43,7 +46,7 @@ class Family:
         self._lines: list[str] = []
 
     @classmethod
-    def single(cls, name: str, kind: str, help_text: str, value: float) -> "Family":
+    def single(cls, name: str, kind: str, help_text: str, value: float) -> Family:
         """Return a metric with one value and no labels."""
         family = cls(name, kind, help_text)
         family.add(value)

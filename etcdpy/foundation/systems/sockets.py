@@ -20,8 +20,6 @@ if TYPE_CHECKING:
 HAS_ABSTRACT_SOCKETS: Final[bool] = sys.platform == "linux"
 # With SO_REUSEADDR, Linux lets two sockets bind one address, and refuses only the second `listen`.
 BINDS_ADDRESS_TWICE: Final[bool] = sys.platform == "linux"
-# Whether `data_received` may get a `bytearray`, as it does from the proactor loop of Python 3.11.
-RECEIVES_BYTEARRAYS: Final[bool] = sys.platform == "win32"
 # Windows keeps the settings of its resolver in the registry.
 HAS_RESOLV_CONF: Final[bool] = sys.platform != "win32"
 # Windows repeats a refused connection attempt, so it reports a closed port only after just over 2 s. A

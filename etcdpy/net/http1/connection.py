@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Final
 
 from httptools import HttpParserCallbackError, HttpParserError, HttpParserUpgrade, HttpRequestParser
 
-from etcdpy.foundation.systems.sockets import RECEIVES_BYTEARRAYS
 from etcdpy.net.http1.flow_control import FlowControl, WriteProgress
 from etcdpy.net.http1.http1_request import PHRASES, Http1Request
 from etcdpy.net.http1.messages import BodyError, BodyTooSlow
@@ -84,8 +83,6 @@ class ServerConnection(FlowControl):
 
     def data_received(self, data: bytes) -> None:
         """Called by the event loop with received bytes."""
-        if RECEIVES_BYTEARRAYS:
-            data = bytes(data)
         self._received_at = self._server.loop.time()
         if self._closed_at is not None:
             return

@@ -1,7 +1,11 @@
 """Collects a header block that spans HEADERS and CONTINUATION frames (RFC 9113 section 4.3)."""
 
+from typing import TYPE_CHECKING
+
 from etcdpy.net.http2.errors import ConnectionFault, ErrorCode
-from etcdpy.net.http2.limits import Limits
+
+if TYPE_CHECKING:
+    from etcdpy.net.http2.limits import Limits
 
 
 class HeaderBlock:

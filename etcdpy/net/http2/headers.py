@@ -117,7 +117,7 @@ class RequestHeaders:
         self.extra_field: tuple[str, str] | None = None
         self._position = 0
 
-    def with_field(self, position: int, field: Field) -> "RequestHeaders":
+    def with_field(self, position: int, field: Field) -> RequestHeaders:
         """Return a copy of these headers with a regular field inserted at `position` in `fields`."""
         headers = RequestHeaders(self._pseudo, self._fields, self.content_length)
         headers.base = self

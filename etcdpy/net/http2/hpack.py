@@ -10,9 +10,8 @@ stream are encoded once, by `encode_static`, which uses no dynamic table.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable
 from functools import lru_cache
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.net.http2 import huffman
 from etcdpy.net.http2.errors import ConnectionFault, ErrorCode
@@ -24,6 +23,9 @@ from etcdpy.net.http2.headers import (
     PreparedHeaders,
     make_field,
 )
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
 
 _STATIC: Final[list[tuple[str, str]]] = [
     (":authority", ""),

@@ -7,8 +7,10 @@ previous PING. Such PINGs can never outnumber our responses.
 """
 
 from math import inf
+from typing import TYPE_CHECKING
 
-from etcdpy.net.http2.limits import Limits
+if TYPE_CHECKING:
+    from etcdpy.net.http2.limits import Limits
 
 
 class PingPolicy:

@@ -1,10 +1,14 @@
 """Inbound flow control of the HTTP/2 engine (RFC 9113 section 6.9): how much the peer may send."""
 
+from typing import TYPE_CHECKING
+
 from etcdpy.net.http2 import frames
 from etcdpy.net.http2.errors import ConnectionFault, ErrorCode
-from etcdpy.net.http2.limits import Limits
-from etcdpy.net.http2.sender import Sender, Stream
 from etcdpy.net.http2.stream_states import StreamState
+
+if TYPE_CHECKING:
+    from etcdpy.net.http2.limits import Limits
+    from etcdpy.net.http2.sender import Sender, Stream
 
 
 class ReceiveWindows:

@@ -7,19 +7,22 @@ stream. A 100 MB response is therefore in memory only once, and delays other str
 """
 
 from collections import deque
-from collections.abc import Sequence
 from math import inf
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.net.http2 import frames
 from etcdpy.net.http2.errors import ConnectionFault, ErrorCode
 from etcdpy.net.http2.frames import DATA, FLAG_END_HEADERS, FLAG_END_STREAM, FRAME_HEADER, HEADERS, WINDOW_MAX
-from etcdpy.net.http2.handler import BoundHandler
 from etcdpy.net.http2.headers import HeaderList, PreparedHeaders
 from etcdpy.net.http2.hpack import Encoder
-from etcdpy.net.http2.limits import Limits
-from etcdpy.net.http2.queue_memory import QueueMemory
 from etcdpy.net.http2.stream_states import StreamHistory, StreamState
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from etcdpy.net.http2.handler import BoundHandler
+    from etcdpy.net.http2.limits import Limits
+    from etcdpy.net.http2.queue_memory import QueueMemory
 
 CHUNK_BYTES: Final = 64 * 1024
 """Target size of the chunks into which `ChunkedParts` joins its parts.

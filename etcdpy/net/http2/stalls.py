@@ -1,9 +1,11 @@
 """Detects a peer that has stopped reading, either on the whole connection or on individual streams."""
 
 from math import inf
+from typing import TYPE_CHECKING
 
-from etcdpy.net.http2.limits import Limits
-from etcdpy.net.http2.sender import Stream
+if TYPE_CHECKING:
+    from etcdpy.net.http2.limits import Limits
+    from etcdpy.net.http2.sender import Stream
 
 
 class StallCheck:

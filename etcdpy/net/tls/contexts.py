@@ -265,7 +265,7 @@ class Connection(ssl.SSLObject):
                 self._count_session()  # OpenSSL has cached it even if our verifier refuses the client
                 self._finish()
                 return
-            except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+            except ssl.SSLWantReadError, ssl.SSLWantWriteError:
                 if self._hello_buffer is not None and self._hello_buffer.pending:
                     self._session_id = peek_session_id(self._hello_buffer)
                     self._hello_buffer = None

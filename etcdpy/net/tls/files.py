@@ -95,7 +95,7 @@ def read_key_pair(cert: Source, key: Source, warn: Warn = lambda text: None) -> 
     pair = KeyPair(certificates, encode_pem(label, content))
     try:
         private = serialization.load_der_private_key(content, None, unsafe_skip_rsa_key_validation=True)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         # Unlike `cryptography`, OpenSSL and Go also read three-prime RSA keys and EC keys from old tools.
         _check_match(cert_file, key_file, [_matches_in_openssl(pair, key_file)])
     else:
@@ -279,7 +279,7 @@ def _has_key(certificate: der.Certificate, key: object) -> bool | None:
     """Return whether `key` is the certificate's public key, or None if the latter cannot be parsed."""
     try:
         return serialization.load_der_public_key(certificate.public_key) == key
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         return None
 
 

@@ -190,7 +190,7 @@ def _is_issuer(authority: der.Certificate, certificate: der.Certificate) -> bool
         x509.load_der_x509_certificate(certificate.data).verify_directly_issued_by(issuer)
     except InvalidSignature:
         return False
-    except (ValueError, TypeError, UnsupportedAlgorithm, x509.InvalidVersion):
+    except ValueError, TypeError, UnsupportedAlgorithm, x509.InvalidVersion:
         return None
     return True
 

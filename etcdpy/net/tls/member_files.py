@@ -67,7 +67,7 @@ def check_own_chains(config: Config, now: datetime.datetime) -> None:
             raise BadTls(
                 f"etcd and other members would reject certificate file {cert}: {error}; issue it again"
             ) from error
-        except (BadCertificate, BadTls):
+        except BadCertificate, BadTls:
             pass  # an unusable file is reported when its port loads it
 
 

@@ -6,7 +6,7 @@ import contextlib
 import os
 import ssl
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from etcdpy.net.tls import der
 from etcdpy.net.tls.certificates import BadCertificate
@@ -71,7 +71,7 @@ def skip_wrappers(connection: ssl.SSLObject) -> None:
 def set_message_callback(context: ssl.SSLContext, callback: Callable[..., None]) -> None:
     """Let OpenSSL report each message of a handshake. Without this, a chain must also pass OpenSSL's rules.
 
-    The API is private, and present since Python 3.8. `SSLContext` would wrap the callback to convert its
+    The API is private. `SSLContext` would wrap the callback to convert its
     numbers into enums, which adds a tenth to a handshake.
     """
     attribute = getattr(ssl.SSLContext.__base__, "_msg_callback", None)
@@ -81,18 +81,7 @@ def set_message_callback(context: ssl.SSLContext, callback: Callable[..., None])
 
 def received_chain(connection: ssl.SSLObject | ssl.SSLSocket) -> tuple[bytes, ...]:
     """Return the certificate chain that the remote end sent, leaf first. Raises `BadCertificate`."""
-    method = "get_unverified_chain"
-    # `get_unverified_chain` is public since Python 3.13; the private `_sslobj` has had it since 3.10.
-    private: Any = getattr(connection, "_sslobj", None)
-    if hasattr(connection, method):
-        chain: list[bytes] = getattr(connection, method)()
-    elif hasattr(private, method):
-        chain = [
-            ssl.PEM_cert_to_DER_cert(certificate.public_bytes())
-            for certificate in getattr(private, method)() or ()
-        ]
-    else:
-        chain = []
+    chain = connection.get_unverified_chain()
     if not chain:
         raise BadCertificate("cannot verify the certificate: Python does not provide its chain")
     return tuple(chain)

@@ -53,10 +53,7 @@ class SessionLimit:
 
 
 def peek_session_id(outgoing: ssl.MemoryBIO) -> bytes:
-    """Return the session id of the ServerHello at the start of `outgoing`, and leave the data there.
-
-    `SSLObject.session` is no alternative: before Python 3.12.7, each use leaks a copy of the session.
-    """
+    """Return the session id of the ServerHello at the start of `outgoing`, and leave the data there."""
     data = outgoing.read()
     outgoing.write(data)
     start = _ID_LENGTH_OFFSET + 1

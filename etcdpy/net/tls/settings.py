@@ -117,7 +117,7 @@ def file_stamp(path: str | Path) -> Stamp:
     """Return a value that changes when the file is replaced or rewritten."""
     try:
         found = os.stat(path)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return found.st_mtime_ns, found.st_ctime_ns, found.st_size, found.st_ino
 

@@ -47,7 +47,7 @@ def public_key(certificate: der.Certificate, curves: Sequence[str] = CURVES) -> 
     try:
         (_, algorithm), _ = der.decode_sequence(certificate.public_key)
         key = serialization.load_der_public_key(certificate.public_key)
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         pass
     else:
         if isinstance(key, rsa.RSAPublicKey) and _RSA_PSS not in algorithm:
@@ -119,7 +119,7 @@ def _has_signed(key: PublicKey, certificate: der.Certificate) -> bool:
             key.verify(signature, signed)
         else:
             return False  # the signature algorithm does not match the key type
-    except (InvalidSignature, UnsupportedAlgorithm, ValueError):
+    except InvalidSignature, UnsupportedAlgorithm, ValueError:
         return False
     return True
 

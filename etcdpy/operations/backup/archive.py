@@ -475,7 +475,7 @@ def _encode_entries(entries: Sequence[Entry]) -> bytes:
     kinds = map(attrgetter("type"), entries)
     datas = list(map(attrgetter("data"), entries))
     parts = datas * 2
-    parts[::2] = map(_ENTRY.pack, terms, kinds, map(len, datas))
+    parts[::2] = map(_ENTRY.pack, terms, kinds, map(len, datas), strict=False)
     parts[1::2] = datas
     return b"".join(parts)
 

@@ -427,7 +427,7 @@ class TimelineCatalog:
             with self._progress("Checking the newest headers", in_bytes=False):
                 for _ in self.log.headers(after_index, last_index):
                     pass
-        except (DamagedError, NewerFormatError):
+        except DamagedError, NewerFormatError:
             self.log.scan()
 
     def _seems_unbroken(self) -> bool:

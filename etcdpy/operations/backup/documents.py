@@ -11,13 +11,11 @@ import hashlib
 import json
 import types
 import typing
-from typing import Any, TypeVar
+from typing import Any
 
 from etcdpy.foundation.text_input import decode_text
 from etcdpy.operations.backup.errors import DamagedError, NewerFormatError
 from etcdpy.operations.backup.format import FORMAT, BaseManifest, Mark, SegmentHeader, Timeline
-
-Document = TypeVar("Document", Timeline, SegmentHeader, BaseManifest)
 
 _KINDS = {Timeline: "timeline", SegmentHeader: "segment", BaseManifest: "base"}
 
@@ -27,7 +25,9 @@ def encode_document(document: Timeline | SegmentHeader | BaseManifest) -> bytes:
     return _canonical(fields | {"checksum": _checksum(fields)}) + b"\n"
 
 
-def decode_document(kind: type[Document], name: str, data: bytes) -> Document:
+def decode_document[Document: (Timeline, SegmentHeader, BaseManifest)](
+    kind: type[Document], name: str, data: bytes
+) -> Document:
     """Decode the file or header `name`, ignoring unknown fields. Raises DamagedError or NewerFormatError."""
     try:
         fields = json.loads(decode_text(data))
@@ -35,7 +35,7 @@ def decode_document(kind: type[Document], name: str, data: bytes) -> Document:
         number = fields["format"]
         is_intact = checksum == _checksum(fields)
         is_newer = number > FORMAT
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+    except ValueError, KeyError, TypeError, AttributeError, RecursionError:
         problem = "is truncated, damaged or not an archive file" if data else "is empty"
         raise DamagedError(name, problem) from None
     newer = f"has format {number}, and this release reads format {FORMAT}"

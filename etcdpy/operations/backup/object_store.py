@@ -231,7 +231,7 @@ def _read_certificates(path: Path) -> str:
         found = [b64decode(body) for body in _PEM_CERTIFICATE.findall(decode_text(data, "replace"))] or [data]
         text = "".join(map(ssl.DER_cert_to_PEM_cert, found))
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=text)
-    except (ValueError, ssl.SSLError):
+    except ValueError, ssl.SSLError:
         raise SettingError(
             f"AWS_CA_BUNDLE: {path} does not contain valid certificates in PEM format"
         ) from None
@@ -243,7 +243,7 @@ def _explained(failure: str, kind: type[BackupError] = StoreError) -> Iterator[N
     """Replace the library's errors, whose text may contain credentials, with errors of this package."""
     try:
         yield
-    except (BackupError, MemoryError):
+    except BackupError, MemoryError:
         raise
     except BaseException as error:
         # A Rust panic, caused for example by a variable with a line break, is not an `Exception`.

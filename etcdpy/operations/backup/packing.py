@@ -2,16 +2,11 @@
 
 from __future__ import annotations
 
-import sys
+from compression import zstd
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.operations.backup.threads import Feeder
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

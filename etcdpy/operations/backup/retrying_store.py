@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 import threading
 import time
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.escaping import printable
@@ -16,7 +16,6 @@ if TYPE_CHECKING:
 
     from etcdpy.operations.backup.store import Store, Upload
 
-T = TypeVar("T")
 
 RETRY_S: Final = 120.0
 PAUSE_S_MIN: Final = 0.1
@@ -59,7 +58,7 @@ class RetryingStore:
     def delete(self, name: str) -> None:
         self._store.delete(name)
 
-    def _retry(self, request: Callable[[], T]) -> T:
+    def _retry[T](self, request: Callable[[], T]) -> T:
         deadline = None
         pause_s = PAUSE_S_MIN
         while True:

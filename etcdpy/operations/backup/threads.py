@@ -8,19 +8,18 @@ from bisect import bisect_left
 from collections import deque
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
-T = TypeVar("T")
 
 # At 30 ms per request, this many concurrent reads fetch about 1,000 small files per second.
 AHEAD_FILES_MAX: Final = 32
 AHEAD_BYTES_MAX: Final = 64 << 20
 
 
-class ReadAhead(Generic[T]):
+class ReadAhead[T]:
     """Reads numbered files before they are needed. A read error is raised only if that file is requested.
 
     The threads are reused until `close`, because starting a thread waits for the OS scheduler, which is slow

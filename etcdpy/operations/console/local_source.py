@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from concurrent.futures import Future
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 import grpc
 
@@ -29,9 +29,6 @@ if TYPE_CHECKING:
     from etcdpy.foundation.metrics import Family
     from etcdpy.server.base.proposals import Result
 
-T = TypeVar("T")
-Request = TypeVar("Request", bound="Message")
-Response = TypeVar("Response", bound="Message")
 
 # Timeout for calls into the event loop, so that the thread exits if the loop has stopped.
 LOOP_WAIT_S: Final = 30.0
@@ -60,7 +57,9 @@ class LocalSource:
         """Return a `Contact` with the local member's status."""
         return Contact(url=self.url, status=self._read(self._status))
 
-    def call(self, rpc: UnaryRpc[Request, Response], request: Request, token: str) -> Response:
+    def call[Request: Message, Response: Message](
+        self, rpc: UnaryRpc[Request, Response], request: Request, token: str
+    ) -> Response:
         """Run a Status, MemberList or Alarm RPC on the local member. Raises EtcdError."""
         if isinstance(request, pb.AlarmRequest) and request.action == pb.AlarmRequest.GET:
             return rpc.response.FromString(self._list_alarms(request))
@@ -122,13 +121,13 @@ class LocalSource:
             raise error_from_status(code, status.message)
         return b"" if result.response is None else result.response.SerializeToString()
 
-    def _wait_for(self, future: Future[T]) -> T:
+    def _wait_for[T](self, future: Future[T]) -> T:
         try:
             return future.result(self._timeout_s)
         except TimeoutError:
             raise DeadlineExceeded("", grpc.StatusCode.DEADLINE_EXCEEDED) from None
 
-    def _read(self, read: Callable[[], T]) -> T:
+    def _read[T](self, read: Callable[[], T]) -> T:
         """Call a function on the event loop, and wait for its result."""
         future: Future[T] = Future()
         self._loop.call_soon_threadsafe(complete, future, read)

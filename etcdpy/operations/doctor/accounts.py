@@ -39,7 +39,7 @@ def read_accounts(visits: list[Visit], timeout_s: float) -> dict[Visit, Accounts
         # change lies between the answers of two members.
         first = threads.map_at_once(partial(_collect, _all_facts, deadline), visits)
         second = threads.map_at_once(partial(_collect, _status_facts, deadline), visits)
-        results = list(map(_if_unchanged, first, second))
+        results = list(map(_if_unchanged, first, second, strict=False))
         if CHANGED not in results:
             break
     return dict(zip(visits, results, strict=True))

@@ -61,7 +61,7 @@ def server_certificates(connection: ssl.SSLSocket, tls: Tls) -> tuple[Certificat
 def _shown_chain(connection: ssl.SSLSocket, trusted: tuple[der.Certificate, ...]) -> list[der.Certificate]:
     try:
         own, *others = map(der.decode_certificate, openssl.received_chain(connection))
-    except (BadCertificate, ValueError):
+    except BadCertificate, ValueError:
         return []
     return with_issuers(own, (*others, *trusted))
 

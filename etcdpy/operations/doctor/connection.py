@@ -54,7 +54,7 @@ def _try_plain_text(dialer: Dialer) -> Failure | None:
 def _try_tls(dialer: Dialer) -> Failure | None:
     try:
         connection = dialer.connect_tls(verifies=dialer.tls.verify, shows_certificate=True, protocol="h2")
-    except (ConnectionFailed, BadTls):
+    except ConnectionFailed, BadTls:
         raise
     except OSError as error:
         return _handshake_failure(error, dialer)

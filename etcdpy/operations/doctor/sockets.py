@@ -193,7 +193,7 @@ class Dialer:
                 # With TLS 1.3, the server rejects a client only after the handshake.
                 try:
                     is_refused = not self._exchange(connection, "/version", self.timeout_s)
-                except (ssl.SSLError, ConnectionError):
+                except ssl.SSLError, ConnectionError:
                     is_refused = True
         except OSError:
             return None
@@ -217,5 +217,5 @@ def _parse_date(head: bytes) -> int | None:
     try:
         parts = None if found is None else parsedate_tz(found[1].decode("ascii"))
         return None if parts is None else mktime_tz(parts)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None

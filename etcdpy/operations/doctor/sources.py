@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, Protocol
 
 import grpc
 
@@ -35,8 +35,6 @@ if TYPE_CHECKING:
     from etcdpy.client.settings import Settings
     from etcdpy.operations.doctor.observations import TlsPort
 
-Request = TypeVar("Request", bound="Message")
-Response = TypeVar("Response", bound="Message")
 
 # With this metadata, a member does not treat the client certificate's common name as the user.
 WITHOUT_CERTIFICATE_USER: Final = (("grpcgateway-accept", "application/json"),)
@@ -54,7 +52,9 @@ class Source(Protocol):
     def connect(self) -> Contact:
         """Request the status without a token. Return a contact with the status or the error."""
 
-    def call(self, rpc: rpcs.UnaryRpc[Request, Response], request: Request, token: str) -> Response:
+    def call[Request: Message, Response: Message](
+        self, rpc: rpcs.UnaryRpc[Request, Response], request: Request, token: str
+    ) -> Response:
         """Send a request that changes no data. Raises EtcdError."""
 
     def is_auth_enabled(self) -> bool | None:
@@ -136,7 +136,9 @@ class RemoteSource:
                 return Contact(url=self.url, refusal=str(error))
             return Contact(url=self.url, failure=_call_failure(error))
 
-    def call(self, rpc: rpcs.UnaryRpc[Request, Response], request: Request, token: str) -> Response:
+    def call[Request: Message, Response: Message](
+        self, rpc: rpcs.UnaryRpc[Request, Response], request: Request, token: str
+    ) -> Response:
         """Send an RPC, retrying only as `etcdpy.client.transport.retry` allows. Raises EtcdError."""
         is_hash = isinstance(request, pb.HashKVRequest)
         timeout_s = self._access.hash_timeout_s if is_hash else self._timeout_s
@@ -194,7 +196,7 @@ class RemoteSource:
     def _command_line(self) -> dict[str, str]:
         try:
             return parse_command_line(self._dialer.get("/debug/vars", self._timeout_s).text)
-        except (OSError, ValueError, RecursionError):
+        except OSError, ValueError, RecursionError:
             return {}
 
     def _port(self, contact: Contact) -> TlsPort | None:

@@ -5,16 +5,13 @@ from __future__ import annotations
 import threading
 from concurrent.futures import Future
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-T = TypeVar("T")
-Item = TypeVar("Item")
 
-
-def start(work: Callable[..., T], *arguments: object) -> Future[T]:
+def start[T](work: Callable[..., T], *arguments: object) -> Future[T]:
     """Call a function in a new thread. The future cannot be cancelled."""
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()
@@ -23,7 +20,7 @@ def start(work: Callable[..., T], *arguments: object) -> Future[T]:
     return future
 
 
-def complete(future: Future[T], work: Callable[[], T]) -> None:
+def complete[T](future: Future[T], work: Callable[[], T]) -> None:
     """Call a function, and pass its result or its exception to a future."""
     try:
         future.set_result(work())
@@ -31,7 +28,7 @@ def complete(future: Future[T], work: Callable[[], T]) -> None:
         future.set_exception(error)
 
 
-def map_at_once(work: Callable[[Item], T], items: Iterable[Item]) -> list[T]:
+def map_at_once[Item, T](work: Callable[[Item], T], items: Iterable[Item]) -> list[T]:
     """Call a function for all items in parallel, and return the results in the order of the items."""
     futures = [start(work, item) for item in items]
     return [future.result() for future in futures]

@@ -9,7 +9,7 @@ import json
 import os
 import zlib
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.operations.fencing import codec
 from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, LogTail
@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from etcdpy.operations.fencing.records import Record
     from etcdpy.server.startup.bootstrap import Layout
 
-T = TypeVar("T")
 
 # This is in the data directory itself, because `recover` exchanges the member's files after writing it.
 SET_ASIDE_NAME: Final = "set-aside"
@@ -93,7 +92,7 @@ def _encode(fields: codec.Fields) -> bytes:
     return b"%b %08x\n" % (text, zlib.crc32(text))
 
 
-def _read(path: Path, decode: Callable[[codec.Fields], T | None]) -> T | None:
+def _read[T](path: Path, decode: Callable[[codec.Fields], T | None]) -> T | None:
     with suppress(OSError, ValueError), codec.as_value_error():
         text, _, checksum = path.read_bytes().rstrip().rpartition(b" ")
         if int(checksum, 16) == zlib.crc32(text):

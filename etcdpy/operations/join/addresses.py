@@ -27,7 +27,7 @@ def find_flaw(url: Url) -> str:
     try:
         url.host.encode("idna")
         Endpoint.parse(url)
-    except (UnicodeError, BadEndpoint):
+    except UnicodeError, BadEndpoint:
         return "the host name has an empty or too long label, or an invalid character"
     return ""
 

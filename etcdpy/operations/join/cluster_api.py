@@ -164,7 +164,7 @@ class ClusterApi:
             status = await self._client_at(url).call(
                 rpcs.STATUS, pb.StatusRequest(), endpoint=url, timeout=LIST_TIMEOUT_S
             )
-        except (EtcdError, OSError):
+        except EtcdError, OSError:
             return None
         return DiskUse(status.dbSize, status.dbSizeQuota)
 

@@ -61,7 +61,7 @@ class LoginCheck:
             if self._comparison is not None or (stored == self._compared[1] and not self.is_refused):
                 return
             password = read_join_password(config, self._root_password)
-        except (AuthError, ConfigError):
+        except AuthError, ConfigError:
             return
         if (password, stored) == self._compared:
             return

@@ -35,7 +35,7 @@ def read_entry_head(body: bytes) -> tuple[int, int, int, int] | None:
             if body[offset] != _TAG_DATA:
                 return None
             data_bytes, offset = decode_varint(body, offset + 1)
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return None
     if min(term, index, data_bytes) < 0 or offset + data_bytes != len(body):
         return None  # a number of 2**63 or more, or extra fields after the data

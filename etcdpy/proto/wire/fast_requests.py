@@ -110,7 +110,7 @@ def fast_decode_put(data: bytes, position: int = 0, end: int = 0) -> DecodedPut 
                 value = data[start:position]
             else:
                 return None
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return None
     return DecodedPut(key, value, lease) if key and position == end else None
 
@@ -119,7 +119,7 @@ def fast_decode_delete(data: bytes) -> DecodedDelete | None:
     """Decode a serialized DeleteRangeRequest, or return None if it needs the general path."""
     try:
         key = _decode_only_key(data, 0, len(data))
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return None
     return DecodedDelete(key, b"", False) if key else None
 
@@ -143,7 +143,7 @@ def fast_decode_txn(data: bytes) -> ShortTxn | None:
                 failure = _decode_operation(data, start, position)
             else:
                 return None
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return None
     if isinstance(success, (DecodedPut, DecodedDelete)) or isinstance(failure, (DecodedPut, DecodedDelete)):
         return ShortTxn(compares, success, failure)

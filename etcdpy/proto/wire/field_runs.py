@@ -1,8 +1,11 @@
 """Split a large serialized message into parts that can be parsed separately."""
 
-from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 from etcdpy.proto.wire.protobuf import read_field
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 
 class FieldRun:

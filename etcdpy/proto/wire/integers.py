@@ -3,7 +3,10 @@
 The `i64` annotations make the compiled shifts single instructions. Results are `int`, which cannot overflow.
 """
 
-from mypy_extensions import i64
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from mypy_extensions import i64
 
 
 def read_u32(data: bytes, at: i64) -> int:

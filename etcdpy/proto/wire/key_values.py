@@ -4,11 +4,12 @@ The same bytes are stored, sent to clients and hashed by `HashKV`, so they must 
 member writes.
 """
 
-from typing import Final
-
-from mypy_extensions import i64
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.wire.protobuf import decode_varint, encode_varint, read_field
+
+if TYPE_CHECKING:
+    from mypy_extensions import i64
 
 _KEY_TAG: Final = 0x0A
 _CREATE_REVISION_TAG: Final = 0x10

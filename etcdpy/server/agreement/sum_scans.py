@@ -47,7 +47,7 @@ class _Scan:
         is_compacted = max(store.compact_revision, 0) == span.floor and not store.compactor.is_pending
         self.steps = self._run(is_compacted and bool(span.is_whole))
 
-    def _run(self, is_compacted: bool) -> Generator[bool, None, None]:
+    def _run(self, is_compacted: bool) -> Generator[bool]:
         middle = encode_main(self.span.floor + 1)
         end = encode_main(self.span.revision + 1)
         if not self.span.is_whole and not self._is_stored():

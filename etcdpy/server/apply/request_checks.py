@@ -5,10 +5,8 @@ client receives only the first error.
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from etcdpy.proto import rpc_pb2
 from etcdpy.server.base.errors import (
     DuplicateKey,
     EmptyKey,
@@ -19,6 +17,11 @@ from etcdpy.server.base.errors import (
     TxnTooDeep,
     ValueProvided,
 )
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from etcdpy.proto import rpc_pb2
 
 # Maximum Txn nesting depth, including the outermost Txn. The protobuf libraries for C++, Java and Python
 # decode at most 100 message levels, and the response is one level deeper than the request.
@@ -139,7 +142,7 @@ class KeyIntervals:
         self._starts[first:last] = [start]
         self._ends[first:last] = [end]
 
-    def update(self, other: "KeyIntervals") -> None:
+    def update(self, other: KeyIntervals) -> None:
         """Add every interval of `other`."""
         for start, end in zip(other._starts, other._ends, strict=True):
             self.add(start, end)

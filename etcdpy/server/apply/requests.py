@@ -155,7 +155,7 @@ def split_request(data: bytes) -> tuple[str, bytes, AuthInfo] | None:
                 body = data[start:position]
             else:
                 return None
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return None
     return (kind, body, info) if kind and info is not None else None
 

@@ -25,7 +25,7 @@ from __future__ import annotations
 
 from collections.abc import Generator
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Final, cast
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply import txn as txns
@@ -62,9 +62,8 @@ class Signal(Enum):
     FLUSH = auto()  # pause until the caller has flushed the backend
 
 
-T = TypeVar("T")
 # `Steps` that may also yield signals.
-_WriteSteps = Generator[int | Signal, None, T]
+type _WriteSteps[T] = Generator[int | Signal, None, T]
 
 
 class Revoked:
@@ -142,7 +141,7 @@ class SteppedWrite:
             # The request may be partly written, and rejecting it would publish that part. So raise an error
             # after which the member flushes nothing more.
             raise damaged(self._store.backend.path, str(error)) from error
-        except (ServerError, MvccError, LeaseError):
+        except ServerError, MvccError, LeaseError:
             self._publish()
             raise
         else:

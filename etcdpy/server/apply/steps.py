@@ -7,14 +7,12 @@ caller decides at each `yield` whether to pause or continue.
 from __future__ import annotations
 
 from collections.abc import Generator
-from typing import TypeVar, cast
+from typing import cast
 
-T = TypeVar("T")
-
-Steps = Generator[int, None, T]
+type Steps[T] = Generator[int, None, T]
 
 
-def run_to_end(steps: Steps[T]) -> T:
+def run_to_end[T](steps: Steps[T]) -> T:
     """Run all steps without pausing and return the result."""
     while True:
         try:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol
 
 from etcdpy.foundation.memory import scale_to_memory
 from etcdpy.foundation.systems import BOOT_CLOCK
@@ -30,8 +30,6 @@ if TYPE_CHECKING:
     from etcdpy.storage.backend import Backend
     from etcdpy.storage.backend.metrics import BackendMetrics
     from etcdpy.storage.backend.volume import Volume
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,7 +148,7 @@ class Timer(Protocol):
 class Worker(Protocol):
     """Runs jobs in other threads."""
 
-    def run(self, job: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
+    def run[T](self, job: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
         """Run `job` in a thread, then call `done` on the event loop with the job's result or error."""
 
 
@@ -196,7 +194,7 @@ class ThreadWorker:
         self._loop = loop
         self._pool = pool
 
-    def run(self, job: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
+    def run[T](self, job: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
 
         def finished(future: asyncio.Future[T]) -> None:
             error = future.exception()

@@ -53,7 +53,7 @@ class SpaceReport:
                 None if writable is None else int(writable),
                 bool(fields["is_defragmenting"]),
             )
-        except (ValueError, KeyError, TypeError, OverflowError):
+        except ValueError, KeyError, TypeError, OverflowError:
             return cls()
 
     @classmethod

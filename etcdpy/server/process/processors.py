@@ -19,7 +19,7 @@ def processor_count(root: Path = Path("/")) -> int:
     Args:
         root: the directory that contains `proc` and `sys`.
     """
-    counts = [len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1]
+    counts = [os.process_cpu_count() or 1]
     for lines in read_cgroup_files(root, "cpu", _QUOTA_FILES):
         words = " ".join(lines).split()
         if len(words) == 2 and all(map(str.isdigit, words)):  # `max` or -1 means unlimited

@@ -257,7 +257,7 @@ def _compare_ranges(store: Store, request: DecodedTxn) -> Iterator[int]:
         ranges = store.metrics.ranges
         try:
             rows = next(steps)
-        except (StopIteration, Compacted):  # a read that delays a compaction for too long is ended
+        except StopIteration, Compacted:  # a read that delays a compaction for too long is ended
             return
         finally:
             store.metrics.ranges = ranges  # the apply will count them

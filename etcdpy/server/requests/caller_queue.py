@@ -12,12 +12,11 @@ do not starve.
 from __future__ import annotations
 
 from collections import OrderedDict
-from typing import TYPE_CHECKING, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, cast
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable
 
-T = TypeVar("T", bound="Hashable")
 
 # The queue counts as overloaded after being non-empty for this long. Few clients have a shorter timeout.
 OVERLOAD_S = 0.5
@@ -25,7 +24,7 @@ OVERLOAD_S = 0.5
 NEWCOMER_TURNS_MAX = 7
 
 
-class CallerQueue(Generic[T]):
+class CallerQueue[T: "Hashable"]:
     """A fair queue of items, grouped by their callers' keys. `clock` returns monotonic time in seconds."""
 
     def __init__(self, clock: Callable[[], float]) -> None:

@@ -9,7 +9,7 @@ The second pass reads the records, and compares each with its checksum before it
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from etcdpy.server.base.extension import Extension
 from etcdpy.server.snapshots.contents import describe, meta_rows
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from etcdpy.storage.backend.long_keys import Row
     from etcdpy.storage.backend.outlines import Outline
 
-T = TypeVar("T")
 
 # Approximate bytes of values read per step. Each reader buffers this much until the receiver consumes it.
 STEP_BYTES = 256 * 1024
@@ -195,7 +194,7 @@ class OpenSnapshot:
             raise SnapshotAborted(str(self._store.backend.failure))
 
 
-def _row_lists(read: Callable[[bytes], list[tuple[bytes, T]]]) -> Iterator[list[tuple[bytes, T]]]:
+def _row_lists[T](read: Callable[[bytes], list[tuple[bytes, T]]]) -> Iterator[list[tuple[bytes, T]]]:
     """Yield all rows in batches. No view stays open between batches, so defragmentation can run."""
     last = b""
     while rows := read(last):

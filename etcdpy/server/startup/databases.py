@@ -85,7 +85,7 @@ class DatabaseFiles:
                 _check_rows(backend)
                 self._crash_note.clear()
             backend.observe_file(self._residency.follow)
-        except (OSError, BackendError):
+        except OSError, BackendError:
             backend.abandon()
             raise
         if self._is_starting:

@@ -51,7 +51,6 @@ METHODS: Final[dict[str, tuple[type, type] | None]] = {
     **dict.fromkeys(("ES256", "ES384", "ES512"), _EC),
     "EdDSA": _ED25519,
 }
-_CURVES: Final = {"ES256": ec.SECP256R1, "ES384": ec.SECP384R1, "ES512": ec.SECP521R1}
 _HASHES: Final = {
     "HS256": HMACAlgorithm.SHA256,
     "HS384": HMACAlgorithm.SHA384,
@@ -96,9 +95,6 @@ class JwtTokens(Tokens):
         """
         if self._keys.signing is None:
             raise VerifyOnlyKey
-        curve = _CURVES.get(self._method)
-        if curve is not None and not isinstance(self._keys.signing.curve, curve):
-            raise TokenNotSigned  # older PyJWT releases would sign with the wrong curve
         claims = {"exp": int(self._clock() + self._ttl_s), "revision": revision, "username": username}
         if password_id:
             claims[_PASSWORD_ID] = password_id
@@ -113,7 +109,7 @@ class JwtTokens(Tokens):
         try:
             payload = self._jws.decode(token, self._load(self._keys.verifying), algorithms=[self._method])
             claims = json.loads(payload)
-        except (jwt.PyJWTError, ValueError):  # ValueError: bad JSON or Unicode, or a key on the wrong curve
+        except jwt.PyJWTError, ValueError:  # ValueError: bad JSON or Unicode, or a key on the wrong curve
             return None
         if not isinstance(claims, dict) or not self._is_valid_now(claims):
             return None
@@ -124,11 +120,11 @@ class JwtTokens(Tokens):
         return AuthInfo(username, max(int(signed_at), 0), str(claims.get(_PASSWORD_ID, "")))
 
     def _load(self, key: Any) -> Any:
-        """Return a key in the form that the installed PyJWT expects. Version 2.16 deprecates raw keys.
+        """Return a key in the form that PyJWT expects.
 
         Loading refuses a key on the wrong curve, but etcd starts with one. So each use loads the key.
         """
-        return jwt.Key.load(key, self._method, jws=self._jws) if hasattr(jwt, "Key") else key
+        return jwt.Key.load(key, self._method, jws=self._jws)
 
     def _is_valid_now(self, claims: Mapping[str, Any]) -> bool:
         now = self._clock()

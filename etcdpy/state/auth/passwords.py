@@ -5,7 +5,6 @@ By design, hashing takes about fifty milliseconds of CPU time, so the hashing fu
 
 from __future__ import annotations
 
-import re
 from base64 import b64decode, b64encode
 from hashlib import sha256
 from typing import Final
@@ -20,7 +19,6 @@ COST_MAX = 31
 # The bcrypt revision that Go writes. Hashes of all revisions can be verified.
 _REVISION: Final = b"2a"
 _SALT_AND_HASH_LETTERS: Final = 53
-_HASH: Final = re.compile(rb"\$2[a-z]?\$[0-9]+\$[./A-Za-z0-9]{%d}" % _SALT_AND_HASH_LETTERS)
 
 
 def encode_password(password: str) -> bytes:
@@ -45,11 +43,9 @@ def password_matches(password: str, hashed: bytes) -> bool:
     """
     import bcrypt
 
-    if not _HASH.fullmatch(hashed):  # bcrypt before 4.3 panics on a truncated hash
-        return False
     try:
         return bcrypt.checkpw(password.encode()[:PASSWORD_BYTES_MAX], hashed)
-    except ValueError:  # the revision or the cost is invalid
+    except ValueError:  # the hash is malformed
         return False
 
 

@@ -59,5 +59,5 @@ class FoundingReport:
                 str(fields["process"]),
                 fields.get("was_called") is True,
             )
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             return cls(Stage.USED)

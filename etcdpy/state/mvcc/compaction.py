@@ -23,11 +23,10 @@ is removed like any other, which is how a single member gets rid of it. Damage i
 then has no hash.
 """
 
-from collections.abc import Generator, Iterator
 from functools import partial
 from heapq import merge
 from itertools import islice
-from typing import Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from etcdpy.proto.wire.integers import read_u32
 from etcdpy.state.mvcc.compaction_hash import CompactionHash, CompactionHashes, CompactionHashJob, page_digest
@@ -43,7 +42,6 @@ from etcdpy.state.mvcc.key_index import (
     replaced_record,
     split_link,
 )
-from etcdpy.state.mvcc.metrics import StoreMetrics
 from etcdpy.state.mvcc.record_pages import PAGE_BYTES, record_pages
 from etcdpy.state.mvcc.records import (
     REVISION_BYTES,
@@ -53,13 +51,18 @@ from etcdpy.state.mvcc.records import (
     is_tombstone,
     main_of,
 )
-from etcdpy.state.mvcc.values import Values
 from etcdpy.storage.backend import Backend, Bucket, DamagedRecord, Reader
 from etcdpy.storage.backend.budget import StepBudget
-from etcdpy.storage.backend.fetching import Lookups
-from etcdpy.storage.backend.layers import Layers
 from etcdpy.storage.backend.lookups import FETCHED_BYTES_MAX, fetch_page, fetch_records
 from etcdpy.storage.backend.reader import AFTER
+
+if TYPE_CHECKING:
+    from collections.abc import Generator, Iterator
+
+    from etcdpy.state.mvcc.metrics import StoreMetrics
+    from etcdpy.state.mvcc.values import Values
+    from etcdpy.storage.backend.fetching import Lookups
+    from etcdpy.storage.backend.layers import Layers
 
 _KEY: Final = Bucket.KEY.value
 _INDEX: Final = Bucket.INDEX.value
@@ -427,7 +430,7 @@ class ReadHold:
 
     __slots__ = ("_holds", "is_broken", "response", "revision")
 
-    def __init__(self, holds: "set[ReadHold]", revision: int) -> None:
+    def __init__(self, holds: set[ReadHold], revision: int) -> None:
         self._holds = holds
         self.revision = revision
         self.is_broken = False

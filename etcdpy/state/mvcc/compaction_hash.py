@@ -16,7 +16,6 @@ computed are then lost. A restart loses all hashes.
 
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Iterator
 from heapq import merge
 from typing import TYPE_CHECKING, Final
 
@@ -25,13 +24,15 @@ from google_crc32c import extend
 from etcdpy.foundation.memory import scale_to_memory
 from etcdpy.state.mvcc.errors import Compacted
 from etcdpy.state.mvcc.hash import DIGEST, STEP_ROWS, HashKV, hash_bucket_name, joined
-from etcdpy.state.mvcc.key_index import Row
 from etcdpy.state.mvcc.record_pages import PAGE_BYTES, record_pages
 from etcdpy.state.mvcc.records import REVISION_BYTES, encode_main, main_of
 from etcdpy.storage.backend import Backend, Bucket
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from etcdpy.state.mvcc.compaction import ReadHold
+    from etcdpy.state.mvcc.key_index import Row
 
 HASHES_MAX: Final = 10
 # Maximum number of digests in memory (26 bytes each).
@@ -149,7 +150,7 @@ class CompactionHashJob:
         backend: Backend,
         wanted: CompactionHash,
         digests: Iterator[bytes],
-        hold: "ReadHold",
+        hold: ReadHold,
         rows_max: int,
     ) -> None:
         self._backend = backend

@@ -8,10 +8,9 @@ progressed.
 A hash reads all stored records. It runs in steps, and the event loop serves requests in between.
 """
 
-from collections.abc import Iterator
 from itertools import chain
 from struct import Struct
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from google_crc32c import extend
 
@@ -24,10 +23,10 @@ from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Backend, Bucket, Reader
 from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, TERM
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from etcdpy.state.mvcc.compaction import ReadHold
 
-T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
 
 _INDEX: Final = Bucket.INDEX.value
 
@@ -138,7 +137,7 @@ class RecordHash:
         return not (is_tombstone(record) and main_of(record) == self._compact_revision)
 
 
-class HashJob(Protocol[T_co]):
+class HashJob[T_co](Protocol):
     """A job that computes a hash in steps of about a millisecond each."""
 
     @property
@@ -152,7 +151,7 @@ class HashJob(Protocol[T_co]):
         """Release the job's resources, whether or not it has finished."""
 
 
-def run_job(job: HashJob[T]) -> T:
+def run_job[T](job: HashJob[T]) -> T:
     """Run all steps of a job and return its result."""
     try:
         while job.step():
@@ -166,7 +165,7 @@ class HashKVJob:
     """Computes HashKV at one revision, page by page. `hold` keeps compactions from removing its records."""
 
     def __init__(
-        self, backend: Backend, revision: int, compact_revision: int, hold: "ReadHold", rows_max: int
+        self, backend: Backend, revision: int, compact_revision: int, hold: ReadHold, rows_max: int
     ) -> None:
         self._step_rows = min(STEP_ROWS, rows_max)
         self._revision = revision

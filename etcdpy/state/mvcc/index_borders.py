@@ -8,14 +8,16 @@ order under its new name. Each entry names a record, which repeats the key. So a
 neighbour whose key is nearly the missing one, and a scan those of the rows on both sides of its range.
 """
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc.key_index import BAD_ENTRY, TOMBSTONE_BYTES
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, DamagedRecord, Reader
-from etcdpy.storage.backend.layers import Layers
 from etcdpy.storage.backend.long_keys import CHUNK, tail_key
+
+if TYPE_CHECKING:
+    from etcdpy.storage.backend.layers import Layers
 
 _KEY: Final = Bucket.KEY.value
 _INDEX: Final = Bucket.INDEX.value
@@ -64,6 +66,6 @@ def check_row(view: Layers | Reader, row_key: bytes, entry: bytes, is_tail: bool
 def _has_key(data: bytes, row_key: bytes, is_tail: bool) -> bool:
     try:
         key = key_of(data)
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         return False
     return len(key) > CHUNK and tail_key(_INDEX, key) == row_key if is_tail else key == row_key

@@ -8,10 +8,9 @@ The tombstones of deleted keys stay in INDEX until a compaction, and a queue has
 first live key. A scan of the current state therefore caches its pages without live keys, and skips them.
 """
 
-from collections.abc import Iterator
 from functools import partial
 from operator import itemgetter
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.state.mvcc.counted_spans import SPAN_ROWS, CountedSpans
 from etcdpy.state.mvcc.index_borders import check_row
@@ -19,8 +18,12 @@ from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES, follow_links
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage.backend import Backend, Bucket, Reader
 from etcdpy.storage.backend.budget import StepBudget
-from etcdpy.storage.backend.fetching import Lookups
 from etcdpy.storage.backend.reader import AFTER, PIECE_ROWS_MIN
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from etcdpy.storage.backend.fetching import Lookups
 
 _INDEX: Final = Bucket.INDEX.value
 

@@ -19,15 +19,17 @@ but only a lookup below the compacted revision would follow them.
 ATTACHMENTS lists the keys of each lease, so that a member can start without scanning all keys.
 """
 
-from collections.abc import Iterator
 from dataclasses import dataclass
 from struct import Struct
-from typing import Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from etcdpy.proto.wire.integers import read_u32, read_u64
 from etcdpy.proto.wire.key_values import decode_numbers, encode_key_value, has_numbers, has_version, key_of
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_main, main_of
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, DamagedRecord
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 # An entry's length identifies its kind. A live entry whose depth differs from its version has DEPTH_BYTES
 # extra bytes that hold the depth.
@@ -137,7 +139,7 @@ def record_key(data: bytes) -> bytes:
     """Return the key of a record that may be damaged, or b"" if it has none."""
     try:
         return key_of(data)
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         return b""
 
 
@@ -149,7 +151,7 @@ def describes(entry: bytes, record: bytes, data: bytes) -> bool:
         return False
     try:
         stored = decode_numbers(data)
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         return False
     create_revision, version, lease, _ = decode_live_entry(entry)
     return stored == (create_revision, version, lease)
@@ -162,7 +164,7 @@ def clearly_describes(entry: bytes, key: bytes, data: bytes) -> bool:
     create_revision, version, lease, _ = decode_live_entry(entry)
     try:
         return has_numbers(data, key, create_revision, version, lease)
-    except (IndexError, OverflowError, ValueError):
+    except IndexError, OverflowError, ValueError:
         return False
 
 
@@ -178,7 +180,7 @@ def check_version(entry: bytes, data: bytes) -> None:
             create_revision, version, lease, _ = decode_live_entry(entry)
             if has_numbers(data, key_of(data), create_revision, version, lease):
                 return
-    except (IndexError, OverflowError, ValueError):
+    except IndexError, OverflowError, ValueError:
         pass
     if not describes(entry, entry[:REVISION_BYTES], data):
         raise BackendCorrupt(BAD_ENTRY)
@@ -211,7 +213,7 @@ def _has_record(
     try:
         if data is not None and has_numbers(data, key, create_revision, version, lease):
             return True
-    except (IndexError, OverflowError, ValueError):
+    except IndexError, OverflowError, ValueError:
         pass
     try:
         data = backend.get(_KEY, record)

@@ -5,8 +5,7 @@ The thread sees only flushed data and evaluates no compare, so this is an estima
 """
 
 from collections import deque
-from collections.abc import Iterator
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.state.mvcc.index_borders import check_row, find_entry
 from etcdpy.state.mvcc.index_scan import range_bound
@@ -21,6 +20,9 @@ from etcdpy.state.mvcc.records import REVISION_BYTES, encode_main
 from etcdpy.storage.backend import Bucket, Reader
 from etcdpy.storage.backend.budget import UNLIMITED, StepBudget
 from etcdpy.storage.backend.reader import AFTER, PIECE_ROWS_MIN
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 _KEY: Final = Bucket.KEY.value
 _INDEX: Final = Bucket.INDEX.value

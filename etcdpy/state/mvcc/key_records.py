@@ -12,9 +12,8 @@ again, the depth of that entry tells them apart. A key's last tombstone and a co
 a Range at an old revision: only the records of all keys could refute them, which is the scrubber's job.
 """
 
-from collections.abc import Callable, Iterator
 from itertools import chain, pairwise
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.state.mvcc.index_borders import find_entry
 from etcdpy.state.mvcc.key_index import (
@@ -31,6 +30,9 @@ from etcdpy.state.mvcc.key_index import (
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, main_of
 from etcdpy.state.mvcc.values import check_key
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
 
 _KEY: Final = Bucket.KEY.value
 _LINKS: Final = Bucket.LINKS.value

@@ -10,16 +10,18 @@ A scan of the current state skips what `CountedSpans` has cached. A scan at an o
 segments in which keys were only updated since.
 """
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.wire.key_values import has_version, key_of
 from etcdpy.state.mvcc.counted_spans import SPAN_ROWS
 from etcdpy.state.mvcc.index_scan import IndexScan
-from etcdpy.state.mvcc.key_counts import KeyCounts
 from etcdpy.state.mvcc.records import is_tombstone, main_of
 from etcdpy.storage.backend import Backend, Bucket
-from etcdpy.storage.backend.fetching import Lookups
 from etcdpy.storage.backend.reader import AFTER, PIECE_ROWS_MIN
+
+if TYPE_CHECKING:
+    from etcdpy.state.mvcc.key_counts import KeyCounts
+    from etcdpy.storage.backend.fetching import Lookups
 
 _KEY: Final = Bucket.KEY.value
 _LINKS: Final = Bucket.LINKS.value

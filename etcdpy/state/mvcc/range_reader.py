@@ -96,7 +96,7 @@ class RangeReader:
         may_put_off: whether `read` returns an empty chunk before it reads what is worth a `fetch`.
     """
 
-    def __init__(self, store: "Store", values: Values, request: RangeRequest, revision: int) -> None:
+    def __init__(self, store: Store, values: Values, request: RangeRequest, revision: int) -> None:
         self._store = store
         self._values = values
         self._request = request
@@ -159,7 +159,7 @@ class RangeReader:
         return revision > 0
 
     @property
-    def key_read(self) -> "KeyRead":
+    def key_read(self) -> KeyRead:
         """The range and the revision that are read."""
         return self._start, self._request.range_end, self._hold.revision
 
@@ -218,7 +218,7 @@ class RangeReader:
             )
         return kvs
 
-    def fetch(self, done: "Callable[[], None]") -> bool:
+    def fetch(self, done: Callable[[], None]) -> bool:
         """Start loading what `read` has put off, if anything. Return whether `done` will follow."""
         lookups, self._unfetched = self._unfetched, None
         return lookups is not None and self._store.backend.fetch(Queue.SCANS, lookups, done)
@@ -304,7 +304,7 @@ class RangeReader:
                 self._ranking = Ranking(self._request, self._values)
                 self._begin_scan()
 
-    def serve(self, response: "HeldResponse") -> None:
+    def serve(self, response: HeldResponse) -> None:
         """Name the response that this read is for, so that a waiting compaction can observe and end it."""
         self._hold.response = response
 

@@ -11,9 +11,8 @@ member's own transactions would have written. Every bucket is written once, in o
 Memory use does not grow with the store, because sorting uses temporary files next to the database.
 """
 
-from collections.abc import Callable, Container, Iterable
 from struct import Struct
-from typing import Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from google.protobuf.message import DecodeError
 
@@ -35,6 +34,9 @@ from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK
 from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.storage.backend.checksums import record_sum
 from etcdpy.storage.backend.row_sorter import RUN_ROWS, RUNS_MAX, RowSorter
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Container, Iterable
 
 # Limits for one LMDB transaction, which keeps its dirty pages in memory.
 BATCH_ROWS: Final = 1024

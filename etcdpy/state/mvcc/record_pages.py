@@ -1,13 +1,16 @@
 """Read the records of the KEY bucket in pages that are limited by row count and by size."""
 
-from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from etcdpy.state.mvcc.key_index import Row
 from etcdpy.storage.backend import Backend, Bucket
-from etcdpy.storage.backend.fetching import Lookups
 from etcdpy.storage.backend.lookups import fetch_page
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from etcdpy.state.mvcc.key_index import Row
+    from etcdpy.storage.backend.fetching import Lookups
 
 _KEY: Final = Bucket.KEY.value
 

@@ -31,13 +31,13 @@ from etcdpy.storage.backend.buckets import DIGESTED
 from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.checksums import record_sum
 from etcdpy.storage.backend.errors import READ_ERRORS
-from etcdpy.storage.backend.layers import Layers
 from etcdpy.storage.backend.long_keys import CHUNK
 from etcdpy.storage.backend.lookups import read_page
 from etcdpy.storage.backend.reader import AFTER
 
 if TYPE_CHECKING:
     from etcdpy.storage.backend.fetching import Lookups
+    from etcdpy.storage.backend.layers import Layers
 
 _KEY: Final = Bucket.KEY.value
 _INDEX: Final = Bucket.INDEX.value
@@ -46,7 +46,7 @@ _SUMS: Final = Bucket.SUMS.value
 _ERRORS: Final[tuple[type[Exception], ...]] = (CorruptStore, *READ_ERRORS)
 
 # The result of a step is a list of findings, usually empty. The same finding may appear in several steps.
-Steps = Generator[list[Finding], None, None]
+Steps = Generator[list[Finding]]
 # See `Backend.explain`.
 Explain = Callable[[Exception], BackendError | None]
 

@@ -10,8 +10,7 @@ the same bytes.
 """
 
 import sys
-from collections.abc import Iterator
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.key_values import key_of
@@ -46,6 +45,9 @@ from etcdpy.state.mvcc.txn import WriteTxn
 from etcdpy.state.mvcc.values import CACHE_ENTRY_BYTES, CACHED_BYTES_MAX, Values, check_key
 from etcdpy.storage.backend import Backend, BackendCorrupt, BackendError, Bucket
 from etcdpy.storage.backend.reader import PIECE_ROWS_MIN
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 _KEY: Final = Bucket.KEY.value
 _INDEX: Final = Bucket.INDEX.value

@@ -5,7 +5,6 @@ go straight into the backend's open batch, so the transaction reads its own writ
 applier checks everything that can fail before it writes.
 """
 
-from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.wire.key_values import encode_deleted, encode_key_value
@@ -26,6 +25,8 @@ from etcdpy.state.mvcc.records import DELETE, PUT, REVISION_BYTES, TOMBSTONE_MAR
 from etcdpy.storage.backend import READ_ERRORS, Bucket
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from etcdpy.proto.rpc_pb2 import RangeRequest
     from etcdpy.state.mvcc.range_reader import RangeReader
     from etcdpy.state.mvcc.store import Store
@@ -62,7 +63,7 @@ class WriteTxn:
         "read_error",
     )
 
-    def __init__(self, store: "Store") -> None:
+    def __init__(self, store: Store) -> None:
         self._store = store
         self._backend = store.backend
         self._main = store.revision + 1  # the revision that all writes of this transaction get
@@ -146,7 +147,7 @@ class WriteTxn:
         self._operations += 1
         return self._store.get(key)
 
-    def open_range(self, request: "RangeRequest") -> "RangeReader":
+    def open_range(self, request: RangeRequest) -> RangeReader:
         """Like `Store.open_range`. The reader stays usable after the transaction has ended."""
         self._operations += 1
         return self._store.open_range(request)

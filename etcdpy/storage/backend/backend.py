@@ -16,16 +16,14 @@ import os
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
-from pathlib import Path
 from time import perf_counter
-from typing import Final, Self
+from typing import TYPE_CHECKING, Final, Self
 
 import lmdb
 
 from etcdpy.storage.backend.batch import Batch
 from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, TABLE_NAMES, TERM, Bucket
 from etcdpy.storage.backend.committer import Committer, Done, ignore, write_batch, write_in_parts
-from etcdpy.storage.backend.defragment import Copy
 from etcdpy.storage.backend.defragmenter import Defragmenter
 from etcdpy.storage.backend.environment import MAP_BYTES, Database
 from etcdpy.storage.backend.errors import (
@@ -51,14 +49,19 @@ from etcdpy.storage.backend.flush_schedule import (
     FlushSchedule,
 )
 from etcdpy.storage.backend.layers import Layers
-from etcdpy.storage.backend.long_keys import Row
 from etcdpy.storage.backend.lookups import fetch_free_list, fetch_table_part
 from etcdpy.storage.backend.metrics import BackendMetrics
-from etcdpy.storage.backend.reader import Reader
 from etcdpy.storage.backend.structure import FREE_TREE, TableCheck, check_free_pages
 from etcdpy.storage.backend.transaction import Transaction
 from etcdpy.storage.backend.unflushed_size import UnflushedSize
 from etcdpy.storage.backend.volume import Spare
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from etcdpy.storage.backend.defragment import Copy
+    from etcdpy.storage.backend.long_keys import Row
+    from etcdpy.storage.backend.reader import Reader
 
 CallSoon = Callable[[Callable[[], None]], object]
 # Leaves per step of `check_table_pages`. Each may lead to a hundred pages of large values.
@@ -116,7 +119,7 @@ class Backend(Layers):
         try:
             self.consistent_index = self._stored_number(CONSISTENT_INDEX)
             self.consistent_term = self._stored_number(TERM)
-        except (BackendCorrupt, lmdb.Error):
+        except BackendCorrupt, lmdb.Error:
             self._close_database()
             raise
         self._schedule = FlushSchedule(

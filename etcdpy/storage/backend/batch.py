@@ -171,7 +171,7 @@ class Batch:
             overlay.shelve()
         self.shelved = sum([overlay.shelved for overlay in self.overlays])
 
-    def extend(self, later: "Batch") -> None:
+    def extend(self, later: Batch) -> None:
         """Add the changes from a later batch. No other thread may be reading this batch."""
         for overlay, other in zip(self.overlays, later.overlays, strict=True):
             for part in other.parts():
@@ -179,7 +179,7 @@ class Batch:
                 overlay.shelve()
         self.shelve()
 
-    def exchange(self, other: "Batch", bucket: int) -> None:
+    def exchange(self, other: Batch, bucket: int) -> None:
         """Swap one bucket's changes between this batch and `other`."""
         self.overlays[bucket], other.overlays[bucket] = other.overlays[bucket], self.overlays[bucket]
         for batch in (self, other):

@@ -10,13 +10,16 @@ write subtracts the row that it replaces. If that row was damaged, the digest st
 row does not hide the damage.
 """
 
-from collections.abc import Iterable
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from google_crc32c import extend, value
 
 from etcdpy.proto.wire.integers import read_u32
-from etcdpy.storage.backend.long_keys import Row
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from etcdpy.storage.backend.long_keys import Row
 
 DIGEST_MASK: Final = (1 << 48) - 1
 # Compiled code calls a `Final` without looking it up.

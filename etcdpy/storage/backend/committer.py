@@ -42,7 +42,7 @@ TRANSACTION_KEYS: Final = 1024
 WRITE_ORDER: Final = sorted(Bucket, key=lambda bucket: bucket is not Bucket.SUMS)
 
 
-def write_batch(database: "Database", batch: "Batch", metrics: "BackendMetrics") -> None:
+def write_batch(database: Database, batch: Batch, metrics: BackendMetrics) -> None:
     """Write a batch atomically, in one fsynced transaction."""
     started = perf_counter()
     if not database.path.exists():
@@ -68,7 +68,7 @@ def write_batch(database: "Database", batch: "Batch", metrics: "BackendMetrics")
     metrics.commits_s.observe(ended - started)
 
 
-def write_in_parts(database: "Database", batch: "Batch") -> None:
+def write_in_parts(database: Database, batch: Batch) -> None:
     """Write a batch in many small transactions. An error or a crash leaves it partially written.
 
     LMDB keeps every dirty page in memory until its transaction ends, and in a large database nearly every key
@@ -83,7 +83,7 @@ def write_in_parts(database: "Database", batch: "Batch") -> None:
                     database.write_growing(partial(_write_part, database, bucket, values, part))
 
 
-def _write_part(database: "Database", bucket: int, values: "Changes", keys: list[bytes]) -> None:
+def _write_part(database: Database, bucket: int, values: Changes, keys: list[bytes]) -> None:
     with Transaction(database) as transaction:
         transaction.write(bucket, values, keys)
 

@@ -20,7 +20,6 @@ that hits a full disk deletes the copy and retries.
 
 from contextlib import suppress
 from functools import partial
-from pathlib import Path
 from threading import Lock
 from typing import TYPE_CHECKING, Any, Final
 
@@ -38,13 +37,15 @@ from etcdpy.storage.backend.file_size import row_bytes
 from etcdpy.storage.backend.long_keys import CHUNK, rows_of
 from etcdpy.storage.backend.reader import AFTER
 from etcdpy.storage.backend.replacement import replace_database
-from etcdpy.storage.backend.shelves import Changes
 from etcdpy.storage.backend.transaction import put_records, put_rows
 from etcdpy.storage.backend.volume import volume_of
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from etcdpy.storage.backend.batch import Batch
     from etcdpy.storage.backend.long_keys import Row
+    from etcdpy.storage.backend.shelves import Changes
 
 # Maximum size of one copy step. A step delays a flush by roughly ten milliseconds.
 STEP_BYTES: Final = 4 << 20
@@ -146,7 +147,7 @@ class Copy:
             self.close()
         return reason
 
-    def follow(self, batch: "Batch") -> None:
+    def follow(self, batch: Batch) -> None:
         """Apply a just-flushed batch to the part of the database that has already been copied.
 
         Raises:
@@ -162,7 +163,7 @@ class Copy:
             if self.is_placed:
                 raise failure from error
 
-    def _write_changes(self, batch: "Batch") -> None:
+    def _write_changes(self, batch: Batch) -> None:
         copy = self.database
         with self._source.env.begin() as source_txn, copy.env.begin(write=True) as txn:
             for bucket in Bucket:
@@ -224,7 +225,7 @@ class Copy:
         self._last = rows[-1][0]
         return True
 
-    def _append(self, rows: "list[Row]") -> None:
+    def _append(self, rows: list[Row]) -> None:
         with self.database.env.begin(write=True) as txn:
             _put(txn, self.database, self._table, rows)
 
@@ -232,7 +233,7 @@ class Copy:
         with self.database.env.begin(write=True) as txn:
             self._store_totals(txn)
 
-    def _next_rows(self) -> "list[Row]":
+    def _next_rows(self) -> list[Row]:
         """Return the next rows of the current table, or none at its end."""
         if self._table == Bucket.SUMS:  # written with the records
             return []
@@ -295,7 +296,7 @@ class Copy:
         return table < self._table or (table == self._table and key <= self._last)
 
 
-def _rows_after(txn: Any, db: Any, key: bytes) -> "list[Row]":
+def _rows_after(txn: Any, db: Any, key: bytes) -> list[Row]:
     """Return the rows after `key`, up to the size limits of one step."""
     rows: list[Row] = []
     with txn.cursor(db) as cursor:
@@ -310,7 +311,7 @@ def _rows_after(txn: Any, db: Any, key: bytes) -> "list[Row]":
     return rows
 
 
-def _put(txn: lmdb.Transaction, copy: Database, table: int, rows: "list[Row]") -> None:
+def _put(txn: lmdb.Transaction, copy: Database, table: int, rows: list[Row]) -> None:
     if table == Bucket.KEY:
         put_records(txn, copy.buckets, rows)
     else:

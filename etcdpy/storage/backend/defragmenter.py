@@ -1,8 +1,6 @@
 """Run a backend's defragmentations one at a time. `defragment.Copy` does the copying."""
 
-from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 from time import perf_counter
 from typing import TYPE_CHECKING, Final
 
@@ -12,13 +10,15 @@ from etcdpy.storage.backend.defragment import Copy
 from etcdpy.storage.backend.deletion import start_deletion
 from etcdpy.storage.backend.environment import Database, remove_file
 from etcdpy.storage.backend.errors import BackendError, explained
-from etcdpy.storage.backend.exclusive import ExclusiveChanges
 from etcdpy.storage.backend.replacement import COPY_SUFFIX, finish_replacement
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
     from threading import Thread
 
     from etcdpy.storage.backend.backend import Backend
+    from etcdpy.storage.backend.exclusive import ExclusiveChanges
 
 # Minimum free space that a defragmentation leaves on the volume.
 KEEP_FREE_BYTES_MIN: Final = 1 << 18
@@ -52,7 +52,7 @@ class Defragmenter:
     def is_busy(self) -> bool:
         return bool(self._callbacks)
 
-    def add(self, backend: "Backend", done: Done) -> None:
+    def add(self, backend: Backend, done: Done) -> None:
         """Start a defragmentation, or queue it if one is in progress."""
         if backend.failure is not None:
             done(backend.failure)
@@ -87,7 +87,7 @@ class Defragmenter:
             thread.join()
         return thread is not None
 
-    def _begin_copy(self, backend: "Backend") -> None:
+    def _begin_copy(self, backend: Backend) -> None:
         self._started_at = perf_counter()
         backend.metrics.defragmenting = 1
         copy = Copy(
@@ -110,7 +110,7 @@ class Defragmenter:
         else:
             self._continue(backend, None)
 
-    def _continue(self, backend: "Backend", error: BackendError | None) -> None:
+    def _continue(self, backend: Backend, error: BackendError | None) -> None:
         """Start the next step of the copy, or finish the defragmentation."""
         copy = self.copy
         assert copy is not None, "no copy is in progress"
@@ -135,7 +135,7 @@ class Defragmenter:
         else:
             self._free(backend, old)
 
-    def _swap(self, backend: "Backend", copy: Copy) -> None:
+    def _swap(self, backend: Backend, copy: Copy) -> None:
         """Replace the file while it is closed. If that fails, continue with the old one, which is as good."""
         copy.check_is_usable()
         try:
@@ -143,7 +143,7 @@ class Defragmenter:
         finally:
             self._reopen(backend)
 
-    def _reopen(self, backend: "Backend") -> None:
+    def _reopen(self, backend: Backend) -> None:
         try:
             finish_replacement(backend.path)
             backend.path.stat()  # `Database` would create an empty file
@@ -154,7 +154,7 @@ class Defragmenter:
             backend.fail(failure)
             raise failure from error
 
-    def _free(self, backend: "Backend", old: Database) -> None:
+    def _free(self, backend: Backend, old: Database) -> None:
         """Free the old file, then finish. The caller and the next copy expect its space to be available."""
         committer = self._committer
         if committer is None:
@@ -170,7 +170,7 @@ class Defragmenter:
     def _start_deletion(self, old: Database, report: Callable[[], object]) -> None:
         self._deletion = start_deletion(partial(_retire, old, report))
 
-    def _finish(self, backend: "Backend", error: BackendError | None) -> None:
+    def _finish(self, backend: Backend, error: BackendError | None) -> None:
         done = self._callbacks.pop(0)
         waiting, self._callbacks = self._callbacks, []
         done(error)

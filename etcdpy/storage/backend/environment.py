@@ -7,11 +7,9 @@ until its views are closed.
 
 import mmap
 import os
-from collections.abc import Callable
 from contextlib import suppress
-from pathlib import Path
 from threading import Lock
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import lmdb
 
@@ -39,6 +37,10 @@ from etcdpy.storage.backend.reader import Reader
 from etcdpy.storage.backend.seal import SEAL_NAME, Seal, stored_seal
 from etcdpy.storage.backend.structure import check_structure
 from etcdpy.storage.backend.tally import Tally
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
 
 # Address space to reserve; it uses no disk or memory. The size is halved until the system accepts it.
 MAP_BYTES: Final = 1 << 40
@@ -213,7 +215,7 @@ class Database:
             try:
                 write()
                 return
-            except (lmdb.MapFullError, MapTooSmall):
+            except lmdb.MapFullError, MapTooSmall:
                 if not self._can_grow() or not self.pause_views(None):
                     raise
             try:

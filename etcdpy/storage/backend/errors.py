@@ -5,15 +5,17 @@ Packages that use the backend do not import `lmdb`. Internal bugs raise `Asserti
 
 import errno
 import os
-from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import lmdb
 
 from etcdpy.foundation.systems.limits import address_limit_bytes
 from etcdpy.storage.backend.volume import volume_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
 
 # A failed write is reported as a full disk if less than this is free, because one batch can be this large.
 FREE_BYTES_MIN: Final = 64 << 20

@@ -5,15 +5,16 @@ last view is closed and while the committer is idle. Views last for one hash at 
 flush. No fetch starts meanwhile, because overlapping fetches could keep a view open forever.
 """
 
-from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from etcdpy.storage.backend.committer import Committer, Done
 from etcdpy.storage.backend.errors import BackendError
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from etcdpy.storage.backend.backend import Backend
+    from etcdpy.storage.backend.committer import Committer, Done
 
 
 class ExclusiveChanges:
@@ -23,17 +24,17 @@ class ExclusiveChanges:
         self._committer = committer
         self.waiting: list[tuple[Callable[[], None], Done]] = []
 
-    def add(self, backend: "Backend", change: Callable[[], None], done: Done) -> None:
+    def add(self, backend: Backend, change: Callable[[], None], done: Done) -> None:
         """Run `change` now or later, unless the backend fails. `done` follows at once, and may open views."""
         self.waiting.append((change, done))
         self._run(backend)
 
-    def run_soon(self, backend: "Backend") -> None:
+    def run_soon(self, backend: Backend) -> None:
         """Look at the waiting changes again. Any thread may call this."""
         if self._committer is not None and self.waiting:
             self._committer.call_soon(partial(self._run, backend))
 
-    def _run(self, backend: "Backend") -> None:
+    def _run(self, backend: Backend) -> None:
         while self.waiting:
             database = backend.database
             error = backend.failure

@@ -18,11 +18,13 @@ from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
 from threading import Timer
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.systems.usage import disk_reads
-from etcdpy.storage.backend.environment import Database
 from etcdpy.storage.backend.reader import Reader
+
+if TYPE_CHECKING:
+    from etcdpy.storage.backend.environment import Database
 
 # The lookups of one fetch. They run in another thread, so they may use only the view and objects that the
 # event loop does not change. They yield after each read, so that they can be ended.

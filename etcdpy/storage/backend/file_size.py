@@ -2,15 +2,17 @@
 
 import os
 from itertools import islice
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.systems.files import EXTENDS_MAPPED_FILES
-from etcdpy.storage.backend.batch import Batch
 from etcdpy.storage.backend.buckets import ETCD_BUCKETS, Bucket
-from etcdpy.storage.backend.environment import Database
-from etcdpy.storage.backend.reader import Reader
-from etcdpy.storage.backend.shelves import Changes
-from etcdpy.storage.backend.tally import Tally
+
+if TYPE_CHECKING:
+    from etcdpy.storage.backend.batch import Batch
+    from etcdpy.storage.backend.environment import Database
+    from etcdpy.storage.backend.reader import Reader
+    from etcdpy.storage.backend.shelves import Changes
+    from etcdpy.storage.backend.tally import Tally
 
 # LMDB's page layout. A row larger than half a page is stored in overflow pages.
 _HEADER_BYTES: Final = 16

@@ -1,12 +1,14 @@
 """Decide when the open batch is flushed, and track the callers that wait for a flush."""
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.memory import scale_to_memory
-from etcdpy.storage.backend.batch import Batch
 from etcdpy.storage.backend.buckets import Bucket
 from etcdpy.storage.backend.committer import Done, Job, call_all
-from etcdpy.storage.backend.errors import BackendError
+
+if TYPE_CHECKING:
+    from etcdpy.storage.backend.batch import Batch
+    from etcdpy.storage.backend.errors import BackendError
 
 # A write to a random key in a large store dirties one or two pages, but larger batches dirty fewer pages per
 # write. So after each batch, the committer pauses for this multiple of the batch's write time. The pause is

@@ -7,9 +7,8 @@ All calls must come from one thread. An iterator must be exhausted before the ne
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator
 from operator import itemgetter
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.storage.backend.batch import Batch
 from etcdpy.storage.backend.buckets import DIGESTED, Bucket
@@ -17,6 +16,9 @@ from etcdpy.storage.backend.long_keys import CHUNK, Row
 from etcdpy.storage.backend.reader import AFTER, PIECE_ROWS_MAX, Reader, RowCheck
 from etcdpy.storage.backend.seal import COMPLETE
 from etcdpy.storage.backend.shelves import MISSING
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 _KEY: Final = Bucket.KEY.value
 # A smaller page is not split at a change, because finding the end of the first part reads some rows twice.

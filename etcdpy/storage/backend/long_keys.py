@@ -18,12 +18,13 @@ rewrite megabytes), numbered positions between neighbours (they run out if keys 
 list in memory (a member would have to read all keys at startup).
 """
 
-from collections.abc import Iterator
 from hashlib import blake2b
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     import lmdb
 
 CHUNK: Final = 480
@@ -35,7 +36,7 @@ _CONTAINER_ROWS_MAX: Final = 256
 Row = tuple[bytes, bytes]
 
 
-def _root(bucket: int) -> "blake2b":
+def _root(bucket: int) -> blake2b:
     """Return a hash object seeded with the bucket number, to be updated with a key's chunks."""
     return blake2b(bytes((bucket,)), digest_size=DIGEST_BYTES)
 
@@ -69,7 +70,7 @@ def rows_of(bucket: int, key: bytes) -> Iterator[tuple[bool, bytes]]:
         yield number > 0, mark
 
 
-def put_long(txn: "lmdb.Transaction", bucket: int, db: Any, tails: Any, key: bytes, value: bytes) -> None:
+def put_long(txn: lmdb.Transaction, bucket: int, db: Any, tails: Any, key: bytes, value: bytes) -> None:
     """Write a long key, and any missing marks on its path."""
     if txn.replace(tail_key(bucket, key), value, tails) is not None:
         return
@@ -81,7 +82,7 @@ def put_long(txn: "lmdb.Transaction", bucket: int, db: Any, tails: Any, key: byt
     txn.put(marks[0], b"", db=db)
 
 
-def delete_long(txn: "lmdb.Transaction", bucket: int, db: Any, tails: Any, key: bytes) -> None:
+def delete_long(txn: lmdb.Transaction, bucket: int, db: Any, tails: Any, key: bytes) -> None:
     """Delete a long key, and any marks on its path that no other key needs."""
     record = tail_key(bucket, key)
     if not txn.delete(record, db=tails):
@@ -110,7 +111,7 @@ def rows_end(end: bytes) -> bytes:
 
 
 def expand(
-    txn: "lmdb.Transaction", bucket: int, tails: Any, rows: list[Row], start: bytes, end: bytes | None
+    txn: lmdb.Transaction, bucket: int, tails: Any, rows: list[Row], start: bytes, end: bytes | None
 ) -> Iterator[Row]:
     """Yield `rows`, replacing each mark with the long keys under it that fall in [start, end)."""
     for key, value in rows:
@@ -125,7 +126,7 @@ class _Level:
 
     __slots__ = ("bound_above", "bound_below", "chunk", "digest", "rows")
 
-    def __init__(self, chunk: bytes, digest: "blake2b", bound_below: bool, bound_above: bool) -> None:
+    def __init__(self, chunk: bytes, digest: blake2b, bound_below: bool, bound_above: bool) -> None:
         self.chunk = chunk
         self.digest = digest
         # Whether `start` and `end` fall inside this container. A bound outside it does not limit the scan.
@@ -135,7 +136,7 @@ class _Level:
 
 
 def _below(
-    txn: "lmdb.Transaction", bucket: int, tails: Any, chunk: bytes, start: bytes, end: bytes | None
+    txn: lmdb.Transaction, bucket: int, tails: Any, chunk: bytes, start: bytes, end: bytes | None
 ) -> Iterator[Row]:
     """Yield the long keys under the mark for `chunk` that fall in [start, end)."""
     # Use a loop, because a 1.5 MB key has three thousand levels, which exceeds the recursion limit.
@@ -153,10 +154,10 @@ def _below(
 
 
 def _enter(
-    txn: "lmdb.Transaction",
+    txn: lmdb.Transaction,
     tails: Any,
     outer: _Level | None,
-    digest: "blake2b",
+    digest: blake2b,
     chunk: bytes,
     offset: int,
     start: bytes,

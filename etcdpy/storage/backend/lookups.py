@@ -1,15 +1,18 @@
 """Lookups of rows and pages for a fetch (see `fetching`). Bind all arguments but the view with `partial`."""
 
-from collections.abc import Iterator
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.storage.backend.buckets import DIGESTED, Bucket
 from etcdpy.storage.backend.budget import StepBudget
-from etcdpy.storage.backend.environment import Database
 from etcdpy.storage.backend.file_check import PageFile
 from etcdpy.storage.backend.long_keys import CHUNK, Row
 from etcdpy.storage.backend.reader import PIECE_BYTES_MAX, Reader
 from etcdpy.storage.backend.structure import TableCheck
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from etcdpy.storage.backend.environment import Database
 
 # A fetch stops at this size, so that it does not evict its own pages before they are used.
 FETCHED_BYTES_MAX: Final = 32 << 20

@@ -7,19 +7,22 @@ checksums, so an outline must be confirmed by reading its record.
 
 import struct
 from bisect import bisect_right
-from collections.abc import Iterator
 from functools import partial
-from typing import Final
-
-from mypy_extensions import i64
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.systems.files import posix_files
 from etcdpy.storage.backend.buckets import NAMES, Bucket
 from etcdpy.storage.backend.budget import StepBudget
-from etcdpy.storage.backend.environment import Database
 from etcdpy.storage.backend.errors import DamagedRecord, damaged
 from etcdpy.storage.backend.file_check import BRANCH, LEAF, NO_PAGE, NODE, PAGE, BadPages
 from etcdpy.storage.backend.structure import TABLE
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from mypy_extensions import i64
+
+    from etcdpy.storage.backend.environment import Database
 
 # A record's key and the size of its value.
 Outline = tuple[bytes, int]

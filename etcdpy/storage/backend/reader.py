@@ -77,7 +77,7 @@ class Reader:
 
     def __init__(
         self,
-        env: "lmdb.Environment",
+        env: lmdb.Environment,
         dbs: list[Any],
         tails: Any,
         closed: Callable[[], None] | None = None,

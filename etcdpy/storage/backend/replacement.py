@@ -8,12 +8,14 @@ complete, and the next start finishes the replacement.
 
 import os
 from contextlib import suppress
-from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.fsync import sync_path
 from etcdpy.foundation.systems.files import posix_files
 from etcdpy.storage.backend.environment import Database, readers_of
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 COMPLETE_SUFFIX: Final = ".defragmented"
 # Suffix of the file that a defragmentation is writing. No file that begins like it is needed after a restart.

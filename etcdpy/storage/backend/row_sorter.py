@@ -11,12 +11,14 @@ The files are anonymous, so neither an error nor a crash leaves them behind. All
 import marshal
 import tempfile
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator
-from pathlib import Path
-from typing import Final, Self
+from typing import TYPE_CHECKING, Final, Self
 
 from etcdpy.foundation.memory import scale_to_memory
 from etcdpy.foundation.systems.files import posix_files
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+    from pathlib import Path
 
 # A run of this size can be sorted within the CPU cache.
 RUN_ROWS: Final = 16_384

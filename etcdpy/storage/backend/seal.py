@@ -35,7 +35,7 @@ class Seal:
         self.digests = [0] * BUCKET_COUNT if digests is None else digests
         self.is_stored = False
 
-    def copy(self) -> "Seal":
+    def copy(self) -> Seal:
         return Seal(self.txn_id, self.is_complete, list(self.digests))
 
     def store(self, txn: Any) -> None:

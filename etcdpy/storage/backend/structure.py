@@ -10,10 +10,8 @@ error. `TableCheck` reads every page of a table, so that it finds such a block b
 
 import os
 import struct
-from collections.abc import Callable, Iterator
-from pathlib import Path
 from struct import Struct
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.systems.files import posix_files
 from etcdpy.storage.backend.budget import StepBudget
@@ -29,6 +27,10 @@ from etcdpy.storage.backend.file_check import (
     BadPages,
     PageFile,
 )
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from pathlib import Path
 
 # Table descriptor: padding, flags, depth, three page counts, row count, root page.
 TABLE: Final = Struct("=IHHQQQQQ")
@@ -123,7 +125,7 @@ class TableCheck:
         self._unreported_pages = 0
         self.tables: dict[bytes, bytes] = {}
 
-    def __enter__(self) -> "TableCheck":
+    def __enter__(self) -> TableCheck:
         self._check_tree(self._file.main_root, self._file.main_rows, self.tables)
         return self
 

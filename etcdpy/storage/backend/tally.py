@@ -9,11 +9,13 @@ row includes a fingerprint of the KEY bucket, so the tally is recomputed if such
 """
 
 from struct import Struct
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 from zlib import crc32
 
 from etcdpy.storage.backend.buckets import ETCD_BUCKETS, Bucket
-from etcdpy.storage.backend.long_keys import Row
+
+if TYPE_CHECKING:
+    from etcdpy.storage.backend.long_keys import Row
 
 # bbolt's page layout. etcd fills each leaf to 90 %, but always puts at least two rows in it.
 PAGE_BYTES: Final = 4096
@@ -69,7 +71,7 @@ class Tally:
         """The estimated bbolt size of the database, excluding free space."""
         return EMPTY_BYTES + self.key_bytes + self._others_bytes
 
-    def copy(self) -> "Tally":
+    def copy(self) -> Tally:
         other = Tally()
         other.peak_bytes = self.peak_bytes
         other._others_bytes = self._others_bytes

@@ -24,7 +24,7 @@ _SUMS: Final = Bucket.SUMS.value
 class Transaction:
     """A context manager that commits its writes, unless the block raises. Raises lmdb.Error."""
 
-    def __init__(self, database: "Database", sums: AppliedSums | None = None) -> None:
+    def __init__(self, database: Database, sums: AppliedSums | None = None) -> None:
         self._database = database
         self._sums = sums
         self._tally = database.tally.copy()

@@ -1,11 +1,13 @@
 """The size that counts toward the quota, including the records that are not flushed yet."""
 
 from itertools import islice
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from etcdpy.storage.backend.batch import Batch
 from etcdpy.storage.backend.buckets import Bucket
-from etcdpy.storage.backend.tally import Tally
+
+if TYPE_CHECKING:
+    from etcdpy.storage.backend.batch import Batch
+    from etcdpy.storage.backend.tally import Tally
 
 _KEY: Final = Bucket.KEY.value
 # One call counts no more changes than this, to keep it short. A larger batch is due for a flush anyway.

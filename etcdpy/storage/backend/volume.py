@@ -1,11 +1,13 @@
 """Free space on the file system that holds a directory, and a small reserve for when it fills up."""
 
 import tempfile
-from pathlib import Path
 from threading import Lock
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from etcdpy.foundation.systems.files import volume_bytes
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 # Size of the reserve. Unless flushes are large, it lasts from the disk filling up until the NOSPACE alarm.
 SPARE_BYTES: Final = 1 << 20
@@ -26,7 +28,6 @@ def volume_of(directory: Path) -> Volume | None:
         size_bytes, available_bytes = volume_bytes(directory)
     except OSError:
         return None
-    # On macOS, the counts of older Pythons wrap at 32 bits, which a volume of several terabytes exceeds.
     if not size_bytes or available_bytes > size_bytes:
         return None
     return Volume(device, size_bytes, available_bytes)

@@ -11,10 +11,12 @@ lookups of a list would otherwise read many times their size, and evict the inde
 import os
 from threading import Event, Thread
 from time import monotonic
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.systems.usage import major_faults, read_blocks
-from etcdpy.storage.backend.mapping import Mapping
+
+if TYPE_CHECKING:
+    from etcdpy.storage.backend.mapping import Mapping
 
 # Bytes read per system call. Closing the database has to wait for at most one such read.
 CHUNK_BYTES: Final = 4 << 20

@@ -7,7 +7,7 @@ log matching property, the contiguous entries before that entry are committed to
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError, Message
 
@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from etcdpy.storage.wal.files import Files
     from etcdpy.storage.wal.segment import SegmentName
 
-_Message = TypeVar("_Message", bound=Message)
 _RECORDS_MAX = 4096
 
 
@@ -100,7 +99,7 @@ class CommittedReader:
                 raise EntryUnavailable(f"cannot read {path} from offset {offset} on: {error}") from error
 
 
-def _parse(message: _Message, data: bytes) -> _Message:
+def _parse[M: Message](message: M, data: bytes) -> M:
     try:
         message.ParseFromString(data)
     except DecodeError as error:

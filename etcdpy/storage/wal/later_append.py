@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from google.protobuf.message import DecodeError, Message
 
@@ -39,7 +39,6 @@ from etcdpy.storage.wal.record import (
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-_Message = TypeVar("_Message", bound=Message)
 # A record's kind, its data, and the end of its frame.
 _Record = tuple[RecordKind, bytes, int]
 
@@ -225,7 +224,7 @@ def _valid_records(reader: RecordReader) -> Iterator[_Record]:
         return
 
 
-def _decode(kind: type[_Message], body: bytes) -> _Message:
+def _decode[M: Message](kind: type[M], body: bytes) -> M:
     """Decode a message. Return an empty one if the bytes are invalid."""
     try:
         return kind.FromString(body)

@@ -252,7 +252,7 @@ def read_head(data: bytes, start: int, size: int) -> tuple[RecordKind, int, int]
             if data[offset] != _TAG_DATA:
                 raise BadRecord(field, "the tag of the data is missing")
             data_bytes, offset = decode_varint(data, offset + 1)
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         raise BadRecord(field, "the record header is incomplete or invalid") from None
     if data_bytes < 0 or offset - start + data_bytes != size:
         raise BadRecord(field, f"a record of {size} bytes with {data_bytes} bytes of data")

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from google.protobuf.message import DecodeError, Message
 
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
     from etcdpy.storage.wal.files import Files
     from etcdpy.storage.wal.segment import SegmentName
 
-_Message = TypeVar("_Message", bound=Message)
 
 # Module constants, because looking up an enum member costs as much as comparing bytes.
 _METADATA: Final = RecordKind.METADATA
@@ -312,7 +311,7 @@ class Recovery:
         self._term_at_snapshot = term_at_snapshot
 
 
-def _decode(kind: type[_Message], path: Path, offset: int, body: bytes) -> _Message:
+def _decode[M: Message](kind: type[M], path: Path, offset: int, body: bytes) -> M:
     try:
         return kind.FromString(body)
     except DecodeError as error:

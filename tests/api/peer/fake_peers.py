@@ -2,9 +2,9 @@
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from etcdpy.api.peer.listener import PeerListener
 from etcdpy.api.peer.transport import PeerTransport
@@ -12,9 +12,13 @@ from etcdpy.config.logs.logger import Logger
 from etcdpy.net.http1.listening import close_listeners
 from etcdpy.raft.messages import Message, MessageType
 from etcdpy.server.core.history_id import HistoryId
-from etcdpy.server.core.origin import Lineage
 from tests.simulation.disk import SimDisk
 from tests.support.waiting import wait_until
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable, Coroutine
+
+    from etcdpy.server.core.origin import Lineage
 
 CLUSTER = 0xABCDEF
 DEADLINE_S = 60

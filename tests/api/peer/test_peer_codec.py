@@ -1,6 +1,6 @@
 """Encoders and decoders of the streams between members, with chunks of any size and with invalid data."""
 
-from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 import pytest
 from hypothesis import given, settings
@@ -9,6 +9,9 @@ from hypothesis import strategies as st
 from etcdpy.api.peer.codec import AppDecoder, AppEncoder, MessageDecoder, MessageEncoder
 from etcdpy.api.peer.errors import MalformedStream
 from etcdpy.raft.messages import Entry, Message, MessageType
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 LOCAL, REMOTE = 7, 9
 

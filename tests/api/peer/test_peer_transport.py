@@ -2,9 +2,8 @@
 
 import asyncio
 import time
-from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import aiohttp
 import pytest
@@ -34,6 +33,9 @@ from tests.net.http1.serving import get
 from tests.support.loopback import needs_more_addresses
 from tests.support.streams import StreamServer
 from tests.support.waiting import wait_until
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator
 
 CLOSED_URL = "http://127.0.0.1:1"
 

@@ -64,5 +64,5 @@ async def can_connect(port: int, tls: PeerTls | ssl.SSLContext, host: str = "127
         try:
             async with session.get(f"https://{host}:{port}/") as response:
                 return await response.text() == "in"
-        except (aiohttp.ClientError, OSError):
+        except aiohttp.ClientError, OSError:
             return False

@@ -310,7 +310,7 @@ def messages_of(body: bytes, encoding: str) -> list[bytes]:
         if flag:
             try:
                 message = gzip.decompress(message) if flag == 1 and encoding == "gzip" else b""
-            except (OSError, EOFError, zlib.error):
+            except OSError, EOFError, zlib.error:
                 break
         messages.append(message)
     return messages

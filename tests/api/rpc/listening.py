@@ -164,7 +164,7 @@ class Peer:
         """Read until the server closes or resets the connection."""
         try:
             return await self.reader.read()
-        except (ConnectionError, ssl.SSLError):
+        except ConnectionError, ssl.SSLError:
             return b""
 
     async def http_request(
@@ -269,7 +269,7 @@ class GrpcPeer(Peer):
         try:
             while True:
                 await self.read_frame()
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             return await self.until_goaway()
 
     async def call(

@@ -312,7 +312,7 @@ async def call_until_the_server_stops(server: ServerUnderTest, first_calls_done:
                 await first_calls_done.wait()
             if completed % 50 == 0:
                 peer.write(wire.window_update(0, 1))
-    except (ConnectionError, asyncio.IncompleteReadError, RuntimeError, ssl.SSLError):
+    except ConnectionError, asyncio.IncompleteReadError, RuntimeError, ssl.SSLError:
         return
 
 

@@ -80,7 +80,7 @@ async def is_refused(url: str, tls: ssl.SSLContext) -> bool:
     """
     try:
         await grpc_status(url, tls)
-    except (ssl.SSLError, ConnectionError, asyncio.IncompleteReadError):
+    except ssl.SSLError, ConnectionError, asyncio.IncompleteReadError:
         return True
     return False
 
@@ -505,7 +505,7 @@ def negotiated(
                 context.set_ciphers(suites)
             try:
                 peer = await Peer.connect(listeners.urls[0], context)
-            except (ssl.SSLError, ConnectionError):
+            except ssl.SSLError, ConnectionError:
                 return
             tls = peer.writer.get_extra_info("ssl_object")
             result.append((tls.version(), tls.cipher()[0] if suites is not None else None))

@@ -335,5 +335,5 @@ def test_any_command_line_is_accepted_or_refused(arguments: list[str]) -> None:
     arguments = [argument for argument in arguments if "config-file" not in argument]
     try:
         load_arguments(*arguments)
-    except (UsageError, ConfigError, HelpRequested, VersionRequested):
+    except UsageError, ConfigError, HelpRequested, VersionRequested:
         pass

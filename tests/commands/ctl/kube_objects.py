@@ -2,8 +2,8 @@
 
 import json
 import zlib
-from collections.abc import Callable
 from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
 
 import google_crc32c
 
@@ -11,6 +11,9 @@ from etcdpy.commands.ctl.kube.layout import Layout
 from etcdpy.commands.ctl.kube.objects import read_object
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.protobuf import encode_varint
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 SECRET_DATA = "hunter2"
 RESOURCES = {

@@ -2,7 +2,7 @@
 
 import json
 import signal
-from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
 
@@ -11,6 +11,9 @@ from etcdpy.commands.ctl import main as ctl
 from etcdpy.commands.utl.main import main as etcdpyutl
 from tests.releases import stored_data
 from tests.support.releases import RELEASES
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 
 @pytest.fixture

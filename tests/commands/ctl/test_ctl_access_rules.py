@@ -126,7 +126,9 @@ def test_the_advice_of_a_refusal_leads_to_a_safe_order():
         except NoSafeOrder as error:
             new = {role: f"new-{role}" for role in str(error).rpartition(": ")[2].split(", ")}
             roles = {new.get(role, role): granted for role, granted in target.roles.items()}
-            users = {user: frozenset(map(new.get, held, held)) for user, held in target.users.items()}
+            users = {
+                user: frozenset(map(new.get, held, held, strict=False)) for user, held in target.users.items()
+            }
             assert plan(current, Accounts(roles, users))
             refused += 1
     assert refused > 5

@@ -1,9 +1,9 @@
 """What `apply --format=tree` makes of YAML aliases, TOML and JSON comments, and of entries without a key."""
 
 import json
+import tomllib
 
 import pytest
-import tomli
 import yaml
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -198,8 +198,8 @@ def test_quotes_in_toml_hide_no_date_and_change_no_string(content):
     for quotes in ('"', "'", '"""', "'''"):
         text = f"a = {quotes}{content}{quotes}\nb = 07:32:00"
         try:
-            expected = tomli.loads(text)["a"]
-        except tomli.TOMLDecodeError:
+            expected = tomllib.loads(text)["a"]
+        except tomllib.TOMLDecodeError:
             continue
         assert values_of(text, "toml") == {"a": expected, "b": "07:32:00"}
 

@@ -2,17 +2,16 @@
 
 import bz2
 import gzip
-import importlib
 import io
 import lzma
 import mmap
 import os
 import random
 import subprocess
-import sys
 import tarfile
 import threading
 import zipfile
+from compression import zstd
 from dataclasses import replace
 
 import lmdb
@@ -274,7 +273,7 @@ def test_other_places_are_explained(sample, utl):
 def test_missing_decoder_is_explained(utl, monkeypatch):
     monkeypatch.setenv("PATH", "")
     monkeypatch.setattr(
-        unpacking, "COMPRESSIONS", [replace(one, modules=()) for one in unpacking.COMPRESSIONS]
+        unpacking, "COMPRESSIONS", [replace(one, module=None) for one in unpacking.COMPRESSIONS]
     )
     assert "`zstd -d`" in refusal(utl, b"\x28\xb5\x2f\xfd" + bytes(100), *RESTORE)
 
@@ -284,7 +283,7 @@ def test_missing_decoder_is_explained(utl, monkeypatch):
 def test_program_decompresses_if_python_cannot(sample, utl, monkeypatch, program):
     path = installed_program(program)
     monkeypatch.setattr(
-        unpacking, "COMPRESSIONS", [replace(one, modules=()) for one in unpacking.COMPRESSIONS]
+        unpacking, "COMPRESSIONS", [replace(one, module=None) for one in unpacking.COMPRESSIONS]
     )
     data = subprocess.run([path, "-c"], input=sample["snapshot"], capture_output=True, check=True).stdout
     check_decoder(sample, utl, data)
@@ -292,7 +291,6 @@ def test_program_decompresses_if_python_cannot(sample, utl, monkeypatch, program
 
 def test_zstd_module_decompresses(sample, utl, monkeypatch):
     monkeypatch.setenv("PATH", "")
-    zstd = importlib.import_module("compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd")
     check_decoder(sample, utl, zstd.compress(sample["snapshot"]))
 
 

@@ -9,7 +9,7 @@ import shutil
 import sys
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
-from pathlib import Path
+from typing import TYPE_CHECKING
 
 import lmdb
 import pytest
@@ -54,6 +54,9 @@ from tests.damage.pages import BRANCHES, FREE_LIST, MAIN, META_PAGE
 from tests.releases import stored_data
 from tests.support.groups import sized
 from tests.support.releases import RELEASES
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 BLOCK = 4096
 BUMP = "--bump-revision=2000000000"

@@ -3,7 +3,7 @@
 import asyncio
 import json
 import shutil
-from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
 
@@ -14,9 +14,13 @@ from etcdpy.server.startup.bootstrap import IDENTITY_IDS, IDENTITY_KEY, Layout, 
 from etcdpy.storage import wal
 from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.storage.backend.file_check import PageFile
-from tests.commands.utl.conftest import Utl
 from tests.storage.wal.conftest import Writer
 from tests.support.bad_sector import bad_sector
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from tests.commands.utl.conftest import Utl
 
 LEASE = 0x0123_4567_89AB_CDEF
 

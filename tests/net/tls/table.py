@@ -65,7 +65,7 @@ class Cert:
     """A certificate with the extensions that cfssl and Go write. None leaves one out."""
 
     subject: bytes
-    issuer: "Cert | None" = None
+    issuer: Cert | None = None
     key: object = field(default_factory=KEYS["p256"])
     is_ca: bool | None = False
     path_length: int | None = None

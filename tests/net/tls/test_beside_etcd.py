@@ -134,7 +134,7 @@ def check_clients(etcd, candidate, directory, name):
             with Client(endpoint, tls=tls, timeout=seconds) as client:
                 try:
                     found.append(client.put("k", "v") is not None)
-                except (Unavailable, DeadlineExceeded):
+                except Unavailable, DeadlineExceeded:
                     found.append(False)
     return found
 

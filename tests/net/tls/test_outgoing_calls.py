@@ -82,7 +82,7 @@ def sends_data(call, case, directory):
         try:
             with context.wrap_socket(connection, server_side=True) as secured:
                 return bool(secured.recv(1))
-        except (ssl.SSLError, ConnectionError):
+        except ssl.SSLError, ConnectionError:
             return False
 
     async def main():

@@ -2,6 +2,7 @@
 
 import asyncio
 import ssl
+from types import SimpleNamespace
 
 import pytest
 
@@ -113,9 +114,9 @@ def test_a_new_list_counts_while_other_files_cannot_be_reloaded(chain, kind):
     assert "has been revoked" in port.refusal(client)
 
 
-def test_a_python_that_hides_the_chain_refuses():
+def test_an_empty_chain_is_refused():
     with pytest.raises(BadCertificate, match="Python does not provide its chain"):
-        received_chain(object())
+        received_chain(SimpleNamespace(get_unverified_chain=list))
 
 
 @on_both_loops

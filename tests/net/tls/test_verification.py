@@ -153,7 +153,7 @@ def test_an_unexpected_error_of_the_verification_is_a_refusal(monkeypatch, is_se
 
 def test_without_access_to_the_chain_a_caller_is_refused(monkeypatch):
     monkeypatch.setattr("etcdpy.net.tls.contexts._on_message", lambda *arguments: None)
-    monkeypatch.setattr("etcdpy.net.tls.openssl.hasattr", lambda *arguments: False, raising=False)
+    monkeypatch.setattr("ssl.SSLObject.get_unverified_chain", lambda _: [])
     case = table.cases()[PLAIN]
     verdict, text = outcome(verifying(case.ca, is_server=True), presenting(case, is_server=False))
     assert (verdict, "does not provide its chain" in text) == (REFUSED, True)

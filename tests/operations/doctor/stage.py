@@ -6,8 +6,8 @@ import functools
 import itertools
 import json
 from collections import defaultdict
-from contextlib import ExitStack
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from etcdpy.client import Client
 from etcdpy.proto.auth_pb2 import User
@@ -20,6 +20,9 @@ from tests.support.quorum import MixedCluster
 from tests.support.relay import Relay
 from tests.support.server import Server
 from tests.support.waiting import eventually
+
+if TYPE_CHECKING:
+    from contextlib import ExitStack
 
 DAY = datetime.timedelta(days=1)
 # Without syncs, a busy machine causes no slow disk.

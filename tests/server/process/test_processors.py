@@ -23,7 +23,7 @@ V1_PERIOD = {"cpu/cpu.cfs_period_us": "100000"}
     ],
 )
 def test_affinity_and_quotas_limit_the_count(tmp_path, monkeypatch, groups, limits, expected):
-    monkeypatch.setattr(os, "sched_getaffinity", lambda _: set(range(8)), raising=False)
+    monkeypatch.setattr(os, "process_cpu_count", lambda: 8)
     files = {f"sys/fs/cgroup/{name}": text for name, text in limits.items()}
     for name, text in {**files, "proc/self/cgroup": groups}.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)

@@ -1,7 +1,7 @@
 """Status, metrics and the quota use the same size, which leaves out the derived tables."""
 
 import asyncio
-from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
 
@@ -9,6 +9,9 @@ from etcdpy import embed
 from etcdpy.client import AsyncClient, NoSpace
 from etcdpy.config.settings import Config
 from tests.support.scrape import scrape
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 
 def test_a_quota_of_13_pages_holds_a_few_keys_before_and_after_an_alarm(tmp_path: Path) -> None:

@@ -7,10 +7,8 @@ entry fails at once. A failure lists the last steps.
 import io
 import random
 from base64 import b64encode
-from collections.abc import Callable
 from contextlib import closing
-from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
@@ -29,6 +27,10 @@ from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Backend, Bucket
 from tests.state.auth.model import AuthModel
 from tests.support.groups import sized
 from tests.support.model import is_in_range
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
 
 USERS = ["root", "ann", "bob"]
 ROLES = ["root", "ann", "large"]  # a user and a role may have the same name

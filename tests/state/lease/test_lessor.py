@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gc
-import sys
 import weakref
 from math import inf
 from typing import Any
@@ -445,11 +444,9 @@ def test_a_garbage_collection_does_not_visit_the_parts_of_each_lease(lessor: Les
     for lease_id in range(1, count + 1):
         lessor.grant(lease_id, 3600)
         lessor.attach(lease_id, b"%d" % lease_id)
-    # Before Python 3.14, the dict of all leases is tracked again as soon as it gets an uncompiled lease.
-    visits_max = 2 * count * (sys.version_info < (3, 14)) + 200
     for step in (lambda: lessor.promote(0, 0), lambda: lessor.expired(0)):
         step()
-        assert collector_visits(lessor, (Deadlines, Lease)) <= visits_max
+        assert collector_visits(lessor, (Deadlines, Lease)) <= 200
 
 
 def test_a_dropped_lessor_is_freed_although_the_collector_does_not_see_its_leases(backend_type) -> None:

@@ -1,12 +1,15 @@
 """Fixture `disk`: a store on a new database that can be reopened."""
 
-from collections.abc import Iterator
-from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
 
 from etcdpy.state.mvcc import Event, Store
 from etcdpy.storage.backend import Backend
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
 
 
 class Disk:

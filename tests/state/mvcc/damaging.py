@@ -1,12 +1,16 @@
 """Damages the file or the index of a store."""
 
-from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from etcdpy.storage.backend import Bucket
-from tests.state.mvcc.conftest import Disk
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from tests.state.mvcc.conftest import Disk
 
 
-def misdirect(disk: "Disk", key: bytes, other: bytes) -> None:
+def misdirect(disk: Disk, key: bytes, other: bytes) -> None:
     """Give one of the keys b1 to b3 the entry of `other`, whose value is cached."""
     for one in (b"b1", b"b2", b"b3", other):
         disk.put(one)

@@ -1,13 +1,17 @@
 """What delays a compaction, what ends such a delay, and the compaction of a replay."""
 
+from typing import TYPE_CHECKING
+
 import pytest
 
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.state.mvcc import Compacted
 from etcdpy.state.mvcc.bulk_compaction import remove_replaced_records
 from etcdpy.storage.backend import Bucket
-from tests.state.mvcc.conftest import Disk
 from tests.support.model import StoreModel
+
+if TYPE_CHECKING:
+    from tests.state.mvcc.conftest import Disk
 
 
 def test_only_responses_at_older_revisions_hold_up_a_compaction(disk: Disk) -> None:

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 LONG = b"long" * 500
 
 
-def write_history(disk: "Disk") -> None:
+def write_history(disk: Disk) -> None:
     disk.put(b"a")  # 2
     disk.put(b"b")  # 3
     disk.put(b"a")  # 4
@@ -28,7 +28,7 @@ def write_history(disk: "Disk") -> None:
     disk.delete(b"\x00", b"\x00")  # 12: a, b, long
 
 
-def records(disk: "Disk") -> list[Revision]:
+def records(disk: Disk) -> list[Revision]:
     return [decode_revision(key) for key, _ in disk.backend.items(Bucket.KEY)]
 
 
@@ -48,7 +48,7 @@ def records(disk: "Disk") -> list[Revision]:
 )
 @pytest.mark.parametrize("limit", [1, 3, 1000])
 def test_compaction_keeps_the_newest_record_of_each_key(
-    disk: "Disk", revision: int, kept: list[int], limit: int
+    disk: Disk, revision: int, kept: list[int], limit: int
 ) -> None:
     write_history(disk)
     disk.compact(revision, limit)
@@ -56,7 +56,7 @@ def test_compaction_keeps_the_newest_record_of_each_key(
     assert records(disk) == [Revision(main) for main in kept] + tombstones
 
 
-def test_the_next_compaction_removes_a_tombstone_and_its_index_entry(disk: "Disk") -> None:
+def test_the_next_compaction_removes_a_tombstone_and_its_index_entry(disk: Disk) -> None:
     write_history(disk)
     disk.compact(12)
     assert len(list(disk.backend.items(Bucket.INDEX))) == 3
@@ -70,7 +70,7 @@ def test_the_next_compaction_removes_a_tombstone_and_its_index_entry(disk: "Disk
 @pytest.mark.parametrize("flushed_steps", range(22))
 @pytest.mark.parametrize("lost_steps", [0, 2])
 def test_compaction_resumes_after_a_crash_at_any_step(
-    disk: "Disk", flushed_steps: int, lost_steps: int
+    disk: Disk, flushed_steps: int, lost_steps: int
 ) -> None:
     write_history(disk)
     disk.store.compact(11)
@@ -91,7 +91,7 @@ def test_compaction_resumes_after_a_crash_at_any_step(
     assert not disk.reopen().compactor.is_pending
 
 
-def test_each_step_removes_neighbouring_records(disk: "Disk") -> None:
+def test_each_step_removes_neighbouring_records(disk: Disk) -> None:
     """Otherwise each flush would write pages all over the file."""
     for stride in (1, 37):
         for number in range(100):
@@ -103,7 +103,7 @@ def test_each_step_removes_neighbouring_records(disk: "Disk") -> None:
     assert len(records(disk)) == 100
 
 
-def test_writes_between_compaction_steps(disk: "Disk") -> None:
+def test_writes_between_compaction_steps(disk: Disk) -> None:
     write_history(disk)
     disk.store.compact(12)
     more = True
@@ -117,7 +117,7 @@ def test_writes_between_compaction_steps(disk: "Disk") -> None:
     assert disk.store.range(b"a", b"\x00", revision=13).count == 1
 
 
-def test_compaction_at_an_invalid_revision_is_refused(disk: "Disk") -> None:
+def test_compaction_at_an_invalid_revision_is_refused(disk: Disk) -> None:
     with pytest.raises(Compacted):
         disk.store.compact(-1)
     with pytest.raises(FutureRevision):
@@ -132,7 +132,7 @@ def test_compaction_at_an_invalid_revision_is_refused(disk: "Disk") -> None:
         disk.store.range(b"a", revision=1)
 
 
-def test_scheduled_compactions_run_in_order(disk: "Disk") -> None:
+def test_scheduled_compactions_run_in_order(disk: Disk) -> None:
     write_history(disk)
     disk.store.compact(4)
     disk.store.compact(9)
@@ -143,7 +143,7 @@ def test_scheduled_compactions_run_in_order(disk: "Disk") -> None:
     assert records(disk)[0] == Revision(4)
 
 
-def test_compaction_keeps_a_key_deleted_and_put_at_its_revision(disk: "Disk") -> None:
+def test_compaction_keeps_a_key_deleted_and_put_at_its_revision(disk: Disk) -> None:
     disk.put(b"a", b"old")
     txn = disk.store.begin()
     txn.delete_range(b"a")

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 @pytest.mark.parametrize("other", [b"a1", b"a", b"c1", b"c" * 200])
 @pytest.mark.parametrize("key", [b"b1", b"b2", b"b3"])
-def test_a_list_returns_no_key_from_outside_its_range(disk: "Disk", key: bytes, other: bytes) -> None:
+def test_a_list_returns_no_key_from_outside_its_range(disk: Disk, key: bytes, other: bytes) -> None:
     misdirect(disk, key, other)
     for request in (
         RangeRequest(key=b"b", range_end=b"c"),
@@ -30,7 +30,7 @@ def test_a_list_returns_no_key_from_outside_its_range(disk: "Disk", key: bytes, 
             disk.store.open_range(request).read_all()
 
 
-def test_no_previous_value_is_that_of_another_key(disk: "Disk") -> None:
+def test_no_previous_value_is_that_of_another_key(disk: Disk) -> None:
     misdirect(disk, b"b2", b"c")
     store = disk.store
     with pytest.raises(BackendCorrupt):
@@ -63,7 +63,7 @@ def test_a_stale_entry_does_not_bring_back_a_compacted_value(disk, version, is_b
         disk.store.get(b"d")
 
 
-def test_a_compaction_during_a_check_of_values_is_not_damage(disk: "Disk") -> None:
+def test_a_compaction_during_a_check_of_values_is_not_damage(disk: Disk) -> None:
     disk.put(b"a")
     disk.put(b"b")
     steps = disk.store.check_values(b"a", b"z")
@@ -91,13 +91,13 @@ def test_a_list_has_no_key_twice_out_of_order_or_at_its_end(keys: tuple[bytes, .
         check_ascending([KeyValue(key=key).SerializeToString() for key in keys], b"a", b"z")
 
 
-def test_a_list_returns_no_key_of_its_range_twice(disk: "Disk") -> None:
+def test_a_list_returns_no_key_of_its_range_twice(disk: Disk) -> None:
     misdirect(disk, b"b2", b"b1")
     with pytest.raises(BackendCorrupt):
         disk.store.range(b"b", b"c")
 
 
-def test_no_number_of_a_damaged_entry_is_used(disk: "Disk") -> None:
+def test_no_number_of_a_damaged_entry_is_used(disk: Disk) -> None:
     store = disk.store
     txn = store.begin()
     txn.put(b"a", b"", 5)
@@ -156,21 +156,21 @@ def test_a_true_entry_needs_no_link(disk, change):
     assert disk.store.get_at(b"a", 1) is None
 
 
-def test_an_entry_is_believed_if_its_record_is_damaged(disk: "Disk") -> None:
+def test_an_entry_is_believed_if_its_record_is_damaged(disk: Disk) -> None:
     disk.put(b"victim")
     change_file(disk, b"\n\x06victim", b"\n\x06victor")
     assert not disk.store.has_bad_entry(b"victim")
     assert disk.store.current(b"victim").version == 1
 
 
-def test_the_empty_record_of_a_restore_is_no_value(disk: "Disk") -> None:
+def test_the_empty_record_of_a_restore_is_no_value(disk: Disk) -> None:
     disk.put(b"a")
     disk.backend.put(Bucket.KEY, encode_revision(2), b"")
     with pytest.raises(BackendCorrupt):
         disk.store.range(b"", b"z")
 
 
-def test_a_count_of_the_wrong_length_is_refused(disk: "Disk") -> None:
+def test_a_count_of_the_wrong_length_is_refused(disk: Disk) -> None:
     disk.backend.put(Bucket.COUNTS, b"\0", b"1")
     with pytest.raises(CorruptStore, match="a count of 1 bytes"):
         disk.reopen()

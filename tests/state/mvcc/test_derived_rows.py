@@ -1,6 +1,7 @@
 """What the store derives from its records: jumps, counts of segments, and digests of removed records."""
 
 from contextlib import closing
+from typing import TYPE_CHECKING
 
 import pytest
 from google_crc32c import extend
@@ -12,7 +13,9 @@ from etcdpy.state.mvcc.key_index import depth_of, describes, split_link
 from etcdpy.state.mvcc.record_import import import_records
 from etcdpy.state.mvcc.records import encode_revision, main_of
 from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Backend, Bucket
-from tests.state.mvcc.conftest import Disk
+
+if TYPE_CHECKING:
+    from tests.state.mvcc.conftest import Disk
 
 
 def test_each_even_depth_jumps_to_the_depth_without_its_lowest_bit(disk: Disk) -> None:

@@ -2,6 +2,7 @@
 
 from contextlib import closing
 from random import Random
+from typing import TYPE_CHECKING
 
 import pytest
 
@@ -10,8 +11,10 @@ from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc import Store
 from etcdpy.state.mvcc.range_count import RECORDS_MAX
 from etcdpy.storage.backend import Bucket
-from tests.state.mvcc.conftest import Disk
 from tests.state.mvcc.spying import Spy
+
+if TYPE_CHECKING:
+    from tests.state.mvcc.conftest import Disk
 
 pytestmark = pytest.mark.patches
 

@@ -17,7 +17,7 @@ KEYS = [b"\x00", b"\x00\x00", b"a", b"a\x00", b"aa", b"b", b"\xff", b"\xff\xff"]
 
 
 @pytest.fixture(params=["in memory", "on disk", "both"])
-def keys(disk: "Disk", request: pytest.FixtureRequest) -> "Disk":
+def keys(disk: Disk, request: pytest.FixtureRequest) -> Disk:
     for number, key in enumerate(KEYS):
         if number == 4 and request.param == "both":
             disk.backend.flush()
@@ -43,7 +43,7 @@ def keys(disk: "Disk", request: pytest.FixtureRequest) -> "Disk":
         (b"\x00", b"\x00\x01", [b"\x00", b"\x00\x00"]),
     ],
 )
-def test_ranges(keys: "Disk", key: bytes, range_end: bytes, expected: list[bytes]) -> None:
+def test_ranges(keys: Disk, key: bytes, range_end: bytes, expected: list[bytes]) -> None:
     for revision in (0, keys.store.revision):
         result = keys.store.range(key, range_end, revision=revision)
         assert [key_of(kv) for kv in result.kvs] == expected
@@ -52,14 +52,14 @@ def test_ranges(keys: "Disk", key: bytes, range_end: bytes, expected: list[bytes
     assert len(keys.delete(key, range_end)) == len(expected)
 
 
-def test_count_ignores_the_limit(keys: "Disk") -> None:
+def test_count_ignores_the_limit(keys: Disk) -> None:
     for limit in range(1, 10):
         result = keys.store.range(b"\x00", b"\x00", limit=limit)
         assert [key_of(kv) for kv in result.kvs] == KEYS[:limit]
         assert result.count == len(KEYS)
 
 
-def test_older_revisions(keys: "Disk") -> None:
+def test_older_revisions(keys: Disk) -> None:
     for number in range(len(KEYS)):
         result = keys.store.range(b"\x00", b"\x00", revision=number + 2, limit=3)
         assert [key_of(kv) for kv in result.kvs] == KEYS[: number + 1][:3]
@@ -71,7 +71,7 @@ def test_older_revisions(keys: "Disk") -> None:
 
 @pytest.mark.patches
 def test_pages_of_an_older_revision_have_the_number_of_remaining_keys(
-    keys: "Disk", monkeypatch: pytest.MonkeyPatch
+    keys: Disk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Only the first page counts them."""
     revision = keys.store.revision
@@ -87,13 +87,13 @@ def test_pages_of_an_older_revision_have_the_number_of_remaining_keys(
     assert counts == list(range(len(KEYS), 0, -2))
 
 
-def test_metas_are_read_without_values(keys: "Disk") -> None:
+def test_metas_are_read_without_values(keys: Disk) -> None:
     keys.put(b"b", b"x", 9)
     reader = keys.store.open_range(RangeRequest(key=b"aa", range_end=b"c", keys_only=True))
     assert [meta for _, meta in reader.read_metas()] == [KeyMeta(6, 6, 1, 0), KeyMeta(7, 10, 2, 9)]
 
 
-def test_transaction_reads_its_writes_and_unchanged_history(keys: "Disk") -> None:
+def test_transaction_reads_its_writes_and_unchanged_history(keys: Disk) -> None:
     revision = keys.store.revision
     txn = keys.store.begin()
     assert txn.revision == revision
@@ -111,7 +111,7 @@ def test_transaction_reads_its_writes_and_unchanged_history(keys: "Disk") -> Non
     txn.end()
 
 
-def test_transaction_without_writes_keeps_the_revision(keys: "Disk") -> None:
+def test_transaction_without_writes_keeps_the_revision(keys: Disk) -> None:
     revision = keys.store.revision
     assert keys.delete(b"nothing") == []
     keys.store.begin()
@@ -119,7 +119,7 @@ def test_transaction_without_writes_keeps_the_revision(keys: "Disk") -> None:
     assert keys.store.revision == revision
 
 
-def test_key_deleted_and_put_in_one_transaction_has_version_1(keys: "Disk") -> None:
+def test_key_deleted_and_put_in_one_transaction_has_version_1(keys: Disk) -> None:
     txn = keys.store.begin()
     txn.delete_range(b"a")
     txn.put(b"a", b"new")
@@ -132,7 +132,7 @@ def test_key_deleted_and_put_in_one_transaction_has_version_1(keys: "Disk") -> N
     assert key_of(keys.store.previous(delete) or b"") == b"a"
 
 
-def test_full_value_cache_drops_the_older_half(disk: "Disk") -> None:
+def test_full_value_cache_drops_the_older_half(disk: Disk) -> None:
     for number in range(50):
         disk.put(b"%02d" % number, b"v" * 100)
     values = Values(disk.backend, cache_bytes=10_000)
@@ -144,7 +144,7 @@ def test_full_value_cache_drops_the_older_half(disk: "Disk") -> None:
         assert values.read_many(entries) == expected
 
 
-def test_previous_value_of_an_event_is_missing_after_a_compaction(disk: "Disk") -> None:
+def test_previous_value_of_an_event_is_missing_after_a_compaction(disk: Disk) -> None:
     disk.put(b"a", b"1")
     (second,) = disk.put(b"a", b"2")
     (third,) = disk.put(b"a", b"3")
@@ -153,7 +153,7 @@ def test_previous_value_of_an_event_is_missing_after_a_compaction(disk: "Disk") 
     assert disk.store.previous(third) == second.kv
 
 
-def test_compactions_drop_replaced_values_from_the_cache(disk: "Disk") -> None:
+def test_compactions_drop_replaced_values_from_the_cache(disk: Disk) -> None:
     for number in range(100):
         disk.put(b"key", b"%d" % number)
         disk.store.range(b"key", b"l")

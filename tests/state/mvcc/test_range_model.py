@@ -1,19 +1,23 @@
 """Range requests with all their options, read in steps while the store changes, compared with the model."""
 
 import random
-from collections.abc import Generator, Iterator
 from contextlib import closing
 from itertools import zip_longest
 from operator import attrgetter
+from typing import TYPE_CHECKING
 
 import pytest
 
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc import Store
-from tests.state.mvcc.conftest import Disk
 from tests.support.groups import sized
 from tests.support.model import StoreModel
+
+if TYPE_CHECKING:
+    from collections.abc import Generator, Iterator
+
+    from tests.state.mvcc.conftest import Disk
 
 KEYS = [b"%02d" % number for number in range(40)]
 VALUES = [b"", b"\0", b"\0\0", b"\0\1", b"a", b"a\0", b"\xff"]

@@ -2,9 +2,8 @@
 
 import random
 import re
-from collections.abc import Callable
 from itertools import chain
-from pathlib import Path
+from typing import TYPE_CHECKING
 
 import lmdb
 import pytest
@@ -17,9 +16,14 @@ from etcdpy.state.mvcc.scrub import CrossCheck, check_small_buckets
 from etcdpy.storage.backend import NAMES, Backend, BackendCorrupt, Bucket, Reader
 from etcdpy.storage.backend.environment import ENGINE
 from etcdpy.storage.backend.structure import check_structure
-from tests.state.mvcc.conftest import Disk
 from tests.state.mvcc.damaging import change_file, flip
 from tests.support.groups import sized
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+    from tests.state.mvcc.conftest import Disk
 
 KEYS = [b"a", b"b", b"c", b"d", b"e", b"l" * 500, b"l" * 1000]
 

@@ -1,6 +1,6 @@
 """Long jobs use the limit of each step, and do not exceed it."""
 
-from collections.abc import Callable
+from typing import TYPE_CHECKING
 from unittest.mock import Mock
 
 import pytest
@@ -13,8 +13,12 @@ from etcdpy.state.mvcc.range_count import RangeCount
 from etcdpy.state.mvcc.record_pages import record_pages
 from etcdpy.state.mvcc.records import encode_main, encode_revision
 from etcdpy.storage.backend import Bucket, checksums
-from tests.state.mvcc.conftest import Disk
 from tests.state.mvcc.spying import Spy
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from tests.state.mvcc.conftest import Disk
 
 pytestmark = pytest.mark.patches
 

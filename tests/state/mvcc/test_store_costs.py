@@ -1,5 +1,7 @@
 """What the store reports about its work: metrics, estimates of responses, and the memory of reads."""
 
+from typing import TYPE_CHECKING
+
 import pytest
 
 from etcdpy.proto.rpc_pb2 import RangeRequest
@@ -9,7 +11,9 @@ from etcdpy.state.mvcc.range_count import CHANGE_COST, PAGE_KEY_BYTES_MAX, PAGED
 from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.state.mvcc.values import CACHE_ENTRY_BYTES, Values
 from etcdpy.storage.backend import Bucket
-from tests.state.mvcc.conftest import Disk
+
+if TYPE_CHECKING:
+    from tests.state.mvcc.conftest import Disk
 
 KEYS = [b"k%04d" % number for number in range(1500)]
 # What counting, sorting and returning a row add to an estimate.

@@ -6,11 +6,11 @@ A large write runs in steps. Until it ends, reads and cached lists must show non
 """
 
 import random
-from collections.abc import Iterator
 from contextlib import closing
 from itertools import groupby, permutations
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import TYPE_CHECKING
 
 import pytest
 
@@ -19,10 +19,14 @@ from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.state.mvcc import Compacted, Event, FutureRevision, KeyMeta, Store, WriteTxn
 from etcdpy.state.mvcc.record_import import import_records
 from etcdpy.storage.backend import Backend, Bucket
-from tests.state.mvcc.conftest import Disk
 from tests.support.groups import sized
 from tests.support.model import StoreModel, is_in_range
 from tests.support.store_rows import comparable
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from tests.state.mvcc.conftest import Disk
 
 LONG = b"k" * 480
 KEY_LIST = [

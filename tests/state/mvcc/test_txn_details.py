@@ -1,5 +1,7 @@
 """Rules of a transaction that the model cannot reach, such as two writes of one key."""
 
+from typing import TYPE_CHECKING
+
 import pytest
 from google_crc32c import extend
 
@@ -7,7 +9,9 @@ from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.state.mvcc import Compacted
 from etcdpy.storage.backend import Bucket
-from tests.state.mvcc.conftest import Disk
+
+if TYPE_CHECKING:
+    from tests.state.mvcc.conftest import Disk
 
 
 def test_the_digest_is_the_one_that_members_of_other_releases_compute(disk: Disk) -> None:

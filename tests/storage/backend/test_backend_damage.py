@@ -2,13 +2,16 @@
 
 import os
 import random
-from pathlib import Path
+from typing import TYPE_CHECKING
 
 import lmdb
 import pytest
 
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
 from etcdpy.storage.backend.file_check import check_file
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 PAGE_BYTES = 4096
 KEYS = 2000

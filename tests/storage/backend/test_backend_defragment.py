@@ -2,9 +2,9 @@
 
 import queue
 import random
-from collections.abc import Callable, Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import TYPE_CHECKING
 
 import pytest
 
@@ -13,6 +13,9 @@ from etcdpy.storage.backend import Backend, BackendError, BackendFull, Bucket
 from etcdpy.storage.backend.committer import write_batch
 from etcdpy.storage.backend.long_keys import CHUNK
 from etcdpy.storage.backend.volume import Volume
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
 
 ROWS = 5000
 

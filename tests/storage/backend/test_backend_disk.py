@@ -2,8 +2,7 @@
 
 import gc
 import queue
-from collections.abc import Callable, Iterator
-from pathlib import Path
+from typing import TYPE_CHECKING
 from unittest.mock import patch
 
 import pytest
@@ -19,6 +18,10 @@ from etcdpy.storage.backend import (
 )
 from etcdpy.storage.backend.committer import Committer
 from etcdpy.storage.backend.errors import VolumeFull
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+    from pathlib import Path
 
 MAP_BYTES = 1 << 28
 

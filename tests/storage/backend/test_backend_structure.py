@@ -2,7 +2,7 @@
 
 import os
 import struct
-from pathlib import Path
+from typing import TYPE_CHECKING
 from unittest.mock import Mock
 
 import pytest
@@ -12,6 +12,9 @@ from etcdpy.storage.backend.file_check import NODE, PAGE, PageFile
 from etcdpy.storage.backend.structure import check_structure
 from etcdpy.storage.backend.transaction import Transaction
 from tests.support.bad_sector import bad_sector
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 
 def write_some(path: Path, value: bytes) -> None:

@@ -1,7 +1,7 @@
 """The counted size follows the records of a database, whatever else is in its file."""
 
 import random
-from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
 
@@ -9,6 +9,9 @@ from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.storage.backend.environment import open_environment
 from etcdpy.storage.backend.tally import EMPTY_BYTES
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 
 def fill(backend: Backend, sizes: list[int], first: int = 0) -> None:

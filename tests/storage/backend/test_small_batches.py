@@ -1,13 +1,16 @@
 """A small batch waits for its flush, but its records count toward the size at once."""
 
 import random
-from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
 
 from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.storage.backend.flush_schedule import SMALL_BATCH_BYTES, SMALL_BATCH_ENTRIES, SMALL_BATCH_WAIT_S
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 
 @pytest.fixture

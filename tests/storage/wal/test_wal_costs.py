@@ -1,7 +1,7 @@
 """How much the readers of a log read, and the metrics of its writes."""
 
 from itertools import count
-from pathlib import Path
+from typing import TYPE_CHECKING
 from unittest.mock import Mock
 
 import pytest
@@ -12,8 +12,12 @@ from etcdpy.storage.wal.committed_reader import CommittedReader
 from etcdpy.storage.wal.entry_reader import RUN_BYTES, EntryUnavailable, Runs
 from etcdpy.storage.wal.segment import SegmentName
 from etcdpy.storage.wal.snapshot_files import SnapshotFiles
-from tests.simulation.disk import SimDisk
 from tests.storage.wal.conftest import Writer
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from tests.simulation.disk import SimDisk
 
 
 def test_a_run_ends_at_its_size_at_a_replaced_entry_or_at_a_gap() -> None:

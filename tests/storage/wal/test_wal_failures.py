@@ -1,7 +1,7 @@
 """What a failed operation leaves behind: no open file, no partial record, and a log that refuses writes."""
 
 import errno
-from pathlib import Path
+from typing import TYPE_CHECKING
 from unittest.mock import Mock
 
 import pytest
@@ -18,9 +18,13 @@ from etcdpy.storage.wal.errors import (
     SnapshotFailed,
 )
 from etcdpy.storage.wal.snapshot_files import SnapshotFiles, decode_snapshot
-from tests.simulation.disk import SimDisk
 from tests.storage.wal.conftest import Writer
 from tests.storage.wal.segments import DIRECTORY, PATH
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from tests.simulation.disk import SimDisk
 
 SNAPSHOT = raft_pb2.Snapshot(metadata={"index": 20, "term": 20})
 

@@ -4,6 +4,7 @@
 """
 
 from contextlib import nullcontext
+from typing import TYPE_CHECKING
 
 import pytest
 
@@ -14,9 +15,11 @@ from etcdpy.storage.wal.entry_reader import EntryUnavailable
 from etcdpy.storage.wal.log import HELD_SEGMENTS_MAX
 from etcdpy.storage.wal.record import RecordKind
 from etcdpy.storage.wal.segment import SegmentName, contiguous_end
-from tests.simulation.disk import SimDisk
 from tests.storage.wal.conftest import Writer
 from tests.storage.wal.segments import DIRECTORY, PATH, Segment, encode, recover
+
+if TYPE_CHECKING:
+    from tests.simulation.disk import SimDisk
 
 TERM_MAX = 1 << 48
 

@@ -521,7 +521,7 @@ def test_a_crash_at_any_operation_loses_nothing_synced(
     promised: list[bytes] = []
     try:
         work(crashing, directory, writer_type, promised)
-    except (LogFailed, OSError):
+    except LogFailed, OSError:
         pass
     after = crashing.after_crash(random.Random(data.draw(st.integers(0, 1 << 16))))
     found = survivors(after, directory)
@@ -604,7 +604,7 @@ def test_a_failed_creation_can_be_repeated(disk: Any, directory: Path) -> None:
         full.allow(allowed)
         try:
             Log.create(directory, b"who", segment_bytes=SEGMENT_BYTES, files=full).close()
-        except (LogFailed, OSError):
+        except LogFailed, OSError:
             full.allow(None)
             try:
                 Log.create(directory, b"who", segment_bytes=SEGMENT_BYTES, files=full).close()

@@ -10,7 +10,7 @@ because it accepts nothing but canonical requests.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
@@ -21,10 +21,8 @@ from etcdpy.server.base.errors import TxnTooDeep
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
-M = TypeVar("M", bound="Message")
 
-
-def decode_request(request_type: type[M], data: bytes) -> M:
+def decode_request[M: "Message"](request_type: type[M], data: bytes) -> M:
     """Decode a request in any encoding that etcd 3.7 accepts. The result may contain unknown fields.
 
     Raises:
@@ -39,7 +37,7 @@ def decode_request(request_type: type[M], data: bytes) -> M:
         return request_type.FromString(Rewriter(data).rewrite(request_type.DESCRIPTOR))
     except DecodeError as error:
         reason = str(error)
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         pass  # Go rejects it too; keep protobuf's error text
     # Protobuf's nesting limit is just above ours. Only the error text tells deep nesting from malformed data.
     if "Depth" in reason:

@@ -56,7 +56,7 @@ class Prefixes:
             if path in _WITH_LEADER:
                 start, end = _find_field(data, 0, len(data), 1)
                 return self._of_message(data, start, end, 1, False)
-        except (ValueError, IndexError):
+        except ValueError, IndexError:
             pass
         return b""
 

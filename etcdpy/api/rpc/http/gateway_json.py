@@ -335,7 +335,7 @@ def _read_bytes(field: FieldDescriptor, value: Any) -> bytes:
         raise _invalid(field, value)
     try:
         return b64decode(text, validate=True)
-    except (Base64Error, ValueError):
+    except Base64Error, ValueError:
         raise _invalid(field, value) from None
 
 

@@ -98,7 +98,7 @@ def parse_origin(text: str) -> PageOrigin | None:
     try:
         url = urlsplit(text)
         port = url.port or _DEFAULT_PORTS[url.scheme]
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         return None
     return PageOrigin(url.scheme, url.hostname, port) if url.hostname else None
 

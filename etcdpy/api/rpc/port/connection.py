@@ -23,7 +23,6 @@ from etcdpy.api.rpc.port.floods import FloodBudget
 from etcdpy.api.rpc.port.http2_calls import GrpcConnection
 from etcdpy.api.rpc.port.overload_report import Delay, Reason
 from etcdpy.api.rpc.port.redirection import PREFACE_DELAY_S
-from etcdpy.foundation.systems.sockets import RECEIVES_BYTEARRAYS
 from etcdpy.net.http1.listening import join_host_port
 from etcdpy.net.http2 import PREFACE, Engine, ErrorCode
 from etcdpy.server.base.errors import Stopped
@@ -169,8 +168,6 @@ class Connection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Feed data to the engine, and flush its output now or at the end of this loop iteration."""
-        if RECEIVES_BYTEARRAYS:
-            data = bytes(data)
         engine = self._engine
         if engine is None:
             self._detect_protocol(data)

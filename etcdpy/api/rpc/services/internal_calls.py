@@ -10,7 +10,7 @@ to the scheduler. This also spreads the load when one entry wakes thousands of w
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.call import Call
 from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError
@@ -30,8 +30,6 @@ if TYPE_CHECKING:
 
 SESSION_TTL_S = 60
 COMPACTED = "etcdserver: mvcc: required revision has been compacted"
-
-_M = TypeVar("_M", bound="Message")
 
 
 class InternalCall(Call):
@@ -272,6 +270,6 @@ def created_at(key: bytes, revision: int) -> pb.Compare:
     return pb.Compare(key=key, target=pb.Compare.CREATE, result=pb.Compare.EQUAL, create_revision=revision)
 
 
-def _decoding(response_type: type[_M], done: Callable[[_M], None]) -> Callable[[bytes], None]:
+def _decoding[M: "Message"](response_type: type[M], done: Callable[[M], None]) -> Callable[[bytes], None]:
     """Return a callback that decodes a response and passes it to `done`."""
     return lambda data: done(response_type.FromString(data))

@@ -1,11 +1,10 @@
-"""Splits TOML 1.1 into tokens. `tomli` reports no positions in a valid text, so tokens have the line 0."""
+"""Splits TOML 1.1 into tokens. `tomllib` reports no positions in a valid text, so tokens have the line 0."""
 
 from __future__ import annotations
 
 import re
+import tomllib
 from typing import TYPE_CHECKING, Final
-
-import tomli
 
 from etcdpy.commands.ctl.files.tokens import DEPTH_PROBLEM, LEVELS_MAX, FileError, Kind, Token, line_at
 
@@ -24,7 +23,7 @@ _DATE: Final = re.compile(
 )
 _DEEP_NAME: Final = re.compile(rf"(?:\.[ \t]*+[\w-]++[ \t]*+){{{LEVELS_MAX}}}")
 _INVISIBLE: Final = re.compile(r"[^\S \t]|[\u200b\ufeff]")
-# The start of an error of `tomli`, and a hint.
+# The start of an error of `tomllib`, and a hint.
 _HINTS: Final = (
     ("Invalid value", "put text in straight quotes"),
     ("Expected newline", "put text in straight quotes, and start a comment with #"),
@@ -40,7 +39,7 @@ def toml_tokens(text: str) -> Iterator[Token]:
 
     Integers become decimal, and numbers lose their underscores. Dates and times stay as they were typed.
     """
-    # The time and memory of `tomli` grow with the square of the number of dots in a name.
+    # The time and memory of `tomllib` grow with the square of the number of dots in a name.
     if _DEEP_NAME.search(_STRING_OR_COMMENT.sub("text", text)):
         raise FileError(None, DEPTH_PROBLEM)
     table = _load(text)
@@ -53,8 +52,8 @@ def toml_tokens(text: str) -> Iterator[Token]:
 
 def _load(text: str) -> dict[str, object]:
     try:
-        return tomli.loads(text, parse_float=_literal)
-    except tomli.TOMLDecodeError as error:
+        return tomllib.loads(text, parse_float=_literal)
+    except tomllib.TOMLDecodeError as error:
         # An error at the end names the last line with text.
         line = error.lineno if error.pos < len(text) else line_at(text, len(text.rstrip()))
         problem = error.msg

@@ -50,7 +50,7 @@ def yaml_tokens(text: str, *, is_tree: bool = False, document: int = 0) -> Itera
             yield token
     except yaml.MarkedYAMLError as error:
         raise _syntax_error(error, text) from None
-    except (ValueError, OverflowError):  # PyYAML raises these without a position
+    except ValueError, OverflowError:  # PyYAML raises these without a position
         raise FileError(line, "invalid escape sequence, tag or directive in or after this line") from None
 
 

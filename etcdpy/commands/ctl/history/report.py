@@ -78,13 +78,13 @@ def _table(found: Findings, options: Options, label: Callable[[bytes], str]) -> 
     headings = ["REVISION", *(("TIME", "USER", "MEMBER") if found.timeline else ()), "CHANGE"]
     widths = list(map(len, headings))
     for change in found.changes:
-        widths = list(map(max, widths, map(len, cells(change))))
-    yield "  ".join([*map(str.ljust, headings, widths), "KEY"])
+        widths = list(map(max, widths, map(len, cells(change)), strict=False))
+    yield "  ".join([*map(str.ljust, headings, widths, strict=False), "KEY"])
     for change in found.changes:
         keys = label(change.key)
         if change.last_key is not None:
             keys = f"{change.count:,} keys, from {keys} to {label(change.last_key)}"
-        yield "  ".join([*map(str.ljust, cells(change), widths), keys])
+        yield "  ".join([*map(str.ljust, cells(change), widths, strict=False), keys])
         yield from (f"{'':{widths[0]}}  {line}" for line in _details(change, options, label))
 
 

@@ -47,7 +47,7 @@ def _inflate(body: bytes) -> bytes:
                 f"its value would expand beyond Kubernetes' limit of {EXPANDED_BYTES_MAX:,} bytes"
             )
         content = inflater.decompress(body[start:], size + 1)
-    except (ValueError, IndexError, zlib.error):
+    except ValueError, IndexError, zlib.error:
         raise Malformed(_DAMAGED) from None
     if len(content) != size or not inflater.eof or inflater.unused_data:
         raise Malformed(_DAMAGED)

@@ -73,7 +73,7 @@ def decode_value(value: bytes) -> tuple[str, str, Document]:
     else:
         try:
             content = _decode_cbor(value, 0)[0] if value.startswith(CBOR_MAGIC) else json.loads(value)
-        except (ValueError, IndexError, TypeError, RecursionError):
+        except ValueError, IndexError, TypeError, RecursionError:
             raise Malformed from None
         if not isinstance(content, dict):
             raise Malformed
@@ -93,7 +93,7 @@ def _decode_protobuf(data: bytes) -> dict[int, list[bytes | int]]:
                 fields.setdefault(tag >> 3, []).append(data[start:position])
             elif tag & 7 == VARINT:
                 fields.setdefault(tag >> 3, []).append(decode_varint(data, start)[0])
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         raise Malformed from None
     return fields
 

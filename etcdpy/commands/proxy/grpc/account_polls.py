@@ -20,7 +20,9 @@ from etcdpy.client.watch.stream import Stage
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
-    from etcdpy.client.rpcs import Request, Response, UnaryRpc
+    from google.protobuf.message import Message
+
+    from etcdpy.client.rpcs import UnaryRpc
     from etcdpy.client.transport.caller import Caller
     from etcdpy.commands.proxy.grpc.watches import JoinedWatches, Watcher
 
@@ -94,7 +96,9 @@ class AccountPolls:
             self._watches.refuse(watcher, error)
 
 
-async def _ask(anonymous: Caller, rpc: UnaryRpc[Request, Response], request: Request) -> Response | None:
+async def _ask[Request: Message, Response: Message](
+    anonymous: Caller, rpc: UnaryRpc[Request, Response], request: Request
+) -> Response | None:
     """Return the response, or None if the request needs a login. Raises EtcdError."""
     try:
         return await anonymous.call(rpc, request, timeout=TIMEOUT_S)

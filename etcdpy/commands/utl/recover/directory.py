@@ -370,6 +370,6 @@ def _refuse(reason: str) -> None:
 def _read_history_id(layout: Layout, snapshot_index: int) -> int:
     try:
         value, required_index = decode_id((layout.wal_dir / HISTORY_ID_NAME).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
     return value if required_index in (0, snapshot_index) else 0

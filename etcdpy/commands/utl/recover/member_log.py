@@ -64,7 +64,7 @@ def read_own_record(layout: Layout) -> MemberRecord | None:
     """Return the own record of a stopped or running member, or None if its log is unreadable or lacks it."""
     try:
         member = read_member_quickly(layout)
-    except (CommandError, wal.WalError, DecodeError, OSError):
+    except CommandError, wal.WalError, DecodeError, OSError:
         return None
     records = _members(member.snapshot, member.entries)
     return next((record for record in records if record.id == member.identity.member_id), None)

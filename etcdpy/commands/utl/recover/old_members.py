@@ -122,6 +122,6 @@ def _accepts(url: Url) -> bool:
                 connection.connect(url.host)
         else:
             dial_blocking(url.host, url.port, CONNECT_TIMEOUT_S).close()
-    except (OSError, ValueError, OverflowError):
+    except OSError, ValueError, OverflowError:
         return False
     return True

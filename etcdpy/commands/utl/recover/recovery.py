@@ -309,7 +309,7 @@ class Recovery:
                     if decision.code is not Code.NEWEST:
                         raise
                     base.facts = replace(base.facts, damage=str(error).partition("\n")[0])
-                except (DamagedError, EntryUnavailable, UnreadableEntry):
+                except DamagedError, EntryUnavailable, UnreadableEntry:
                     if base is source:
                         raise
                     source.facts = replace(source.facts, unbroken_from=0)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from google.protobuf.message import DecodeError, Message
 
@@ -23,12 +23,11 @@ if TYPE_CHECKING:
 
     from etcdpy.commands.utl.salvage.pages import Node
 
-_Message = TypeVar("_Message", bound=Message)
 _SAMPLED_ROWS: Final = 9
 _META_BYTES: Final = {CONSISTENT_INDEX: 8, TERM: 8, SCHEDULED: REVISION_BYTES, FINISHED: REVISION_BYTES}
 
 
-def parse(kind: type[_Message], data: bytes) -> _Message | None:
+def parse[M: Message](kind: type[M], data: bytes) -> M | None:
     """Decode a message. Return None if that fails, or if it has unknown fields."""
     try:
         message = kind.FromString(data)

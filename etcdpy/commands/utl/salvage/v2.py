@@ -71,7 +71,7 @@ def _is_membership_readable(tables: Mapping[Bucket, SmallTable]) -> bool:
             memory.put(bucket, key, value)
     try:
         Membership(memory)
-    except (CorruptMembership, ValueError):
+    except CorruptMembership, ValueError:
         return False
     return all(tables[bucket].is_intact for bucket in _MEMBERSHIP)
 

@@ -368,7 +368,7 @@ class Archiver:
             try:
                 while self.is_uploader and backlog.archived_index < last_index:
                     await self._upload()
-            except (BackupError, NotReady):
+            except BackupError, NotReady:
                 self._uploaded_at = -math.inf
                 raise
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any, ParamSpec, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Protocol, cast
 
 from etcdpy import __version__
 from etcdpy.foundation.memory import scale_to_memory
@@ -22,8 +22,6 @@ if TYPE_CHECKING:
     from etcdpy.server.disk.log_writer import RaftStorage
     from etcdpy.server.space.volumes import VolumeMonitor
 
-T = TypeVar("T")
-P = ParamSpec("P")
 
 MIB = 1 << 20
 # The revision of a store that has never had a key, and that of accounts that have never changed.
@@ -102,7 +100,7 @@ class Environment:
         state = self.member.state
         return max(state.store.revision, state.auth.revision) > EMPTY_REVISION or state.extension.has_data
 
-    async def wait(self, start: Callable[[Callable[[T | None, Exception | None], None]], object]) -> T:
+    async def wait[T](self, start: Callable[[Callable[[T | None, Exception | None], None]], object]) -> T:
         """Call `start` with a callback, and return the result or raise the error that the callback receives.
 
         If the member stops before or during the wait, the task is cancelled, as the state may be invalid.
@@ -124,7 +122,7 @@ class Environment:
             raise outcome.pop()
         return cast("T", outcome[0])
 
-    async def in_thread(self, job: Callable[P, T], *arguments: P.args, **options: P.kwargs) -> T:
+    async def in_thread[**P, T](self, job: Callable[P, T], *arguments: P.args, **options: P.kwargs) -> T:
         """Run a blocking job in `worker`, and `wait` for its result."""
         return await self.wait(partial(self.worker.run, partial(job, *arguments, **options)))
 

@@ -8,7 +8,7 @@ import threading
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import TYPE_CHECKING, cast
 
 from etcdpy.api.callbacks import result_of
 from etcdpy.config.value_types import ConfigError
@@ -40,7 +40,6 @@ if TYPE_CHECKING:
     from etcdpy.server.core.member import Member
     from etcdpy.server.runtime import Runtime
 
-T = TypeVar("T")
 
 # How long a stopping member waits for its last upload.
 STOP_S = 2.0
@@ -118,7 +117,7 @@ class Backup:
             await asyncio.wait_for(closed.wait(), ABORT_S if finished.is_set() else 0)
 
 
-async def _read_in_thread(job: Callable[[], T]) -> T | Exception:
+async def _read_in_thread[T](job: Callable[[], T]) -> T | Exception:
     """Return the result of a job, or its error. This also works before the member runs."""
     loop = MemberLoop(asyncio.get_running_loop())
     loop.attach(operator.call)
@@ -173,7 +172,7 @@ class DaemonWorker:
     def __init__(self, loop: MemberLoop) -> None:
         self._loop = loop
 
-    def run(self, job: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
+    def run[T](self, job: Callable[[], T], done: Callable[[T | None, Exception | None], None]) -> None:
         def run_job() -> None:
             try:
                 self._loop.call_from_thread(partial(done, job(), None))

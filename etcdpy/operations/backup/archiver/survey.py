@@ -189,7 +189,7 @@ def look(archive: Archive, known: Survey, *, lists: bool) -> Survey | None:
             if found.end.index <= known.end.index:
                 raise
             return found
-    except (DamagedError, NewerFormatError):
+    except DamagedError, NewerFormatError:
         return None
 
 
@@ -224,7 +224,7 @@ def _read_timeline(archive: Archive, timeline_id: str, *, lists: bool = True) ->
         if not lists or not (archive.base_indexes(timeline_id) or any(archive.segment_indexes(timeline_id))):
             return False
         return _read_timeline(archive, timeline_id, lists=False) or True
-    except (DamagedError, NewerFormatError):
+    except DamagedError, NewerFormatError:
         return True
 
 

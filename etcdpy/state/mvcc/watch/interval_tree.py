@@ -12,9 +12,7 @@ handles both.
 
 from __future__ import annotations
 
-from typing import Final, Generic, TypeVar
-
-V = TypeVar("V")
+from typing import Final
 
 OPEN_END: Final = b"\0"
 
@@ -23,7 +21,7 @@ def _bound(range_end: bytes) -> bytes:
     return b"\1" if range_end == OPEN_END else b"\0" + range_end
 
 
-class _Node(Generic[V]):
+class _Node[V]:
     __slots__ = ("end", "left", "max_end", "priority", "right", "start", "value")
 
     def __init__(self, start: bytes, end: bytes, value: V) -> None:
@@ -47,7 +45,7 @@ class _Node(Generic[V]):
         self.max_end = largest
 
 
-class IntervalTree(Generic[V]):
+class IntervalTree[V]:
     """Maps intervals [start, range_end) to values. A range_end of `OPEN_END` means no upper bound."""
 
     def __init__(self) -> None:
@@ -83,7 +81,7 @@ class IntervalTree(Generic[V]):
         return found
 
 
-def _collect(node: _Node[V], key: bytes, probe: bytes, found: list[V]) -> None:
+def _collect[V](node: _Node[V], key: bytes, probe: bytes, found: list[V]) -> None:
     left = node.left
     if left is not None and left.max_end > probe:
         _collect(left, key, probe, found)
@@ -96,7 +94,7 @@ def _collect(node: _Node[V], key: bytes, probe: bytes, found: list[V]) -> None:
         _collect(right, key, probe, found)
 
 
-def _split(node: _Node[V] | None, start: bytes, end: bytes) -> tuple[_Node[V] | None, _Node[V] | None]:
+def _split[V](node: _Node[V] | None, start: bytes, end: bytes) -> tuple[_Node[V] | None, _Node[V] | None]:
     """Split a tree in two: the intervals that sort before (start, end), and the rest."""
     if node is None:
         return None, None
@@ -109,7 +107,7 @@ def _split(node: _Node[V] | None, start: bytes, end: bytes) -> tuple[_Node[V] | 
     return below, node
 
 
-def _merge(below: _Node[V] | None, above: _Node[V] | None) -> _Node[V] | None:
+def _merge[V](below: _Node[V] | None, above: _Node[V] | None) -> _Node[V] | None:
     """Join two trees. All intervals in `below` must sort before those in `above`."""
     if below is None:
         return above
@@ -124,7 +122,7 @@ def _merge(below: _Node[V] | None, above: _Node[V] | None) -> _Node[V] | None:
     return above
 
 
-def _without(node: _Node[V] | None, gone: _Node[V]) -> _Node[V] | None:
+def _without[V](node: _Node[V] | None, gone: _Node[V]) -> _Node[V] | None:
     """Remove a node from a tree and return the new root."""
     assert node is not None, f"interval from {gone.start!r} is in the table but not in the tree"
     if node is gone:

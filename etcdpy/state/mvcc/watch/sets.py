@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from etcdpy.state.mvcc.watch.index import WatcherIndex
 from etcdpy.state.mvcc.watch.watcher import WatcherState
@@ -13,8 +13,6 @@ if TYPE_CHECKING:
 
 # A sum of ticks can be slightly less than an interval of the same length.
 _ROUNDING_S: Final = 0.0001
-
-K = TypeVar("K")
 
 
 class WatcherSets:
@@ -82,14 +80,14 @@ class WatcherSets:
                 hold.release()
 
 
-def _discard(groups: dict[K, dict[Watcher, None]], key: K, watcher: Watcher) -> None:
+def _discard[K](groups: dict[K, dict[Watcher, None]], key: K, watcher: Watcher) -> None:
     group = groups[key]
     del group[watcher]
     if not group:
         del groups[key]
 
 
-class ProgressTimers(Generic[K]):
+class ProgressTimers[K]:
     """A repeating timer for each watcher or stream. A new timer starts at the next `restart_expired`."""
 
     def __init__(self, interval_s: float) -> None:
