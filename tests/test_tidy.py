@@ -279,7 +279,7 @@ def test_compiled_classes_do_not_inherit_their_constructor() -> None:
     assert not leaking
 
 
-CONSTANT = re.compile(r"(?m)^(_?[A-Z][A-Z0-9_]+)(?:: (?!Final)[^=\n]+)? = ")
+CONSTANT = re.compile(r"(?m)^(_?[A-Z][A-Z0-9_]+)(?:: (?!Final)[^=\n]+)? = (?!TypeVar)")
 
 
 def test_constants_of_compiled_modules_are_final() -> None:

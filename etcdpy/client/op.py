@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum
-from typing import TYPE_CHECKING, Any, Final, Literal, Protocol, SupportsIndex
+from typing import TYPE_CHECKING, Any, Final, Generic, Literal, Protocol, SupportsIndex, TypeVar
 
 from etcdpy.client import rpcs
 from etcdpy.client.compare import Compare
@@ -55,8 +55,12 @@ class Keep(Enum):
 KEEP: Final = Keep.KEEP
 
 
+# pyright would infer that a dataclass is invariant, because of its `__replace__`.
+T = TypeVar("T", covariant=True)
+
+
 @dataclass(frozen=True, slots=True)
-class Operation[T]:
+class Operation(Generic[T]):  # noqa: UP046
     """An unsent request, and the function that parses its response.
 
     Attributes:
@@ -69,7 +73,7 @@ class Operation[T]:
     writes: bool
 
 
-class KeyOperation[T](Operation[T]):
+class KeyOperation(Operation[T]):
     """An operation that can be part of a transaction."""
 
     __slots__ = ()
