@@ -36,14 +36,6 @@ BLOCKS = {
     "discovery-config/auth": "clientv3.AuthConfig",
     "socket-options": "transport.SocketOpts",
 }
-# etcd decodes these settings into its `configJSON` struct, so errors mention `configJSON`, not `Config`.
-CONVERTED = frozenset(
-    {
-        *("listen-peer-urls", "listen-client-urls", "listen-client-http-urls"),
-        *("initial-advertise-peer-urls", "advertise-client-urls", "cors", "host-whitelist"),
-        *("client-transport-security", "peer-transport-security", "feature-gates"),
-    }
-)
 FILE_BYTES_MAX = 16 * 1024 * 1024
 DURATION_USUAL_MIN_S = 0.000_1
 IGNORED_PART = "ignored a part of the config file"
@@ -194,7 +186,8 @@ def _load_value(key: str, value_type: ValueType[Any], value: object, line: int) 
     try:
         loaded = value_type.load(value)
     except WrongType as error:
-        text = wrong_type_message(str(error), key, error.go_type or value_type.go_type)
+        go_type = value_type.go_type if error.index is None else "string"
+        text = wrong_type_message(str(error), key, go_type, error.index)
         raise ConfigError(text, hint=value_hint(value_type, value), line=line) from error
     except BadValue as error:
         text = f"unexpected error setting up {key}: {error}"
@@ -218,12 +211,10 @@ def _doubt(value_type: ValueType[Any], value: object) -> str:
     return ""
 
 
-def wrong_type_message(found: str, key: str, go_type: str) -> str:
-    block = key.rpartition("/")[0]
-    struct = BLOCKS[block].rpartition(".")[2] if block else "configYAML"
-    part = "configJSON" if key.partition("/")[0] in CONVERTED else "Config"
-    member = f"{struct}.{part}.{key.replace('/', '.')}"
-    return json_error(f"cannot unmarshal {found} into Go struct field {member} of type {go_type}")
+def wrong_type_message(found: str, key: str, go_type: str, index: int | None = None) -> str:
+    path = f".{key.replace('/', '.')}"
+    place = f"Go struct field {path}" if index is None else f"{path}.{index}"
+    return json_error(f"cannot unmarshal {found} into {place} of type {go_type}")
 
 
 def json_error(text: str) -> str:

@@ -53,11 +53,11 @@ class BadValue(ValueError):
 
 
 class WrongType(ValueError):
-    """A config file value has the wrong type. `go_type` is set if the bad value is a list element."""
+    """A config file value has the wrong type. `index` is set if it is an item of a list of strings."""
 
-    def __init__(self, found: str, go_type: str = "") -> None:
+    def __init__(self, found: str, index: int | None = None) -> None:
         super().__init__(found)
-        self.go_type = go_type
+        self.index = index
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,9 +165,9 @@ def parse_list(text: str) -> tuple[str, ...]:
 def load_list(value: object) -> tuple[str, ...]:
     if not isinstance(value, list):
         raise WrongType(json_type(value))
-    for item in value:
+    for index, item in enumerate(value):
         if not isinstance(item, str):
-            raise WrongType(json_type(item), "string")
+            raise WrongType(json_type(item), index)
     return tuple(value)
 
 

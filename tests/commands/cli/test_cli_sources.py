@@ -275,27 +275,26 @@ def test_config_file_may_be_json(tmp_path: Path) -> None:
         (
             'heartbeat-interval: "100"',
             "error unmarshaling JSON: while decoding JSON: json: cannot unmarshal string into "
-            "Go struct field configYAML.Config.heartbeat-interval of type uint",
+            "Go struct field .heartbeat-interval of type uint",
         ),
-        ("grpc-keepalive-interval: 1s", "configYAML.Config.grpc-keepalive-interval of type time.Duration"),
+        ("grpc-keepalive-interval: 1s", ".grpc-keepalive-interval of type time.Duration"),
         (
             "election-timeout: -5",
             "cannot unmarshal number -5 into",
         ),
         (
             "log-outputs: stderr",
-            "configYAML.Config.log-outputs of type []string",
+            ".log-outputs of type []string",
         ),
         ("- a", "json: cannot unmarshal array into Go value of type embed.configYAML"),
         ("name: [1", "error converting YAML to JSON: yaml: line 1: "),
         (
             "client-transport-security: 5",
-            "configYAML.configJSON.client-transport-security of type embed.securityConfig",
+            ".client-transport-security of type embed.securityConfig",
         ),
         (
             "client-transport-security: {cert-file: [5]}",
-            "cannot unmarshal array into Go struct field "
-            "securityConfig.configJSON.client-transport-security.cert-file of type string",
+            "cannot unmarshal array into Go struct field .client-transport-security.cert-file of type string",
         ),
         (
             "listen-client-urls: foo",
