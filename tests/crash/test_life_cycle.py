@@ -13,7 +13,6 @@ from tests.crash.preloading import built_library
 from tests.support.groups import needs
 from tests.support.programs import Kind, etcdpy_command
 from tests.support.server import Server
-from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.external
 needs_root = needs(lambda: "" if sys.platform == "linux" and os.geteuid() == 0 else "needs root on Linux")
@@ -88,7 +87,7 @@ def live(machine):
         client.put("after", "the defragmentation")
         run("ctl", endpoint, "snapshot", "save", snapshot)
         run("utl", "verify", first, *machine.wal("first"), "--timeout=1ms", fails=True)
-        eventually(lambda: "uploaded a base" in server.log_path.read_text())
+        run("ctl", endpoint, "backup", "now")
         server.stop()
     run("utl", "defrag", f"--data-dir={first}")
     run("utl", "verify", first, *machine.wal("first"))

@@ -93,6 +93,8 @@ async function main() {
   const endpoint = JSON.parse(process.argv[2]);
   const options = { hosts: `${endpoint.ca ? "https" : "http"}://${endpoint.host}:${endpoint.port}` };
   if (endpoint.ca) {
+    // Node refuses an IP address as the name of a TLS server.
+    options.grpcOptions = { "grpc.ssl_target_name_override": "localhost" };
     options.credentials = {
       rootCertificate: fs.readFileSync(endpoint.ca),
       privateKey: fs.readFileSync(endpoint.key),

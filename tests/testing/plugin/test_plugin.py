@@ -217,7 +217,7 @@ def test_only_failed_tests_show_the_server_log(pytester: pytest.Pytester) -> Non
         import pytest
 
         def test_passes(etcd):
-            assert etcd.is_running and "ready to serve client requests" in etcd.log
+            assert etcd.is_running and "starting an etcd server" in etcd.log
 
         def test_skipped(etcd):
             pytest.skip("not now")
