@@ -26,9 +26,8 @@ from tests.support.groups import needs
 from tests.support.programs import CACHE, locked_cache
 
 ROOT = Path(__file__).resolve().parents[2]
-PYTHON_VERSION = (ROOT / ".python-version").read_text().strip()
-# Wine 8 aborts in the calls behind these two. Without them, `platform` and `shutil` use older ones.
-WITHOUT_NEW_CALLS = "import sys, _winapi; sys.modules['_wmi'] = None; del _winapi.CopyFile2\n"
+# No build of 3.15 for Windows was available from conda-forge. Its UTF-8 mode is set below.
+PYTHON_VERSION = "3.14"
 PROGRAMS = ("wine", "wineserver", "micromamba", "ld", "unshare", "ip")
 # T: is removed after a run. pytest's bytecode contains paths, so Linux must not find it in the checkout.
 WINDOWS_VARIABLES = r"""
@@ -132,7 +131,10 @@ def _install_python(target: Path) -> None:
     create = ["micromamba", "create", "--quiet", "--yes", f"--prefix={target}", "--platform=win-64"]
     channel = ["--override-channels", "--channel=conda-forge"]
     subprocess.run([*create, *channel, f"python={PYTHON_VERSION}"], check=True)
-    (target / "Lib" / "sitecustomize.py").write_text(WITHOUT_NEW_CALLS)
+    # Wine 8 aborts in WMI and in CopyFile2. Without them, `platform` and `shutil` use older calls.
+    (target / "DLLs" / "_wmi.pyd").unlink()
+    copying = target / "Lib" / "shutil.py"
+    copying.write_bytes(copying.read_bytes().replace(b'hasattr(_winapi, "CopyFile2")', b"False"))
     # Extensions in Rust get random bytes from a library that Wine 8 lacks. An older one has the function.
     with tempfile.TemporaryDirectory() as directory:
         Path(directory, "random.def").write_text("EXPORTS\nProcessPrng = advapi32.SystemFunction036\n")
@@ -153,7 +155,7 @@ def _install_packages(prefix: Path, requirements: list[str]) -> None:
     pip = [r"C:\venv\Scripts\python.exe", "-m", "pip", "install", "--quiet", "--no-compile", "--no-index"]
     for words in (
         [r"C:\python\python.exe", "-m", "venv", r"C:\venv"],
-        [*pip, r"--find-links=C:\wheels", "--editable", ".[test]"],
+        [*pip, r"--find-links=C:\wheels", "--ignore-requires-python", "--editable", ".[test]"],
     ):
         _run_in(prefix, windows_command(*words), cwd=ROOT, check=True)
     shutil.rmtree(wheels)
@@ -170,6 +172,7 @@ def _run_in(prefix: Path, command: list[str], **options) -> subprocess.Completed
         # These would offer downloads, write menu entries, or wait for a click after a crash.
         "WINEDLLOVERRIDES": "mscoree,mshtml,winemenubuilder.exe,winedbg.exe=",
         "LC_ALL": "C.UTF-8",
+        "PYTHONUTF8": "1",
         "ETCDPY_PURE": "1",
     }
     unshare = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
