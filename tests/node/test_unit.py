@@ -11,7 +11,8 @@ from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.external, pytest.mark.timeout(2400)]
 INSTALL, MAKE_DIRECTORY = blocks("docs/operate/cluster.md", "Run it under systemd")
-*_, CHECK, UPGRADE, _ = re.findall(r"```sh\n([^`]+)", (ROOT / "docs/operate/upgrade.md").read_text())
+UPGRADE_PAGE = (ROOT / "docs/operate/upgrade.md").read_text()
+*_, CHECK, UPGRADE, _, GO_BACK = re.findall(r"```sh\n([^`]+)", UPGRADE_PAGE)
 (LOGROTATE,) = re.findall(r"```text\n(/var/log/etcdpy[^`]+)", (ROOT / "docs/operate/undo.md").read_text())
 AUDIT_LOG = "/var/log/etcdpy/audit.log"
 ARCHIVE = "file:///mnt/backup/etcdpy"
@@ -33,8 +34,9 @@ def test_service_survives_a_crash_a_rotation_and_a_recovery_by_root(node):
     paste("etcdpyctl put greeting hello")
 
     assert "is valid" in paste(CHECK.replace("ETCDPY_PURE=0", "ETCDPY_PURE=1"))
-    paste(UPGRADE)
-    assert "hello" in paste("/opt/etcdpy-old/bin/python -c 'import etcdpy' && etcdpyctl get greeting")
+    for commands in (UPGRADE, UPGRADE, GO_BACK, UPGRADE):
+        paste(commands)
+        assert "hello" in paste("etcdpyctl get greeting")
 
     paste(MAKE_DIRECTORY)
     paste(f"echo ETCD_BACKUP_URL={ARCHIVE} >>/etc/default/etcdpy && systemctl kill --signal=KILL etcdpy")
