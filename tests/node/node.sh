@@ -205,6 +205,6 @@ nspawn() {
     daemon systemd-nspawn --directory=/guest --private-network --register=no --keep-unit --link-journal=no --console=passive \
         --bind-ro=/src --bind-ro=/files/wheels:/wheels --rlimit="NOFILE=1024:$(ulimit -Hn)" --boot
 }
-guest() { run sh -c 'exec nsenter --all --target "$(pgrep -ox systemd)" env PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels "$@"' sh "$@"; }
+guest() { run sh -c 'exec nsenter --all --target "$(pgrep -ox systemd)" env PATH=/usr/local/bin:/usr/sbin:/usr/bin PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels "$@"' sh "$@"; }
 
 "$@"
