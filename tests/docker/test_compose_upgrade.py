@@ -56,7 +56,8 @@ def test_plain_cluster_keeps_its_data_and_settings(old, runs_up_first):
     assert old.published() == {"0.0.0.0"}
     with old.under_load():
         old.check_out()
-        old.run(SAVE.replace(" ~", " .") + "test -s before-upgrade.db")
+        save = SAVE.replace("etcdpyctl", "etcdpyctl --user=root:secret").replace(" ~", " .")
+        old.run(save + "test -s before-upgrade.db")
         if runs_up_first:
             old.run(START)
             old.lose_volume("m3")
