@@ -40,7 +40,7 @@ UNREADABLE = {
     "indented": (lambda pem: b"  " + pem.replace(b"\n", b"\n  "), "not alone on its line"),
     "escaped line breaks": (lambda pem: pem.replace(b"\n", b"\\n"), "not alone on its line"),
     "base64": (base64.b64encode, "base64 -d"),
-    "DER": (lambda pem: base64.b64decode(b"".join(pem.splitlines()[1:-1])), "-inform der"),
+    "DER": (lambda pem: base64.b64decode(b"".join(pem.splitlines()[1:-1])), "-inform'? der"),
     "cut": (lambda pem: pem[:-40], "damaged or incomplete .* in line 1"),
     "lost line": (lambda pem: b"#\n" + pem.replace(pem.splitlines(True)[2], b""), "damaged .* in line 2"),
     "joined": (lambda pem: pem.rstrip() + pem, "on one line"),
