@@ -22,7 +22,7 @@ class Volume(NamedTuple):
 
 
 def volume_of(directory: Path) -> Volume | None:
-    """Return a directory's volume, or None if the directory is gone or the volume reports no size."""
+    """Return a directory's volume, or None if the directory is gone or the volume's counts make no sense."""
     try:
         device = directory.stat().st_dev
         size_bytes, available_bytes = volume_bytes(directory)
