@@ -127,13 +127,12 @@ class KeyCounts:
         """Subtract a deleted key from its segment's count. `deleted_were_live` needs `create_revision`."""
         self.spans.invalidate(key)
         segment = bisect_right(self._starts, key) - 1
+        if not self._counts[segment]:
+            raise CorruptStore("the index has a live key where the counts have none")
         self._counts[segment] -= 1
         self._changed_at[segment] = revision
         self._newest_deleted[segment] = max(self._newest_deleted[segment], create_revision)
         self._sums[segment // self._group_segments] -= 1
-        assert self._counts[segment] >= 0, (
-            f"segment {segment} of {self.segments} has {self._counts[segment]} keys"
-        )
         if self._searches:
             self._correct_search(segment, key, -1)
         if self._counts[segment] == 0 and segment > 0:
@@ -222,7 +221,8 @@ class KeyCounts:
 
     def _split(self, segment: int, key: bytes, keys_before: int) -> None:
         keys = self._counts[segment]
-        assert 0 < keys_before < keys, f"{keys_before} of the {keys} keys of a segment are before its middle"
+        if not 0 < keys_before < keys:
+            raise CorruptStore(f"the index has {keys_before} keys before the middle of a segment of {keys}")
         self._starts.insert(segment + 1, key)
         self._changed_at.insert(segment + 1, self._changed_at[segment])
         self._newest_deleted.insert(segment + 1, self._newest_deleted[segment])

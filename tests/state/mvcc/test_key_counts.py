@@ -3,7 +3,10 @@
 from bisect import bisect_left
 from random import Random
 
-from etcdpy.state.mvcc import Store
+import pytest
+
+from etcdpy.state.mvcc import CorruptStore, Store
+from etcdpy.storage.backend import Bucket
 
 
 def test_whole_segments_have_the_number_of_their_keys(disk):
@@ -23,3 +26,17 @@ def test_whole_segments_have_the_number_of_their_keys(disk):
             assert count == (len(keys) if end is None else bisect_left(keys, end)) - bisect_left(keys, start)
             assert store.counts.total == len(keys)
         assert share_of_puts < 0.5 or store.counts.segments > 20
+
+
+def test_deleting_a_key_that_a_stale_page_has_brought_back_is_reported_as_damage(disk):
+    store = Store(disk.backend)
+    txn = store.begin()
+    txn.put(b"a", b"")
+    txn.end()
+    stale = disk.backend.get(Bucket.INDEX.value, b"a")
+    txn = store.begin()
+    txn.delete_range(b"a")
+    txn.end()
+    disk.backend.put(Bucket.INDEX.value, b"a", stale)
+    with pytest.raises(CorruptStore, match="the counts have none"):
+        store.begin().delete_key(b"a")
