@@ -9,6 +9,7 @@ sources, which they may patch; with `ETCDPY_PURE=0` in the environment they run 
 
 from __future__ import annotations
 
+import concurrent.futures
 import os
 import signal
 import sys
@@ -58,6 +59,7 @@ from etcdpy.foundation.compilation import PURE, prefer_sources  # noqa: E402
 if PURE not in os.environ:
     prefer_sources(etcdpy.__path__[0])
 
+from etcdpy.commands.ctl import connection_log  # noqa: E402
 from etcdpy.net.tls import watched_files  # noqa: E402
 from etcdpy.server.process import exception_handler  # noqa: E402
 from tests.support import groups, lists, speed  # noqa: E402 - needs the path above
@@ -90,6 +92,23 @@ def patient_handshakes() -> Iterator[None]:
         patch.setattr(watched_files, "WAIT_S_MAX", watched_files.HUNG_S)
         patch.setattr(watched_files, "REUSE_S", 0)
         yield
+
+
+@pytest.fixture(autouse=True)
+def keep_connection_logs() -> Iterator[None]:
+    """Threads of an `etcdpyctl` in this process outlive it, and would log its failures in a later test."""
+    has_ended = False
+
+    def note_failure(*arguments) -> None:
+        if not has_ended:
+            connection_log.note_failure(*arguments)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("etcdpy.commands.ctl.client.note_failure", note_failure)
+        yield
+    has_ended = True
+    concurrent.futures.wait(connection_log._writers)
+    connection_log.forget_failures()
 
 
 @pytest.fixture(autouse=True)
