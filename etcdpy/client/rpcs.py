@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class UnaryRpc[Request: "Message", Response: "Message"]:
+class UnaryRpc[Request: Message, Response: Message]:
     """An RPC with one request and one response."""
 
     path: str
@@ -33,7 +33,7 @@ class UnaryRpc[Request: "Message", Response: "Message"]:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class ServerStreamRpc[Request: "Message", Response: "Message"]:
+class ServerStreamRpc[Request: Message, Response: Message]:
     """An RPC with one request and a stream of responses."""
 
     path: str
@@ -42,7 +42,7 @@ class ServerStreamRpc[Request: "Message", Response: "Message"]:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class BidirectionalRpc[Request: "Message", Response: "Message"]:
+class BidirectionalRpc[Request: Message, Response: Message]:
     """An RPC with a stream of requests and a stream of responses."""
 
     path: str

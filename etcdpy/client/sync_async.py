@@ -182,7 +182,7 @@ class sync_or_async_iterator[S, **P, T](_TwoFunctions):  # noqa: N801 - it is us
         def __get__(self, instance: Any, owner: type) -> Any: ...
 
 
-class sync_or_async_resource[SyncT, AsyncT: "AsyncResource"]:  # noqa: N801 - it is used as a decorator
+class sync_or_async_resource[SyncT, AsyncT: AsyncResource]:  # noqa: N801 - it is used as a decorator
     """Decorator for a coroutine method that returns a context manager, such as a watch or a lease.
 
     On an `AsyncMixin` the call can be awaited or entered directly:
@@ -204,7 +204,7 @@ class sync_or_async_resource[SyncT, AsyncT: "AsyncResource"]:  # noqa: N801 - it
         return _ResourceMethod(function)
 
 
-class _ResourceMethod[**P, SyncT, AsyncT: "AsyncResource"](_TwoFunctions):
+class _ResourceMethod[**P, SyncT, AsyncT: AsyncResource](_TwoFunctions):
     """The method that `sync_or_async_resource` returns."""
 
     def __init__(self, function: Callable[..., Coroutine[Any, Any, Any]]) -> None:
@@ -221,7 +221,7 @@ class _ResourceMethod[**P, SyncT, AsyncT: "AsyncResource"](_TwoFunctions):
         def __get__(self, instance: Any, owner: type) -> Any: ...
 
 
-class PendingResource[AsyncT: "AsyncResource"](Coroutine[Any, Any, AsyncT]):
+class PendingResource[AsyncT: AsyncResource](Coroutine[Any, Any, AsyncT]):
     """A resource that is being opened: `await` it, run it as a task, or enter it with `async with`."""
 
     def __init__(self, coroutine: Coroutine[Any, Any, AsyncT]) -> None:

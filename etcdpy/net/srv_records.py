@@ -104,7 +104,7 @@ class BlockingResolver(DnsResolver):
         return self._configure(dns.resolver.Resolver).resolve(name, "SRV", search=True)
 
 
-def system_resolver[Resolver: "dns.resolver.BaseResolver"](kind: type[Resolver]) -> Resolver:
+def system_resolver[Resolver: dns.resolver.BaseResolver](kind: type[Resolver]) -> Resolver:
     """Return a resolver with the system's settings.
 
     dnspython refuses a resolv.conf that is missing, has no name server or has an invalid value. Go and the C

@@ -24,7 +24,7 @@ OVERLOAD_S = 0.5
 NEWCOMER_TURNS_MAX = 7
 
 
-class CallerQueue[T: "Hashable"]:
+class CallerQueue[T: Hashable]:
     """A fair queue of items, grouped by their callers' keys. `clock` returns monotonic time in seconds."""
 
     def __init__(self, clock: Callable[[], float]) -> None:

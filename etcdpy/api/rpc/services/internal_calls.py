@@ -270,6 +270,6 @@ def created_at(key: bytes, revision: int) -> pb.Compare:
     return pb.Compare(key=key, target=pb.Compare.CREATE, result=pb.Compare.EQUAL, create_revision=revision)
 
 
-def _decoding[M: "Message"](response_type: type[M], done: Callable[[M], None]) -> Callable[[bytes], None]:
+def _decoding[M: Message](response_type: type[M], done: Callable[[M], None]) -> Callable[[bytes], None]:
     """Return a callback that decodes a response and passes it to `done`."""
     return lambda data: done(response_type.FromString(data))
