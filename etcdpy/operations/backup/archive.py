@@ -24,7 +24,7 @@ from etcdpy.operations.backup.format import (
     StoredFile,
     Timeline,
 )
-from etcdpy.operations.backup.packing import Packer, pack, unpack
+from etcdpy.operations.backup.packing import Packer, import_zstd, pack, unpack
 from etcdpy.raft.messages import Entry, EntryType
 
 if TYPE_CHECKING:
@@ -61,6 +61,7 @@ class Archive:
     def __init__(
         self, store: Store, *, recipients: Recipients | None = None, identities: Identities | None = None
     ) -> None:
+        import_zstd()  # refuse now, and not at a running member's first upload
         self.store = store
         self.recipients = recipients or Recipients()
         self.identities = identities or Identities()

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from compression import zstd
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
+from etcdpy.operations.backup.errors import SettingError
 from etcdpy.operations.backup.threads import Feeder
 
 if TYPE_CHECKING:
@@ -17,8 +17,20 @@ LEVEL: Final = 1  # the fastest level, because members compress while they serve
 BLOCK_BYTES: Final = 1 << 20
 
 
+def import_zstd() -> Any:
+    """Return `compression.zstd`. Raises SettingError, because Python's build skips it without libzstd."""
+    try:
+        from compression import zstd
+    except ImportError as error:
+        raise SettingError(
+            "a backup needs the module compression.zstd, which this Python was built without: "
+            "install etcdpy with a Python from python.org or conda-forge"
+        ) from error
+    return zstd
+
+
 def pack(content: bytes, recipients: Recipients) -> bytes:
-    compressed: bytes = zstd.compress(content, LEVEL)
+    compressed: bytes = import_zstd().compress(content, LEVEL)
     if not recipients:
         return compressed
     pieces: list[bytes] = []
@@ -30,7 +42,7 @@ class Packer:
     """Compresses and encrypts content that arrives in pieces. The last call must be `finish` or `close`."""
 
     def __init__(self, recipients: Recipients, write: Callable[[bytes], object]) -> None:
-        self._compressor = zstd.ZstdCompressor(LEVEL)
+        self._compressor = import_zstd().ZstdCompressor(LEVEL)
         encrypt = partial(recipients.encrypt, write=write)
         self._encryptor = Feeder(encrypt, "backup-encryption") if recipients else None
         self._write = write if self._encryptor is None else self._encryptor.write
@@ -57,6 +69,7 @@ def unpack(
     Args:
         identities: None if the content is not encrypted.
     """
+    zstd = import_zstd()
     decompressor = zstd.ZstdDecompressor()
     written = 0
 

@@ -6,6 +6,7 @@ import json
 import random
 import threading
 import tracemalloc
+from compression import zstd
 
 import pyrage
 import pytest
@@ -23,7 +24,6 @@ from etcdpy.operations.backup.errors import (
     WrongKeyError,
 )
 from etcdpy.operations.backup.format import Anchor, Mark
-from etcdpy.operations.backup.packing import zstd
 from etcdpy.operations.backup.retention import prune
 from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import raft_internal_pb2, rpc_pb2
