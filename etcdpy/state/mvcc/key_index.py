@@ -37,6 +37,8 @@ TOMBSTONE_BYTES: Final = REVISION_BYTES + 1
 LIVE_BYTES: Final = REVISION_BYTES + 16
 LEASED_BYTES: Final = LIVE_BYTES + 8
 DEPTH_BYTES: Final = 4
+# A key can have more versions than fit into DEPTH_BYTES. Jumps depend only on the low bits, so a depth wraps.
+_DEPTH_MASK: Final = 0xFFFFFFFF
 _ENTRY_BYTES: Final = (
     TOMBSTONE_BYTES,
     LIVE_BYTES,
@@ -103,11 +105,13 @@ def encode_entry(revision: bytes, create_revision: int, version: int, lease: int
         entry = revision + _pack_leased(create_revision, version, lease)
     else:
         entry = revision + _pack_live(create_revision, version)
-    return entry if depth == version else entry + depth.to_bytes(DEPTH_BYTES, "big")
+    return entry if depth == version else entry + (depth & _DEPTH_MASK).to_bytes(DEPTH_BYTES, "big")
 
 
 def decode_live_entry(entry: bytes) -> tuple[int, int, int, int]:
-    """Return create_revision, version, lease and depth of a live key."""
+    """Return create_revision, version, lease and depth of a live key. Raises BackendCorrupt."""
+    if len(entry) not in (LIVE_BYTES, LEASED_BYTES, LIVE_BYTES + DEPTH_BYTES, LEASED_BYTES + DEPTH_BYTES):
+        raise BackendCorrupt(BAD_ENTRY)
     create_revision = read_u64(entry, REVISION_BYTES)
     version = read_u64(entry, REVISION_BYTES + 8)
     if len(entry) == LIVE_BYTES:
@@ -261,14 +265,14 @@ def split_link(row: bytes) -> tuple[bytes, bytes]:
 
 def depth_of(rows: Rows, entry: bytes) -> int:
     """Return the number of known revisions that a key had up to and including this entry."""
-    if len(entry) != TOMBSTONE_BYTES:
-        return decode_live_entry(entry)[3]
-    row = rows.get(_LINKS, entry[:REVISION_BYTES])
-    if row is None:
-        return 1
-    assert len(row) > TOMBSTONE_BYTES, f"a tombstone follows one at {main_of(row)}"
-    before = row[:-REVISION_BYTES] if len(row) in _WITH_JUMP else row
-    return depth_of(rows, before) + 1
+    tombstones = 0
+    while len(entry) == TOMBSTONE_BYTES:  # an imported file may lack the put between two of them
+        tombstones += 1
+        replaced = replaced_entry(rows, entry)
+        if replaced is None:
+            return tombstones
+        entry = replaced
+    return tombstones + decode_live_entry(entry)[3]
 
 
 def _find_jump(rows: Rows, depth: int, replaced: bytes) -> bytes:
@@ -294,7 +298,10 @@ def _find_jump(rows: Rows, depth: int, replaced: bytes) -> bytes:
 
 def replaced_entry(rows: Rows, entry: bytes) -> bytes | None:
     """Return the entry that `entry` replaced, or None if there was none or the link has been compacted."""
-    row = rows.get(_LINKS, entry[:REVISION_BYTES])
+    revision = entry[:REVISION_BYTES]
+    row = rows.get(_LINKS, revision)
+    if row is not None and row >= revision:  # otherwise a caller's loop might never end
+        raise BackendCorrupt(BAD_ENTRY)
     return row[:-REVISION_BYTES] if row is not None and len(row) in _WITH_JUMP else row
 
 

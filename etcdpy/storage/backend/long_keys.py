@@ -22,10 +22,10 @@ from hashlib import blake2b
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 
+import lmdb
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
-
-    import lmdb
 
 CHUNK: Final = 480
 DIGEST_BYTES: Final = 16
@@ -96,8 +96,8 @@ def delete_long(txn: lmdb.Transaction, bucket: int, db: Any, tails: Any, key: by
                 return
             record = mark
             in_bucket = len(mark) == CHUNK + 1
-            deleted = txn.delete(mark, db=db if in_bucket else tails)
-            assert deleted, f"a mark of {len(mark)} bytes is missing on the path to a key of {len(key)} bytes"
+            if not txn.delete(mark, db=db if in_bucket else tails):
+                raise lmdb.CorruptedError(f"a mark is missing on the path to a key of {len(key)} bytes")
 
 
 def first_row(start: bytes) -> bytes:

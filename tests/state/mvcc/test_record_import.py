@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from etcdpy.proto.wire.key_values import encode_deleted, encode_key_value
 from etcdpy.state.mvcc import CorruptStore, Store
 from etcdpy.state.mvcc.record_import import import_records
 from etcdpy.state.mvcc.records import encode_revision
@@ -100,3 +101,29 @@ def test_key_of_a_missing_lease_is_attached_when_it_is_written_again(tmp_path: P
     assert list(copy.attached_leases()) == [(9, b"a")]
     origin.backend.close()
     backend.close()
+
+
+@pytest.mark.parametrize(
+    "records",
+    [
+        [
+            (encode_revision(2) + b"t", encode_deleted(b"a")),
+            (encode_revision(3) + b"t", encode_deleted(b"a")),
+        ],
+        [(encode_revision(1 << 33), encode_key_value(b"a", 2, 1 << 33, (1 << 32) - 3, b"old"))],
+    ],
+    ids=["two tombstones in a row", "four billion versions"],
+)
+def test_key_with_an_unusual_history_is_created_again_and_keeps_its_past(disk, records):
+    import_records(disk.backend, records, set())
+    store = disk.reopen()
+    written = {}
+    for _ in range(10):
+        for _ in range(3):
+            (event,) = disk.put(b"a")
+            written[store.revision] = event.kv
+        disk.delete(b"a")
+        written[store.revision] = None
+    assert {revision: store.get_at(b"a", revision) for revision in written} == written
+    events = store.events_between(min(written), max(written), b"a")
+    assert [event.mod_revision for event in events] == list(written)
