@@ -66,7 +66,9 @@ def test_a_member_without_memory_stops(server: Server, value_bytes: int) -> None
     code = server.wait()
     if code != -signal.SIGSEGV:
         assert code == 1
-        last = json.loads(server.log_tail(1))
+        # Without memory, Python can fail to end the line of an exception that it prints itself.
+        line = server.log_tail(1)
+        last = json.loads(line[line.index("{") :])
         assert last["level"] == "fatal"
         assert last["msg"].startswith("out of memory: the member ends")
     assert "Traceback" not in server.log_tail()
