@@ -526,11 +526,14 @@ def test_a_large_rollback_that_is_killed_needs_little_memory(request, kind, coun
         printed = shlex.split((tmp_path / "output").read_text().splitlines()[-1])
         # A child inherits the peak memory of its parent, so a small one starts it.
         measure = (
-            "import resource, subprocess, sys; subprocess.run(sys.argv[1:], check=True);"
-            "print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)"
+            "import resource, subprocess, sys; code = subprocess.call(sys.argv[1:]);"
+            "print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss); sys.exit(code)"
         )
         arguments = (sys.executable, "-c", measure, *PROGRAM, *printed[1:])
-        lines = subprocess.check_output(arguments, env=clean_environment(), text=True).splitlines()
+        done = subprocess.run(arguments, env=clean_environment(), capture_output=True, text=True, check=False)
+        assert done.returncode == 1
+        assert "1 key cannot be reverted" in done.stderr
+        lines = done.stdout.splitlines()
         sys.stdout.write(f"{lines[-3:]} KiB\n")
         assert int(lines[-1]) < (100 if size < 1000 else 250) << 10
         found = client.call(rpcs.RANGE, pb.RangeRequest(key=b"/", range_end=b"0", limit=1))
