@@ -146,7 +146,7 @@ def built_programs(release: str) -> Path:
 def built_kubernetes_tests(package: str = ".") -> Path:
     """Return the program with the tests of a Go package in `tests/kubernetes`, built if it is out of date."""
     go = installed_program("go")
-    with locked_cache() as cache:
+    with locked_cache("kubernetes.lock") as cache:  # its minutes must not block tests that only need etcd
         path = cache / f"{(KUBERNETES_MODULE / package).name}.test"
         command = [go, "test", "-c", "-o", str(path), f"./{package}"]
         subprocess.run(command, cwd=KUBERNETES_MODULE, check=True)
