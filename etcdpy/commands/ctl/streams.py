@@ -156,13 +156,16 @@ class ResumingWatch(WatchStream):
             run_sync(watch.changed.wait_for(lambda: not self._backlog or watch.is_ready, None))
 
     def _handle_events(self, watch: WatchState, response: pb.WatchResponse) -> None:
-        if not response.fragment:
-            super()._handle_events(watch, response)
-        elif response.events:
-            # Joined fragments would take the memory that they are meant to save. The last revision of a
-            # fragment may be incomplete, so a new stream repeats it.
-            watch.next_revision = max(watch.next_revision, response.events[-1].kv.mod_revision)
+        # The base class joins fragments and makes an object for each event, which doubles the memory of a
+        # large response. Commands need that only to drop events that they already have.
+        events = response.events
+        if events and (response.fragment or events[0].kv.mod_revision >= watch.next_revision):
+            # The last revision of a fragment may be incomplete, so a new stream repeats it.
+            following = events[-1].kv.mod_revision + (not response.fragment)
+            watch.next_revision = max(watch.next_revision, following)
             self._queue(watch, response)
+        elif not response.fragment:
+            super()._handle_events(watch, response)
 
     def _handle_cancelled(self, watch: WatchState, response: pb.WatchResponse) -> None:
         super()._handle_cancelled(watch, response)
