@@ -11,6 +11,8 @@ import threading
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Self
 
+import pytest
+
 from etcdpy.client import Client, prefix
 from etcdpy.client.errors import CompactedError, EtcdError, LeaseNotFound
 from tests.support.waiting import eventually
@@ -118,7 +120,10 @@ class Application:
         try:
             while True:
                 self._cache.update(event.kv.key for event in self._watch.next_batch(0).events)
-        except CompactedError:
+        except CompactedError as error:
+            # Our client reports this as a compaction. That of Kubernetes would miss events instead.
+            if "has gone back" in str(error):
+                pytest.fail(str(error))
             self.relists += 1
             self._list()
         except TimeoutError:

@@ -4,22 +4,19 @@ import shutil
 
 import pytest
 
-from tests.support import application
 from tests.support.application import Application
 from tests.support.server import Server
 
 
 @pytest.mark.slow
 @pytest.mark.cluster
-def test_application_fails_if_the_revision_goes_back(candidate, tmp_path, monkeypatch):
+def test_application_fails_if_the_revision_goes_back(candidate, tmp_path):
     with Server(candidate, tmp_path) as server, Application(server.endpoint) as running:
         running.check()
         server.kill()
         shutil.rmtree(server.data_directory)
         server.start()
-        with monkeypatch.context() as patch:
-            patch.setattr(application, "SECONDS_MAX", 1.0)
-            with pytest.raises(AssertionError, match="waited"):
-                running.write()
+        with pytest.raises(pytest.fail.Exception, match="has gone back"):
+            running.write()
         running.restart_watch()
         running.check(keeps_lease=False)
