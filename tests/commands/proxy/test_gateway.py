@@ -22,6 +22,7 @@ from etcdpy.commands.commandline.parser import parse_flags
 from etcdpy.commands.proxy.gateway import START, open_gateway
 from etcdpy.commands.proxy.tcp_forwarding import Forwarder, Target
 from etcdpy.config.logs.logger import Level, Logger
+from etcdpy.net.http1.listening import close_listeners
 from etcdpy.testing.ports import free_ports
 from tests.api.rpc.listening import on_both_loops
 from tests.support.client import Client
@@ -70,7 +71,7 @@ async def gateway(*flags: str, resolver: SrvResolver | None = None) -> AsyncIter
     try:
         yield listener.sockets[0].getsockname()[1], log
     finally:
-        listener.close()
+        await close_listeners([listener])
 
 
 @asynccontextmanager
@@ -84,7 +85,7 @@ async def backend(
     try:
         yield listener.sockets[0].getsockname()[1]
     finally:
-        listener.close()
+        await close_listeners([listener])
 
 
 def greeting(text: bytes) -> Callable[[StreamReader, StreamWriter], Coroutine[None, None, None]]:
