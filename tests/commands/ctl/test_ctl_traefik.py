@@ -4,9 +4,9 @@ import json
 import re
 import subprocess
 import sys
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection
 from pathlib import Path
-from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
@@ -130,8 +130,9 @@ def running_traefik(provider, setting):
     ]
 
     def configuration():
-        with build_opener(ProxyHandler({})).open(f"http://127.0.0.1:{api}/api/rawdata", timeout=30) as page:
-            text = page.read().decode().replace(f"@{provider}", "@ours")
+        with closing(HTTPConnection("127.0.0.1", api, timeout=30)) as connection:
+            connection.request("GET", "/api/rawdata")
+            text = connection.getresponse().read().decode().replace(f"@{provider}", "@ours")
         # The default name of a cookie is a hash that includes the provider's name.
         sections = json.loads(re.sub(r'"name":"_[0-9a-f]{5}"', '"name":"_hash"', text))
         return {
