@@ -156,7 +156,7 @@ class ResumingWatch(WatchStream):
             run_sync(watch.changed.wait_for(lambda: not self._backlog or watch.is_ready, None))
 
     def _handle_events(self, watch: WatchState, response: pb.WatchResponse) -> None:
-        # The base class joins fragments and makes an object for each event, which doubles the memory of a
+        # The base class joins fragments and makes an object for each event, which takes much memory for a
         # large response. Commands need that only to drop events that they already have.
         events = response.events
         if events and (response.fragment or events[0].kv.mod_revision >= watch.next_revision):
