@@ -73,13 +73,14 @@ def test_an_archive_as_the_only_source_fences_them(tmp_path, flags, capsys):
         recovered, *old = site.members
         site.begin()
         site.write(recovered, "later")
-        wait_for_archive(url, 3)
+        with site.connect(recovered, timeout=60) as client:  # a put that timed out has been repeated
+            wait_for_archive(url, client.get("any").header.revision)
         site.kill_all()
         site.lose_data(recovered)
         recover_and_serve(site, recovered, url, *flags, site.initial(recovered))
         assert ("after the requested moment are left out" in capsys.readouterr().out) == bool(flags)
-        site.boot(*old)
-        for member in old:
+        for member in old:  # together, they could elect a leader first, and then go on
+            site.boot(member)
             site.check_fenced(member, REPLACED)
 
 
