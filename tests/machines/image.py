@@ -122,10 +122,11 @@ def _copy_system(root: Path) -> None:
     # The disk is read-only, so each boot would compile them again on an emulated CPU.
     assert compileall.compile_dir(root / "packages/etcdpy", quiet=1)
 
-    command = ["ldd", PYTHON, *root.rglob("*.so")]
+    # A module may find its libraries relative to its own path, or through the loader's cache.
+    command = ["ldd", PYTHON, *library.glob("lib-dynload/*.so"), *(root / "packages").rglob("*.so")]
     output = subprocess.run(command, capture_output=True, text=True, check=False).stdout
     shared_libraries = {Path(os.path.normpath(name)) for name in re.findall(r"(/\S+) \(0x", output)}
-    for file in (PYTHON, *shared_libraries):
+    for file in (PYTHON, Path("/etc/ld.so.cache"), *shared_libraries):
         if not file.is_relative_to(root):
             _copy(file, root / file.relative_to("/"))
 
