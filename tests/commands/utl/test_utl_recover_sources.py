@@ -404,13 +404,11 @@ def test_a_choice_warns_only_about_a_log_with_other_writes(utl, data):
     assert warning.startswith("longer may be ahead of the choice")
 
 
-def test_a_salvage_with_losses_is_explained_and_its_source_stays_damaged(utl, data):
+def test_a_salvage_with_losses_is_refused_with_that_reason(utl, data):
     salvaging.apply(data, [put(b"a", b"newer value"), put(b"c", b"")])
     segment(data).unlink()
     replace_in(data / DATABASE, b"newer value", b"NEWER VALUE")
     assert "salvaging it loses data" in recover(utl, data, "--allow-missing-log").fields["reason"]
-    (source,) = recover(utl, data, f"--choose={data}", "--allow-missing-log").fields["sources"]
-    assert source["condition"] == "damaged"
 
 
 def test_a_small_bump_stays_above_the_revisions_that_a_salvage_has_used(utl, data):

@@ -11,7 +11,7 @@ import pytest
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.usage_pb2 import UsageRequest
 from etcdpy.state.mvcc import CorruptStore
-from etcdpy.state.mvcc.records import encode_revision
+from etcdpy.state.mvcc.records import REVISION_BYTES, encode_revision
 from etcdpy.state.mvcc.scrub import CrossCheck
 from etcdpy.state.mvcc.usage_scan import UsageScan
 from etcdpy.state.usage.sums import UsageSums
@@ -109,10 +109,11 @@ def test_key_is_created_over_a_tombstone_that_names_the_recreation_of_another_ke
     assert any(CrossCheck(disk.backend, disk.backend.explain, 100).steps())
 
 
-def test_link_to_its_own_revision_ends_a_scan_of_the_usage(disk):
+@pytest.mark.parametrize("size", [REVISION_BYTES, None])
+def test_link_to_its_own_revision_ends_a_scan_of_the_usage(disk, size):
     disk.put(b"a")
     disk.put(b"a")
-    disk.backend.put(Bucket.LINKS, encode_revision(3), disk.backend.get(Bucket.INDEX, b"a"))
+    disk.backend.put(Bucket.LINKS, encode_revision(3), disk.backend.get(Bucket.INDEX, b"a")[:size])
     with pytest.raises(BackendCorrupt):
         read_usage(disk.store)
 
