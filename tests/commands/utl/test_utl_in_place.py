@@ -18,6 +18,7 @@ from etcdpy.commands.utl.backup_file import open_backup
 from etcdpy.commands.utl.data_directory import resolve_layout
 from etcdpy.commands.utl.new_member import write_new_member
 from etcdpy.commands.utl.recover import recovery
+from etcdpy.commands.utl.recover.report import RecoveryReport
 from etcdpy.commands.utl.recover.scope import REQUEST_IDS_MAX
 from etcdpy.commands.utl.stopped_member import read_member
 from etcdpy.operations.backup.store import open_store
@@ -249,6 +250,21 @@ def test_a_recovery_at_another_address_is_a_copy_although_the_cluster_is_silent(
     assert set(removed_ids(data)).isdisjoint(result["sources"][0]["members"])
 
 
+@pytest.mark.parametrize(("count", "end"), [(4, "c and of d."), (5, "c, and of 2 more copies and sources.")])
+def test_a_long_list_of_replaced_data_is_cut_short(capsys, count, end):
+    RecoveryReport(is_json=False).show_scope("abcde"[:count], [], fences=True)
+    assert capsys.readouterr().out == f"This recovery replaces the cluster of a and of b and of {end}\n"
+
+
+def test_for_a_script_the_report_has_its_way_back_instead_of_manual_steps(utl, data):
+    original = cluster_of(data)
+    script = ("--script=recover.sh", "--resume-command=recover.sh --resume")
+    output = utl.run_ok("recover", "data", *IN_PLACE, *script)
+    assert f": recover.sh --go-back={original}\n" in output
+    assert "Next steps" not in output
+    assert "--join" not in utl.run_ok("recover", "--data-dir=data", "--set-aside", *script)
+
+
 def cluster_of(data):
     return f"{read_member(resolve_layout(str(data), '')).identity.cluster_id:x}"
 
@@ -321,6 +337,17 @@ def test_setting_aside_replaces_the_mark_of_earlier_data(utl, data):
     write_set_aside(layout, SetAside(LogTail(History(0)), "member.before-0"))
     utl.run_ok("recover", "--data-dir=data", "--set-aside")
     assert read_set_aside(layout).tail.writes
+
+
+@pytest.mark.parametrize("has_written", [False, True])
+def test_the_mark_of_a_recovery_has_the_logs_of_its_sources_until_a_client_writes(utl, data, has_written):
+    in_place(utl, "data")
+    logs = record_of(data).logs
+    assert logs
+    if has_written:
+        append(data, [put(b"new", b"")])
+    utl.run_ok("recover", "--data-dir=data", "--set-aside")
+    assert read_set_aside(resolve_layout(str(data), "")).source_logs == (() if has_written else logs)
 
 
 def test_setting_aside_says_what_it_has_set_aside(utl, data):

@@ -409,6 +409,8 @@ def test_a_salvage_with_losses_is_refused_with_that_reason(utl, data):
     segment(data).unlink()
     replace_in(data / DATABASE, b"newer value", b"NEWER VALUE")
     assert "salvaging it loses data" in recover(utl, data, "--allow-missing-log").fields["reason"]
+    chosen = recover(utl, data, "--allow-missing-log", f"--choose={data}")
+    assert chosen.fields["left_out_writes"] == {str(data): None}
 
 
 def test_a_small_bump_stays_above_the_revisions_that_a_salvage_has_used(utl, data):

@@ -71,10 +71,13 @@ def test_a_checked_range_is_read_again_after_a_write(store, is_own_write):
     assert [key for key, _ in txn.short_range(KEYS[10], KEYS[13])] == [KEYS[10], KEYS[12]]
 
 
-def test_checked_ranges_take_limited_memory(store):
-    end = KEYS[13] + bytes(checked_ranges.BYTES_MAX)
-    assert len(store.short_range(KEYS[10], end)) == 4
-    assert store.checked_ranges.take(store.revision, KEYS[10], end) is None
+@pytest.mark.parametrize("excess", [0, 1])
+def test_checked_ranges_take_limited_memory(store, excess):
+    keys_and_start = 5 * (len(KEYS[0]) + checked_ranges._ITEM_BYTES)
+    end = KEYS[13].ljust(checked_ranges.BYTES_MAX - keys_and_start + excess, b"\0")
+    metas = store.short_range(KEYS[10], end)
+    assert len(metas) == 4
+    assert store.checked_ranges.take(store.revision, KEYS[10], end) == (None if excess else metas)
 
 
 @pytest.mark.parametrize("deletes", [False, True])

@@ -70,6 +70,7 @@ def test_the_estimate_of_a_short_list_is_exact_for_equal_values(disk: Disk) -> N
     for fields, expected in [
         ({}, 40 * row),
         ({"limit": 20}, 20 * row),
+        ({"limit": 50}, 40 * row),
         ({"keys_only": True}, 40 * (len(b"k") + RETURNED)),
         ({"sort_order": "DESCEND", "limit": 5}, 40 * SORTED + 5 * row),
         ({"sort_order": "DESCEND", "range_end": KEYS[3]}, 3 * (SORTED + row)),
