@@ -22,6 +22,8 @@ from tests.support.scrape import fetch
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.cluster
+# On a busy machine, two old members could elect a leader before the recovered one answers, and then go on.
+LATE_ELECTION = ["--election-timeout=30000", "--initial-election-tick-advance=false"]
 
 
 def recover_and_serve(site, member, *sources):
@@ -37,7 +39,7 @@ def test_they_are_fenced_until_the_operator_goes_back(site, are_together):
     ids = site.voters(recovered)
     recover_and_serve(site, recovered)
     for group in [old] if are_together else [[member] for member in old]:
-        site.boot(*group)
+        site.boot(*group, flags=LATE_ELECTION)
         for member in group:
             site.check_fenced(member, REPLACED)
     site.kill(recovered)
