@@ -10,6 +10,7 @@ import re
 
 from etcdpy.net.tls import der
 from etcdpy.net.tls.certificates import BadCertificate, FlawedChain
+from etcdpy.net.tls.identity import COMMON_NAME_OID
 from etcdpy.net.tls.name_constraints import KINDS, NAME_CONSTRAINTS_OID, read_constraints
 from etcdpy.net.tls.signatures import check_key_encoding
 
@@ -117,8 +118,13 @@ def _is_bit_string(content: bytes) -> bool:
 
 def _check_names(certificate: der.Certificate) -> None:
     for oid, value in certificate.subject + certificate.issuer:
-        if value[0] not in _STRINGS or not _STRINGS[value[0]].fullmatch(der.decode_text(value)):
-            raise ValueError("a name has an unusual string type, or a character that its type forbids")
+        characters = _STRINGS.get(value[0])
+        # Go 1.27 ignores a value of another type. For a common name, the one before it would then count,
+        # and could name another user than the CA has meant. So that case is refused, as by earlier Go.
+        if characters is None and oid == COMMON_NAME_OID:
+            raise ValueError("a common name has an unusual string type")
+        if characters is not None and not characters.fullmatch(der.decode_text(value)):
+            raise ValueError("a name has a character that its string type forbids")
         _check_size(oid)
     names = [(kind, name) for kind, name in certificate.alternative_names if kind in KINDS]
     if not all(len(name) in (4, 16) if kind == der.IP_ADDRESS else name.isascii() for kind, name in names):

@@ -13,6 +13,7 @@ from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
 from etcdpy.net.tls.contexts import ReloadingContext
 from etcdpy.net.tls.host_names import matches_host
+from etcdpy.net.tls.identity import COMMON_NAME_OID
 from etcdpy.net.tls.member_files import check_own_chains, find_file_problems
 from etcdpy.net.tls.settings import BadTls
 from etcdpy.net.tls.setups import client_port_setup, peer_setups
@@ -116,7 +117,6 @@ def test_allowed_host_names(own, allowed, expected):
     ("place", "label"),
     [
         ("leaf", "attribute 0x13 b'a_b'"),
-        ("leaf", "attribute 0x1c b'\\x00\\x00\\x00a'"),
         ("leaf", "issuer with Kelvin sign"),
         ("leaf", "long length"),
         ("root", "key secp256k1"),
@@ -128,6 +128,13 @@ def test_allowed_host_names(own, allowed, expected):
 def test_an_encoding_or_key_that_go_lacks_is_refused(place, label):
     fields = dict([*variants.forms(), *variants.encodings(), *variants.extensions()])[label]
     assert verdict(variants.build(label, {place: fields}, 1).case())[0] == REFUSED
+
+
+@pytest.mark.parametrize("value", [(0x1C, b"\0\0\0a"), (0x03, b"\0a")], ids=["universal string", "bits"])
+@pytest.mark.parametrize(("oid", "expected"), [(variants.ORGANIZATION, ACCEPTED), (COMMON_NAME_OID, REFUSED)])
+def test_only_a_common_name_needs_a_usual_string_type(value, oid, expected):
+    chain = variants.build("attribute", {"leaf": variants.with_attribute(*value, oid)}, 1)
+    assert verdict(chain.case())[0] == expected
 
 
 def test_a_path_without_flaws_is_preferred():

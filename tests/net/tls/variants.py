@@ -20,6 +20,7 @@ from tests.net.tls.table import (
     sequence,
 )
 
+ORGANIZATION = b"\x55\x04\x0a"
 HOST = "m.etcd.test"
 PLACES = ("leaf", "intermediate", "upper", "root", "unused")
 POLICIES = (b"\x2a\x01", b"\x2a\x02", b"\x2a\x03", b"\x55\x1d\x20\0")
@@ -58,8 +59,8 @@ def limited(tag, *names, critical=True):
     return having(30, sequence(element(tag, b"".join(map(sequence, names)))), critical)
 
 
-def with_attribute(kind, value):
-    attribute = element(0x31, sequence(element(0x06, b"\x55\x04\x0a"), element(kind, value)))
+def with_attribute(kind, value, oid=ORGANIZATION):
+    attribute = element(0x31, sequence(element(0x06, oid), element(kind, value)))
     return {"subject": lambda usual: sequence(content(usual), attribute)}
 
 
