@@ -31,6 +31,8 @@ URI = 0x86
 IP_ADDRESS = 0x87
 # Text encoding by ASN.1 string type. All other string types are UTF-8 or a subset of it.
 ENCODINGS = {T61_STRING: "latin-1", UNIVERSAL_STRING: "utf-32-be", BMP_STRING: "utf-16-be"}
+# The types of a name's attributes that are no text.
+BINARY_VALUES = (BIT_STRING, SEQUENCE)
 ALTERNATIVE_NAME_OID = b"\x55\x1d\x11"
 KEY_ID, KEY_USAGE, BASIC_CONSTRAINTS, CRL_POINTS, POLICIES, POLICY_MAPPINGS = (
     b"\x55\x1d" + bytes([last]) for last in (14, 15, 19, 31, 32, 33)

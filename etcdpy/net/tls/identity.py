@@ -197,8 +197,13 @@ def _is_issuer(authority: der.Certificate, certificate: der.Certificate) -> bool
 
 def name_key(name: der.Name) -> NameKey:
     """Normalize a distinguished name for comparison, as OpenSSL does."""
-    texts = ((oid, lower_ascii(der.decode_text(value, "replace"))) for oid, value in name)
-    return tuple((oid, " ".join(re.findall(r"\S+", text, re.ASCII))) for oid, text in texts)
+    return tuple((oid, _value_key(value)) for oid, value in name)
+
+
+def _value_key(value: der.Element) -> str:
+    if value[0] in der.BINARY_VALUES:
+        return der.encode_element(*value).hex()
+    return " ".join(re.findall(r"\S+", lower_ascii(der.decode_text(value, "replace")), re.ASCII))
 
 
 @functools.lru_cache(maxsize=16)  # a handshake reads the same certificate several times

@@ -52,6 +52,8 @@ _STRINGS = {
         0x1E: "[\0-\ufdcf\ufdf0-\ufffd]*",
     }.items()
 }
+# The other types that OpenSSL can read in a name.
+_OTHER_VALUES = (*der.BINARY_VALUES, der.UNIVERSAL_STRING)
 _URI = re.compile(
     r"(?P<scheme>[A-Za-z][A-Za-z0-9+.-]*:)?(//(?P<authority>[^/?#]*))?(?P<path>[^?#]*)"
     r"(\?[^#]*)?(#(?P<fragment>.*))?"
@@ -118,13 +120,13 @@ def _is_bit_string(content: bytes) -> bool:
 
 def _check_names(certificate: der.Certificate) -> None:
     for oid, value in certificate.subject + certificate.issuer:
-        characters = _STRINGS.get(value[0])
+        if value[0] in _STRINGS:
+            if not _STRINGS[value[0]].fullmatch(der.decode_text(value)):
+                raise ValueError("a name has a character that its string type forbids")
         # Go 1.27 ignores a value of another type. For a common name, the one before it would then count,
         # and could name another user than the CA has meant. So that case is refused, as by earlier Go.
-        if characters is None and oid == COMMON_NAME_OID:
-            raise ValueError("a common name has an unusual string type")
-        if characters is not None and not characters.fullmatch(der.decode_text(value)):
-            raise ValueError("a name has a character that its string type forbids")
+        elif value[0] not in _OTHER_VALUES or oid == COMMON_NAME_OID:
+            raise ValueError("a name has a value of an unusual type; issue it again with UTF8String")
         _check_size(oid)
     names = [(kind, name) for kind, name in certificate.alternative_names if kind in KINDS]
     if not all(len(name) in (4, 16) if kind == der.IP_ADDRESS else name.isascii() for kind, name in names):

@@ -13,7 +13,7 @@ from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
 from etcdpy.net.tls.contexts import ReloadingContext
 from etcdpy.net.tls.host_names import matches_host
-from etcdpy.net.tls.identity import COMMON_NAME_OID
+from etcdpy.net.tls.identity import COMMON_NAME_OID, name_key
 from etcdpy.net.tls.member_files import check_own_chains, find_file_problems
 from etcdpy.net.tls.settings import BadTls
 from etcdpy.net.tls.setups import client_port_setup, peer_setups
@@ -135,6 +135,11 @@ def test_an_encoding_or_key_that_go_lacks_is_refused(place, label):
 def test_only_a_common_name_needs_a_usual_string_type(value, oid, expected):
     chain = variants.build("attribute", {"leaf": variants.with_attribute(*value, oid)}, 1)
     assert verdict(chain.case())[0] == expected
+
+
+def test_issuers_that_differ_only_in_bits_have_different_keys():
+    one, other = (name_key(((variants.ORGANIZATION, (0x03, bits)),)) for bits in (b"\0\xfe", b"\0\xff"))
+    assert one != other
 
 
 def test_a_path_without_flaws_is_preferred():

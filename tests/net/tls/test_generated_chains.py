@@ -55,3 +55,9 @@ def test_the_verdicts_are_those_of_go():
         if bool(ours) != bool(theirs):
             wrong[chain.label, host] = (theirs, ours)
     assert not wrong
+
+
+@pytest.mark.parametrize("value", [(0x1A, b"a"), (0x02, b"\1")], ids=["visible string", "integer"])
+def test_a_type_that_go_reads_but_not_openssl_is_refused_by_name(value):
+    chain = variants.build("attribute", {"root": variants.with_attribute(*value)}, 1)
+    assert "a value of an unusual type" in our_refusal(chain, "")

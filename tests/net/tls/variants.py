@@ -105,7 +105,6 @@ def encodings():
             (0x1E, b"\0a"),
             (0x1E, b"\xff\xff"),
             (0x12, b"a"),
-            (0x1A, b"a"),
             (0x03, b"\0a"),
         ],
     ]:
