@@ -162,6 +162,7 @@ def test_no_write_is_lost_in_silence_and_no_old_member_serves_unreported(site, s
             site.kill(member)
         if seed % 2:
             site.begin_timeline(survivor, flags=["--force-new-cluster"])
+            application.restart_watch()  # as the manual asks, because the revision has gone back
             site.write(survivor, rng.choice([0, 1, 8]))
         mistakes = [["snapshot"], [survivor.name], [site.archive]]
         attempts = [[survivor.name, site.archive], rng.choice(mistakes)]
