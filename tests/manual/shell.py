@@ -63,7 +63,6 @@ def run(script: str, directory: Path) -> None:
     environment = clean_environment(
         PATH=os.pathsep.join([str(directory / "bin"), str(INSTALLED), os.environ["PATH"]]),
         PROGRAMS=json.dumps(_install_programs(script, directory / "bin")),
-        HOME=str(directory),
         SERVERS=str(directory / "servers"),
         OUTPUT=str(directory / "output"),
         REPOSITORY=str(ROOT),
