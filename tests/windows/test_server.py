@@ -178,7 +178,8 @@ def test_snapshot_is_saved_inspected_and_restored(tmp_path):
     (member,) = restored.members
     data = restored.directory / member.name
     flags = (f"--initial-cluster=m1={member.peer_url}", f"--initial-advertise-peer-urls={member.peer_url}")
-    restore = ("snapshot", "restore", packed, "--name=m1", f"--data-dir={data}", *flags)
+    keeps_history = "--bump-revision=0"  # the hash covers it
+    restore = ("snapshot", "restore", packed, "--name=m1", f"--data-dir={data}", keeps_history, *flags)
     with claimed(data, None):
         assert '新しい\\m1" is being written by another command' in utl(*restore).stdout
     for words in (restore, ("defrag", f"--data-dir={data}"), ("verify", data)):
