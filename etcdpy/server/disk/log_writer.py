@@ -187,10 +187,7 @@ class RaftStorage:
         """
         state, self._unsaved = self._unsaved, None
         encoded = None if state is None else raft_codec.encode_hard_state(state)
-
-        def append() -> None:
-            self._log.append([], encoded, sync=True)
-
+        append = partial(self._log.append, [], encoded, sync=True)
         save = self._snapshot_job(snapshot, append)
 
         def job() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 
 import pytest
 
@@ -15,6 +16,7 @@ from tests.api.rpc.fakes import FakeMember, RecordingCall, read_range
 from tests.api.rpc.grpc_wire import MemoryClient, pack_message
 from tests.api.rpc.harness import run_async, serving_member
 from tests.net.http2 import wire
+from tests.support.collector import without_collector
 
 RANGE = "/etcdserverpb.KV/Range"
 ALL = pb.RangeRequest(key=b"k", range_end=b"l")
@@ -202,3 +204,16 @@ async def test_waiting_requests_are_answered_if_the_reading_one_is_cancelled() -
     calls = start_lists(member, 4)
     calls.pop(1).cancel()
     assert await responses_of(calls) == [expected_response(member)] * 3
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True], ids=["shared", "read again"])
+@run_async
+async def test_requests_that_have_waited_for_a_list_are_freed_without_the_collector(is_cancelled):
+    member = member_with_keys()
+    member.state.store.rows_max = 20
+    with without_collector():
+        calls = start_lists(member, 4)
+        if is_cancelled:
+            calls.pop(1).cancel()
+        await responses_of(calls)
+        assert not [holder for holder in gc.get_referrers(*calls) if isinstance(holder, RangeCall)]

@@ -1,4 +1,4 @@
-"""The choice between compiled modules and sources (`ETCDPY_PURE`)."""
+"""The choice between compiled modules and sources (`ETCDPY_PURE`), and the rules for compiled modules."""
 
 from __future__ import annotations
 
@@ -7,14 +7,19 @@ import itertools
 import os
 import subprocess
 import sys
+import textwrap
 import tomllib
 from pathlib import Path
+
+import pytest
 
 import etcdpy
 from etcdpy.foundation.compilation import is_compiled
 
 ROOT = Path(__file__).resolve().parents[3]
-COMPILED = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["etcdpy"]["compiled"]
+SETTINGS = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["etcdpy"]
+COMPILED = SETTINGS["compiled"]
+FUNCTIONS = ast.FunctionDef | ast.AsyncFunctionDef
 LEVELS = {"debug", "info", "warn", "error", "fatal"}
 SHOW = "import etcdpy.foundation.compilation as f, etcdpy.raft.core as g; print(f.is_compiled(), g.__file__)"
 
@@ -61,6 +66,53 @@ def test_compiled_modules_exist_and_do_not_log() -> None:
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.Attribute) and node.attr in LEVELS:
                 assert not is_logger(node.value), f"{path} logs in line {node.lineno}"
+
+
+def test_no_nested_function_of_compiled_code_refers_to_a_nested_function() -> None:
+    """The nested functions of a call share one object for their variables, so that would be a cycle."""
+    paths = {path for pattern in COMPILED for path in (ROOT / "etcdpy").glob(pattern)}
+    paths -= {ROOT / "etcdpy" / name for name in SETTINGS["not-compiled"]}
+    found = [
+        f"{path}: {outer.name} keeps {name}"
+        for path in sorted(paths)
+        for outer in ast.walk(ast.parse(path.read_text()))
+        if isinstance(outer, FUNCTIONS)
+        for name in captured_functions(outer)
+    ]
+    assert found == []
+
+
+@pytest.mark.parametrize(
+    ("body", "expected"),
+    [
+        ("def a(): ...\ndef b(): a()", {"a"}),
+        ("def a(): a()", {"a"}),
+        ("a = lambda: 1\nrun(lambda: a())", {"a"}),
+        ("def a(): ...\njob = start(a)\nrun(lambda: job.end())", {"job"}),
+        ("def a(): ...\ndef b(): ...\njob = start(a, b)", set()),
+        ("last = max(all, key=lambda last: last.time)", set()),
+    ],
+)
+def test_captured_functions_are_found(body, expected):
+    assert captured_functions(ast.parse("def f():\n" + textwrap.indent(body, " ")).body[0]) == expected
+
+
+def captured_functions(outer: ast.AST) -> set[str]:
+    """Return the variables that nested functions use, and that are such a function or were made from one."""
+    nodes = list(ast.walk(outer))[1:]
+    functions = {node.name for node in nodes if isinstance(node, FUNCTIONS)}
+    for node in nodes:
+        if isinstance(node, ast.Assign):
+            has_lambda = any(isinstance(part, ast.Lambda) for part in ast.walk(node.value))
+            if has_lambda or names_in(node.value) & functions:
+                functions |= {target.id for target in node.targets if isinstance(target, ast.Name)}
+    nested = [node for node in nodes if isinstance(node, FUNCTIONS | ast.Lambda)]
+    used = [names_in(node) - {argument.arg for argument in node.args.args} for node in nested]
+    return functions & set().union(*used)
+
+
+def names_in(node: ast.AST) -> set[str]:
+    return {part.id for part in ast.walk(node) if isinstance(part, ast.Name)}
 
 
 def is_logger(node: ast.expr) -> bool:

@@ -136,24 +136,28 @@ class RangeCall(DecodedRange):
             self._fail(fault)
 
     def _follow(self, request: RangeRequest, revision: int, grant: int, encoded: EncodedList | None) -> None:
-        """Respond with the result of an identical request, or read the range if `encoded` is None."""
+        """Continue in a later step, because an identical request has been read or has given up."""
         client = self._call.client
-
-        def respond() -> None:
-            # Other responses may have taken the memory during the wait.
-            renewed = max(grant, _STEPS_GRANT) if client.has_room(Need.MESSAGE, READ_BYTES) else _NO_GRANT
-            store = readable_store(self._member, self._call, self)
-            if encoded is None:
-                self._start_range(store, request, None, renewed)
-            else:
-                self._send_shared(revision, encoded, renewed)
 
         def on_turn() -> None:
             client.running_reads -= 1
             client.shared.wake()
-            run_read(self._call, respond)
+            run_read(self._call, partial(self._respond_as_follower, request, revision, grant, encoded))
 
         client.add_step(self._member.work, on_turn, self._size if encoded is None else encoded.size)
+
+    def _respond_as_follower(
+        self, request: RangeRequest, revision: int, grant: int, encoded: EncodedList | None
+    ) -> None:
+        """Respond with the result of an identical request, or read the range if `encoded` is None."""
+        # Other responses may have taken the memory during the wait.
+        has_room = self._call.client.has_room(Need.MESSAGE, READ_BYTES)
+        renewed = max(grant, _STEPS_GRANT) if has_room else _NO_GRANT
+        store = readable_store(self._member, self._call, self)
+        if encoded is None:
+            self._start_range(store, request, None, renewed)
+        else:
+            self._send_shared(revision, encoded, renewed)
 
     # Reading.
 
