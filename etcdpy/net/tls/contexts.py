@@ -28,6 +28,7 @@ from etcdpy.net.tls.files import READ_BYTES_MAX, read_authorities, read_key_pair
 from etcdpy.net.tls.identity import RevocationLists
 from etcdpy.net.tls.sessions import SessionLimit, peek_session_id
 from etcdpy.net.tls.settings import BadTls, configure_protocol
+from etcdpy.net.tls.syntax import check_syntax
 from etcdpy.net.tls.verifier import Verifier, now
 from etcdpy.net.tls.watched_files import WatchedFiles
 
@@ -229,7 +230,7 @@ class _Generation:
                     if isinstance(setup.cert, bytes)
                     else f"certificate file {setup.cert}"
                 )
-                remedy = "use RSA of 2048 bits or P-256, signed with SHA-256"
+                remedy = _remedy_for(self._pair.certificates)
                 raise BadTls(f"OpenSSL refuses {name} or its key ({explain(error)}); {remedy}") from error
         return context
 
@@ -335,6 +336,16 @@ def _on_message(
         chain = openssl.decode_certificate_message(data, is_tls13=version == ssl.TLSVersion.TLSv1_3)
         if chain:
             connection.receive_chain(chain)
+
+
+def _remedy_for(refused: Sequence[der.Certificate]) -> str:
+    """Return what is wrong with a chain of our own. OpenSSL says no more than that it cannot read one."""
+    try:
+        for certificate in refused:
+            check_syntax(certificate)
+    except BadCertificate as error:
+        return str(error)
+    return "use RSA of 2048 bits or P-256, signed with SHA-256"
 
 
 def _protocol(setup: Setup) -> int:

@@ -2,13 +2,14 @@
 
 import os
 import socket
+import sys
 import tempfile
 from pathlib import Path
 
 import pytest
 
 from etcdpy.commands import cli
-from etcdpy.net.tls.private_file import has_files_in_memory
+from tests.net.tls import variants
 from tests.support.pki import Authority
 from tests.support.server import Server
 
@@ -82,7 +83,7 @@ def test_each_mistake_gets_one_error(check, flag, error):
 
 def test_no_key_is_written_on_a_system_without_files_in_memory(check, tmp_path, monkeypatch):
     flags = Authority(tmp_path).server().server_flags
-    monkeypatch.delattr(os, "memfd_create", raising=False)
+    monkeypatch.setattr("etcdpy.net.tls.private_file.c_function", lambda name: None)
     monkeypatch.setattr(tempfile, "mkdtemp", lambda *_: pytest.fail("a directory was created"))
     assert check("--name=a", "--data-dir=d", *flags) == (0, [])
 
@@ -108,9 +109,18 @@ def test_certificates_that_others_would_refuse_are_reported(check, tmp_path):
     assert (code, "is not among the allowed ones (other)" in line) == (0, True)
     code, (line,) = check(*flags, *authority.peer_flags(authority.server()))
     assert (code, "lacks the extended key usage clientAuth" in line) == (0, True)
-    if has_files_in_memory():  # otherwise the check builds no TLS context
-        code, (line,) = check(*flags, *good, "--cipher-suites=TLS_RSA_WITH_RC4_128_SHA")
-        assert (code, "OpenSSL does not have the cipher suites" in line) == (1, True)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, OpenSSL would need a copy of the key on disk")
+def test_what_only_openssl_refuses_is_reported(check, tmp_path):
+    flags = ["--name=a", "--data-dir=d"]
+    suites = "--cipher-suites=TLS_RSA_WITH_RC4_128_SHA"
+    code, (*_, line) = check(*flags, *Authority(tmp_path).server().server_flags, suites)
+    assert (code, "OpenSSL does not have the cipher suites" in line) == (1, True)
+    chain = variants.build("visible string", {"leaf": variants.with_attribute(0x1A, b"team")}, 1)
+    cert, key, _ = chain.case().write(tmp_path)
+    code, (*_, line) = check(*flags, f"--cert-file={cert}", f"--key-file={key}")
+    assert (code, line.endswith("an unusual type; issue it again with UTF8String")) == (1, True)
 
 
 def test_warnings_name_their_line_and_do_not_fail(check):

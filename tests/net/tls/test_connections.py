@@ -4,6 +4,7 @@ import asyncio
 import errno
 import gc
 import http.client
+import os
 import re
 import socket
 import ssl
@@ -23,6 +24,7 @@ from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.client import load_tls
 from etcdpy.net.tls.contexts import ReloadingContext
 from etcdpy.net.tls.files import read_certificates
+from etcdpy.net.tls.private_file import as_file
 from etcdpy.net.tls.settings import Setup
 from etcdpy.net.tls.tunnel import Tunnel
 from tests.net.tls import table
@@ -109,14 +111,21 @@ def test_a_failed_reload_is_tried_again_although_the_files_stay_the_same(tmp_pat
     assert handshake(client, ours)[0].getpeercert(binary_form=True) == read_certificates(cert)[0].data
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has files in memory")
+def test_no_key_is_written_to_the_disk_by_a_python_without_memfd_create(monkeypatch):
+    case = issue()
+    monkeypatch.delattr("os.memfd_create", raising=False)
+    monkeypatch.setattr("tempfile.mkdtemp", lambda *_: pytest.fail("a directory was created"))
+    ours = ReloadingContext(Setup(is_server=True, cert=case.cert, key=case.key, ca=case.ca))
+    assert handshake(presenting(case, is_server=False), ours)[1].getpeercert()
+    with as_file(case.key) as path:
+        assert not os.get_inheritable(int(Path(path).name))
+
+
 @pytest.mark.parametrize("is_forbidden", [False, True], ids=["missing", "forbidden"])
 def test_files_are_loaded_without_the_memory_files_of_linux(monkeypatch, is_forbidden):
-    def forbid(name):
-        raise PermissionError(errno.EPERM, "Operation not permitted")
-
-    monkeypatch.setattr("os.memfd_create", forbid, raising=False)
-    if not is_forbidden:
-        monkeypatch.delattr("os.memfd_create")
+    function = (lambda name, flags: -1) if is_forbidden else None
+    monkeypatch.setattr("etcdpy.net.tls.private_file.c_function", lambda name: function)
     case = issue(usage=table.ENCIPHER)
     ours = ReloadingContext(Setup(is_server=True, cert=case.cert, key=case.key, ca=case.ca))
     assert handshake(presenting(case, is_server=False), ours)[1].getpeercert()
