@@ -14,6 +14,7 @@ import pytest
 from etcdpy.api.rpc.grpc.backpressure import STALL_S
 from etcdpy.api.rpc.grpc.request_headers import CALL_BYTES
 from etcdpy.api.rpc.port.connection import WRITE_BUFFER_BYTES
+from etcdpy.api.rpc.port.floods import EXCUSED_S_MAX
 from etcdpy.api.rpc.services.watch import PENDING_BYTES_MAX
 from etcdpy.net.http2 import PREFACE, ErrorCode
 from etcdpy.proto import rpc_pb2 as pb
@@ -388,7 +389,8 @@ async def test_unread_acknowledgements_are_limited(tmp_path: Path) -> None:
             sending = asyncio.create_task(send_repeatedly(raw, pings, 1000))
             await wait_until(lambda: connection.grpc and connection.grpc.engine.is_congested)
             assert connection.transport.get_write_buffer_size() < 2 * WRITE_BUFFER_BYTES
-            seconds = listeners.port.http2_limits.control_seconds + 10
+            # If the flood is being slowed at this moment, the jump in time counts as a delay by the server.
+            seconds = listeners.port.http2_limits.control_seconds + EXCUSED_S_MAX + 10
             await advance_until(connection.transport.is_closing, seconds, listeners)
             await advance_until(lambda: not connections(listeners), seconds, listeners)
             sending.cancel()
