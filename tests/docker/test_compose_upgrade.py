@@ -150,3 +150,35 @@ def test_clones_of_two_releases_run_side_by_side(old, tmp_path_factory, monkeypa
             clones.append(clone)
     label = docker("inspect", "--format={{.Config.Labels.clone}}", f"production-etcdpy:{__version__}")
     assert label == "production"
+
+
+@pytest.mark.parametrize("is_secure", [False, True], ids=["plain", "secure"])
+def test_a_snapshot_leads_back_in_a_second_clone(project, tmp_path_factory, monkeypatch, is_secure):
+    project.set("ETCD_ROOT_PASSWORD=secret")
+    project.login = AS_ROOT
+    project.run(START)
+    project.put("kept")
+    revision = project.ctl("get kept")["header"]["revision"]
+    project.run(SAVE.replace("etcdpyctl", "etcdpyctl --user=root:secret").replace(" ~", " ."))
+    project.run("docker compose stop")
+
+    monkeypatch.setenv("COMPOSE_PROJECT_NAME", "previous")
+    old = Clone(tmp_path_factory.mktemp("previous"), project.inside)
+    old.check_out_release(RELEASE)
+    old.set("ETCDPY_PUBLISH_IP=127.0.0.1")
+    old.login = "export ETCDCTL_USER=root:secret"
+    if is_secure:
+        old.run("mkdir secure; echo secret >secure/root.password; sh deploy/compose/secure.sh")
+        old.login += f"; {WITH_CA}"
+    else:
+        old.set("ETCD_ROOT_PASSWORD=secret")
+    old.run(f"{START}docker compose stop")
+    old.run(f"sh deploy/compose/restore.sh --snapshot={project.directory}/before-upgrade.db; {START}")
+    assert "etcdpy-0.9.0" in old.run("docker compose exec m1 etcdpy --version")
+    old.check_members()
+    assert old.ctl("get kept")["header"]["revision"] >= revision
+
+    old.run("docker compose stop")
+    monkeypatch.setenv("COMPOSE_PROJECT_NAME", "tests")
+    project.run(START)
+    project.check_members()
