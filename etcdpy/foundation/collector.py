@@ -1,4 +1,4 @@
-"""Keeps large data out of the pauses of Python's garbage collector.
+"""Keeps large data out of the pauses of Python's garbage collector, and stored exceptions out of cycles.
 
 To find reference cycles, a full collection visits every container and each of its items, while nothing else
 runs. With two million leases that takes longer than an election timeout. Data that is never part of a cycle
@@ -20,6 +20,13 @@ def untracked[T](container: T) -> T:
     if gc.is_tracked(container):  # for an object without the collector's header, the call would crash
         _untrack_function()(container)
     return container
+
+
+def drop_tracebacks(error: BaseException) -> None:
+    """Prepare a raised exception for being stored. Its tracebacks refer to frames that hold its owner."""
+    error.__traceback__ = None
+    error.__context__ = None
+    error.__cause__ = None
 
 
 @cache

@@ -41,7 +41,7 @@ UVLOOP_CYCLES = {"SSLProtocol -> _SSLProtocolTransport", "_SSLProtocolTransport 
 
 
 class ProbedMember:
-    """A member of a cluster of two. The first serves everything with TLS, the second without."""
+    """A member of a cluster of two. The first serves everything with TLS; the second is audited."""
 
     def __init__(self, authority: Authority, peer_url: str, peer_urls: list[str]) -> None:
         scheme = peer_url.partition(":")[0]
@@ -53,6 +53,7 @@ class ProbedMember:
         self._log = authority.directory / f"{scheme}.log"
         demanding = (f"--trusted-ca-file={authority.ca}", "--client-cert-auth", *authority.peer_flags(own))
         dialing = (flag for flag in authority.peer_flags(own) if flag != "--peer-client-cert-auth")
+        audited = (f"--audit-log-path={authority.directory / 'audit.log'}", "--audit-log-level=all")
         flags = [
             f"--name={scheme}",
             f"--data-dir={authority.directory / scheme}",
@@ -65,6 +66,7 @@ class ProbedMember:
             f"--log-outputs={self._log}",
             *own.server_flags,
             *(demanding if scheme == "https" else dialing),
+            *(audited if scheme == "http" else ()),
             *("--enable-v2", "--unsafe-no-fsync", "--bcrypt-cost=4"),
         ]
         program = [sys.executable, "-P", str(Path(__file__).with_name("probed_member.py")), *flags]

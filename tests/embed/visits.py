@@ -141,6 +141,14 @@ async def refused_calls(target: Target) -> None:
     peer.close()
 
 
+async def refused_gateway_calls(target: Target) -> None:
+    for method, (path, *_) in ROUTES.items():
+        if not method.endswith(NOT_CALLED):
+            peer = await target.http()
+            await status_of(peer, target.post(f"/v3/{path}"))
+            peer.close()
+
+
 async def open_streams(target: Target, peer: GrpcPeer, *fields: tuple[str, str]) -> list[int]:
     """Open streams and calls that do not end by themselves. The client does not read the large responses."""
     fields = (*fields, *target.fields, ("hasleader", "true"))
@@ -344,6 +352,7 @@ async def logins(target: Target) -> None:
 VISITS = (
     unary_calls,
     refused_calls,
+    refused_gateway_calls,
     ended_streams,
     leases_and_locks,
     http_requests,

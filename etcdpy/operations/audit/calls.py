@@ -14,6 +14,7 @@ from etcdpy.api.rpc.grpc.observation import Observation
 from etcdpy.api.rpc.grpc.permissions import token_of
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.http.gateway_call import GatewayCall
+from etcdpy.foundation.collector import drop_tracebacks
 from etcdpy.foundation.redaction import hide_in_user
 from etcdpy.net.tls.presented import presented_name
 from etcdpy.operations.audit import operations
@@ -160,6 +161,8 @@ class AuditedCall(Observation):
         return "" if operation is self.operation else f',"via":"{self.operation.name}"'
 
     def ended(self, error: RpcError | None) -> None:
+        if error is not None:
+            drop_tracebacks(error)
         self.error = error
         operation = self.operation
         recorder = self.audit.recorder

@@ -11,6 +11,7 @@ from typing import Protocol
 
 from mypy_extensions import mypyc_attr
 
+from etcdpy.foundation.collector import drop_tracebacks
 from etcdpy.proto.wire.protobuf import CONTINUED_PAIRS, encode_varint
 
 
@@ -43,11 +44,7 @@ class Result:
         self.error = error
         self.revision = revision
         if error is not None:
-            # Break a reference cycle that would keep the whole request alive: tracebacks refer to the frames
-            # that hold this result.
-            error.__traceback__ = None
-            error.__context__ = None
-            error.__cause__ = None
+            drop_tracebacks(error)
 
 
 Done = Callable[[Result], None]

@@ -12,6 +12,7 @@ from etcdpy.api.rpc.grpc.backpressure import SMALL_BYTES, Need
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES, Call
 from etcdpy.api.rpc.grpc.errors import CALLER_CANCELED, CALLER_DEADLINE, Code, RpcError
 from etcdpy.api.rpc.http.gateway_range import RangeJson
+from etcdpy.foundation.collector import drop_tracebacks
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -160,6 +161,7 @@ class GatewayCall(Call):
 
     def _end(self, status: RpcError) -> None:
         if self._status is None:
+            drop_tracebacks(status)
             self._status = status
             if not self.is_converted:
                 self._long_reply = None
