@@ -89,6 +89,8 @@ def test_no_nested_function_of_compiled_code_refers_to_a_nested_function() -> No
         ("def a(): a()", {"a"}),
         ("a = lambda: 1\nrun(lambda: a())", {"a"}),
         ("def a(): ...\njob = start(a)\nrun(lambda: job.end())", {"job"}),
+        ("def a(): ...\njob: Job = start(a)\nrun(lambda: job.end())", {"job"}),
+        ("def a(): ...\nif x: b, n = wrap(a)\nuse(job := start(b))\nrun(lambda: job.end())", {"job"}),
         ("def a(): ...\ndef b(): ...\njob = start(a, b)", set()),
         ("last = max(all, key=lambda last: last.time)", set()),
     ],
@@ -100,13 +102,16 @@ def test_captured_functions_are_found(body, expected):
 def captured_functions(outer: ast.AST) -> set[str]:
     """Return the variables that nested functions use, and that are such a function or were made from one."""
     nodes = list(ast.walk(outer))[1:]
-    functions = {node.name for node in nodes if isinstance(node, FUNCTIONS)}
-    for node in nodes:
-        if isinstance(node, ast.Assign):
-            has_lambda = any(isinstance(part, ast.Lambda) for part in ast.walk(node.value))
-            if has_lambda or names_in(node.value) & functions:
-                functions |= {target.id for target in node.targets if isinstance(target, ast.Name)}
     nested = [node for node in nodes if isinstance(node, FUNCTIONS | ast.Lambda)]
+    if not nested:
+        return set()
+    functions = {node.name for node in nested if isinstance(node, FUNCTIONS)}
+    assignments = [node for node in nodes if isinstance(node, ast.Assign | ast.AnnAssign | ast.NamedExpr)]
+    for node in assignments * len(assignments):  # a function may pass through several, in any order
+        parts = list(ast.walk(node))
+        if names_in(node) & functions or any(isinstance(part, ast.Lambda) for part in parts):
+            names = [part for part in parts if isinstance(part, ast.Name)]
+            functions |= {name.id for name in names if isinstance(name.ctx, ast.Store)}
     used = [names_in(node) - {argument.arg for argument in node.args.args} for node in nested]
     return functions & set().union(*used)
 
