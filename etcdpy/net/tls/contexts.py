@@ -230,8 +230,8 @@ class _Generation:
                     if isinstance(setup.cert, bytes)
                     else f"certificate file {setup.cert}"
                 )
-                remedy = _remedy_for(self._pair.certificates)
-                raise BadTls(f"OpenSSL refuses {name} or its key ({explain(error)}); {remedy}") from error
+                advice = _advice_for(self._pair.certificates)
+                raise BadTls(f"OpenSSL refuses {name} or its key ({explain(error)}); {advice}") from error
         return context
 
 
@@ -338,8 +338,8 @@ def _on_message(
             connection.receive_chain(chain)
 
 
-def _remedy_for(refused: Sequence[der.Certificate]) -> str:
-    """Return what is wrong with a chain of our own. OpenSSL says no more than that it cannot read one."""
+def _advice_for(refused: Sequence[der.Certificate]) -> str:
+    """OpenSSL does not say why it cannot read a chain. Return its flaw, or else advice about the key."""
     try:
         for certificate in refused:
             check_syntax(certificate)

@@ -81,9 +81,10 @@ def test_each_mistake_gets_one_error(check, flag, error):
     assert error in line
 
 
-def test_no_key_is_written_on_a_system_without_files_in_memory(check, tmp_path, monkeypatch):
+@pytest.mark.parametrize("function", [None, lambda name, flags: -1], ids=["missing", "forbidden"])
+def test_no_key_is_written_on_a_system_without_files_in_memory(check, tmp_path, monkeypatch, function):
     flags = Authority(tmp_path).server().server_flags
-    monkeypatch.setattr("etcdpy.net.tls.private_file.c_function", lambda name: None)
+    monkeypatch.setattr("etcdpy.net.tls.private_file.c_function", lambda name: function)
     monkeypatch.setattr(tempfile, "mkdtemp", lambda *_: pytest.fail("a directory was created"))
     assert check("--name=a", "--data-dir=d", *flags) == (0, [])
 
