@@ -181,5 +181,6 @@ class ResumingWatch(WatchStream):
 
     def _queue(self, watch: WatchState, response: pb.WatchResponse) -> None:
         self._backlog.append(response)
-        self._backlog_bytes += response.ByteSize()
+        # `ByteSize` encodes its message, and etcd's responses can have many megabytes.
+        self._backlog_bytes += response.header.ByteSize() + sum(event.ByteSize() for event in response.events)
         watch.changed.notify()
