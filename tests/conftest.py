@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 
 import hypothesis
 import pytest
+from hypothesis.internal.conjecture import providers
 
 ROOT = str(Path(__file__).resolve().parent.parent)
 if ROOT not in sys.path:
@@ -32,6 +33,8 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 
 # The same examples in each run, and no time limit for one, which a busy machine would exceed by chance.
 hypothesis.settings.load_profile("ci")
+# Hypothesis would take examples from the constants of all imported modules, which depend on earlier tests.
+providers.is_local_module_file = lambda path: False
 
 # pytest shows the values of a failed assertion only in test files, in conftest files, and in these helpers.
 pytest.register_assert_rewrite(

@@ -104,8 +104,15 @@ def test_malformed_members_are_refused(data: bytes) -> None:
             decode(data)
 
 
+def is_json_object(data):
+    try:
+        return isinstance(json.loads(data), dict)
+    except ValueError:
+        return False
+
+
 @some
-@given(st.binary())
+@given(st.binary().filter(lambda data: not is_json_object(data)))  # as in Go, every field is optional
 def test_invalid_data_is_refused(data: bytes) -> None:
     for decode, error in ((decode_context, MalformedMember), (load_store, MalformedStore)):
         with pytest.raises(error):
