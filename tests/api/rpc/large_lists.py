@@ -18,6 +18,7 @@ from tests.api.rpc.listening import (
     LogRecorder,
     client_port,
     connect_with_small_buffer,
+    connections,
     limits,
     open_peer,
     port_member,
@@ -35,7 +36,11 @@ WINDOW = 100
 
 @asynccontextmanager
 async def small_port(tmp_path, **bounds):
-    """Run a port with little memory and a list of 400 kB. `peak` is the most that responses have taken."""
+    """Run a port with little memory and a list of 400 kB.
+
+    `peak` is the most memory that responses have taken. `backlog_peak` is the most that a connection has held
+    of it without the parts that it had sent.
+    """
     member, log = port_member(), LogRecorder()
     for number in range(KEYS):
         member.write(b"k%03d" % number, VALUE)
@@ -47,12 +52,14 @@ async def small_port(tmp_path, **bounds):
         scene = SimpleNamespace(
             member=member, listeners=listeners, port=port, shared=port.backpressure, log=log
         )
-        scene.url, scene.peak, scene.request_peak = listeners.urls[0], 0, 0
+        scene.url, scene.peak, scene.request_peak, scene.backlog_peak = listeners.urls[0], 0, 0, 0
 
         async def sample():
             while True:
                 scene.peak = max(scene.peak, port.response_bytes)
                 scene.request_peak = max(scene.request_peak, port.request_bytes)
+                backlogs = [one.grpc.client.held_bytes for one in connections(listeners) if one.grpc]
+                scene.backlog_peak = max([scene.backlog_peak, *backlogs])
                 await asyncio.sleep(0)
 
         sampler = asyncio.create_task(sample())

@@ -12,6 +12,7 @@ import pytest
 
 from etcdpy.api.rpc.grpc.backpressure import (
     NARROW_WINDOW_BYTES,
+    READ_BYTES,
     REQUEST_TOO_SLOW,
     STALL_S,
     WRITE_BYTES_MAX,
@@ -43,6 +44,7 @@ from tests.api.rpc.large_lists import (
     RANGE_STREAM,
     TXN,
     VALUE,
+    Queues,
     gateway_list,
     keys_of_range,
     leave_gateway_list_unread,
@@ -112,7 +114,20 @@ async def test_more_lists_than_fit_into_memory_all_succeed(tmp_path, path):
             response = await peer.response(stream_id)
             assert (response.status, LISTS[path][1](response.messages)) == (OK, KEYS)
         assert scene.shared.queues.waits[Need.READ]
-        assert scene.peak < LIMIT // 4
+        assert scene.backlog_peak < LIMIT // 4
+        # A response keeps its memory until its last byte is sent, and the timing decides how many are half
+        # sent. So only the threshold for large responses bounds the memory.
+        assert scene.peak < LIMIT // 2
+
+
+def test_connection_with_a_backlog_starts_no_read_although_there_is_memory():
+    shared = Queues().shared
+    client, other = Client(shared, "client"), Client(shared, "other")
+    client.reserve(LIMIT // 16 - 1)
+    assert client.admits(Need.READ, READ_BYTES)
+    client.reserve(1)
+    assert not client.admits(Need.READ, READ_BYTES)
+    assert other.admits(Need.READ, READ_BYTES)
 
 
 @pytest.mark.parametrize("path", [RANGE, RANGE_STREAM])
