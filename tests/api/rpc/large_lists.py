@@ -65,6 +65,7 @@ async def small_port(tmp_path, **bounds):
         sampler = asyncio.create_task(sample())
         try:
             yield scene
+            assert not sampler.done(), sampler.exception()
         finally:
             sampler.cancel()
     # The router's checks forget ended streams, which count until then.

@@ -114,9 +114,9 @@ async def test_more_lists_than_fit_into_memory_all_succeed(tmp_path, path):
             response = await peer.response(stream_id)
             assert (response.status, LISTS[path][1](response.messages)) == (OK, KEYS)
         assert scene.shared.queues.waits[Need.READ]
-        assert scene.backlog_peak < LIMIT // 4
+        assert 0 < scene.backlog_peak < LIMIT // 4
         # A response keeps its memory until its last byte is sent, and the timing decides how many are half
-        # sent. So only the threshold for large responses bounds the memory.
+        # sent. So the memory may pass a quarter, but stays below the threshold for large responses.
         assert scene.peak < LIMIT // 2
 
 

@@ -83,7 +83,8 @@ async def test_flood_of_large_lists_stays_within_the_budget(tmp_path):
         peers = [await open_peer(scene.url, window=100) for _ in range(5)]
         for peer in peers:
             send_lists(peer, 40)
-        await wait_until(lambda: scene.peak and not any(work.size for work in scene.member.work.kinds))
+        await wait_until(lambda: sum(one.open_streams for one in connections(scene.listeners)) == 200)
+        await wait_until(lambda: not any(work.size for work in scene.member.work.kinds))
         assert scene.peak < BUDGET * 3 // 4
 
 
