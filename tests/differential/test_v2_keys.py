@@ -21,8 +21,8 @@ from tests.support.programs import (
     Kind,
     clean_environment,
     etcdctl_programs,
-    old_kind,
     system_etcd_kind,
+    v2_kind,
 )
 from tests.support.server import Server
 from tests.support.v2_client import V2Client, V2Response, Wait, read_all_events
@@ -38,7 +38,7 @@ pytestmark = pytest.mark.cluster
 @pytest.fixture(scope="module")
 def reference() -> Kind:
     """The last release with the v2 API."""
-    return old_kind()
+    return v2_kind()
 
 
 KEYS = (

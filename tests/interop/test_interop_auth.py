@@ -24,9 +24,8 @@ from tests.state.auth.conftest import (
     make_user,
 )
 from tests.support.client import Client, Refusal
-from tests.support.programs import old_kind
 from tests.support.quorum import MixedCluster, local_revision
-from tests.support.releases import kinds_of, mix
+from tests.support.releases import OLD, kinds_of, mix
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
@@ -155,9 +154,8 @@ def test_jwt_of_one_kind_is_valid_on_the_other(
             signer.put(b"k")
         python.call(pb.AuthRoleAddRequest(name="r"))
         # A token contains the auth revision at which it was signed. That revision is outdated now.
-        from_go = (
-            Refusal("UNKNOWN", "auth: revision in header is old") if reference == old_kind() else OLD_REVISION
-        )
+        is_old = reference.name == f"etcd-{OLD}"
+        from_go = Refusal("UNKNOWN", "auth: revision in header is old") if is_old else OLD_REVISION
         for request in (pb.RangeRequest(key=b"k"), pb.PutRequest(key=b"k")):
             assert go.outcome(request) == from_go
             assert python.outcome(request) == OLD_REVISION

@@ -60,9 +60,9 @@ def check_no_alarm(cluster: MixedCluster) -> None:
 @pytest.mark.parametrize(
     "releases",
     [
-        mix("3.7 3.5.1 ours"),
+        mix("3.7 3.7 ours"),
         mix("3.6 3.5 ours"),
-        mix("3.7 3.7 ours", slow=True),
+        mix("3.7 3.5.1 ours", slow=True),
         mix("3.6 ours ours", slow=True),
         mix("3.5.1 3.5.1 ours", slow=True),
         mix(ALL_RELEASES, slow=True),

@@ -1,4 +1,4 @@
-"""The v2 API in clusters of etcd 3.5.1 and etcdpy: all members have the same tree and index."""
+"""The v2 API in clusters of etcd 3.5 and etcdpy: all members have the same tree and index."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.support.client import Client
-from tests.support.programs import old_kind
+from tests.support.programs import v2_kind
 from tests.support.quorum import MixedCluster
 from tests.support.v2_client import V2Client
 from tests.support.waiting import eventually
@@ -26,7 +26,7 @@ pytestmark = pytest.mark.cluster
 @pytest.fixture(scope="module")
 def reference() -> Kind:
     """The last release that has the v2 API."""
-    return old_kind()
+    return v2_kind()
 
 
 V2 = "--enable-v2"

@@ -1,9 +1,12 @@
 """Finds or builds the programs that the tests run: releases of etcd, its tools, and etcdpy.
 
-The releases of etcd are built with Go from the modules in `tests/go`, which pin their versions. 3.5.1 is used
-for old members and old clients. Kubernetes' tests of its storage are built from `tests/kubernetes`.
+The releases of etcd are built with Go from the modules in `tests/go`, which pin their versions. Kubernetes'
+tests of its storage are built from `tests/kubernetes`.
 `python -m tests.support.programs` builds them in advance. etcd and etcdctl 3.4 of Debian are also tested if
 they are installed. Only slow tests use jetcd, which Maven downloads on first use.
+
+3.5.1 has faults that later releases have repaired, so it is tested besides the newest 3.5. Not every module
+proxy serves so old a release. Its tests are then skipped; any other release that is missing fails its tests.
 
 Tests that compare servers use two *kinds*: the reference is etcd, and the candidate is etcdpy. With
 `--candidate=etcd`, both are etcd. This checks the tests: every difference that they report is their own
@@ -13,6 +16,7 @@ error.
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 import re
 import shutil
@@ -22,6 +26,8 @@ import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
+
+import pytest
 
 from etcdpy.foundation.systems import locks
 
@@ -64,9 +70,14 @@ def old_kind() -> Kind:
     return built_kind(OLD_RELEASE)
 
 
+def v2_kind() -> Kind:
+    """Return the newest etcd that serves the v2 API."""
+    return built_kind("3.5")
+
+
 def old_program(name: str) -> str:
-    """Return the path of `etcd`, `etcdctl` or `etcdutl` 3.5.1."""
-    return str(built_programs(OLD_RELEASE) / name)
+    """Return the path of the newest `etcd`, `etcdctl` or `etcdutl` 3.5."""
+    return str(built_programs("3.5") / name)
 
 
 def candidate_kind(name: str) -> Kind:
@@ -97,7 +108,7 @@ def ctl_command() -> tuple[str, ...]:
 
 
 def etcdctl_programs() -> dict[str, str]:
-    """Return the etcdctl programs by release: 3.7, 3.5 (3.5.1), and 3.4 if Debian's is installed."""
+    """Return the etcdctl programs by release: 3.7, 3.5, and 3.4 if Debian's is installed."""
     programs = {"3.5": old_program("etcdctl"), "3.7": reference_program("etcdctl")}
     system = shutil.which("etcdctl", path=SYSTEM_PATH)
     if system is not None and "etcdctl version: 3.4." in version_text(system):
@@ -135,12 +146,21 @@ def built_programs(release: str) -> Path:
         path = cache / found[1]
         if not path.exists():
             go = installed_program("go")
+            if release == OLD_RELEASE and not _download_sources(go, module):
+                pytest.skip(f"the sources of etcd {release} could not be downloaded")
             with tempfile.TemporaryDirectory(dir=cache) as parent:
                 target = Path(parent) / "bin"
                 subprocess.run([go, "build", "-o", f"{target}/", "tool"], cwd=module, check=True)
                 (target / "server").rename(target / "etcd")
                 target.rename(path)
     return path
+
+
+@functools.cache
+def _download_sources(go: str, module: Path) -> bool:
+    """Return whether Go could get the sources of a module's programs. A process tries that only once."""
+    command = [go, "list", "-deps", "tool"]
+    return subprocess.run(command, cwd=module, stdout=subprocess.DEVNULL, check=False).returncode == 0
 
 
 def built_kubernetes_tests(package: str = ".") -> Path:
@@ -238,7 +258,10 @@ if __name__ == "__main__":
     if shutil.which("go") is None:
         sys.exit("etcd and the tests of Kubernetes are built with Go, which is not installed")
     for each in GO_RELEASES:
-        print(built_programs(each))  # noqa: T201 - a program
+        try:
+            print(built_programs(each))  # noqa: T201 - a program
+        except pytest.skip.Exception as skipped:
+            print(f"Skipped in the tests of etcd {each}: {skipped}")  # noqa: T201
     if "--only-etcd" not in sys.argv:
         print(built_naming_program())  # noqa: T201
         print(built_writers_program())  # noqa: T201

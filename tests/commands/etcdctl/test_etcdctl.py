@@ -1,6 +1,6 @@
 """etcdctl 3.5 and 3.4 print the same on etcdpy as on etcd.
 
-Each sequence of commands runs on two new servers. The tests use etcdctl 3.5.1 and, if Debian's package is
+Each sequence of commands runs on two new servers. The tests use etcdctl 3.5 and, if Debian's package is
 installed, 3.4.
 """
 

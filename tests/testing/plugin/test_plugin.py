@@ -249,7 +249,7 @@ def test_fixtures_can_run_etcd(pytester: pytest.Pytester) -> None:
         import pytest
 
         def test_one(etcd, etcd_client):
-            assert etcd_client.status().version == "3.5.1"
+            assert etcd_client.status().version.startswith("3.5.")
             etcd.restart()
             assert etcd_client.put("k", "v").header.revision == 2
 
