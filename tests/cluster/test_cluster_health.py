@@ -1,7 +1,4 @@
-"""`/health`, `/livez` and `/readyz` of a learner and of a member without a leader.
-
-`/health` is compared with etcd 3.5.1, which does not have the other pages.
-"""
+"""`/health`, `/livez` and `/readyz` of a learner and of a member without a leader."""
 
 from __future__ import annotations
 

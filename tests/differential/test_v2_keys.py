@@ -325,7 +325,6 @@ watch --recursive --after-index 8 /
 
 
 def test_output_of_etcdctl_with_v2(servers: tuple[Server, Server], tmp_path: Path) -> None:
-    """etcdctl 3.4 is the last version that supports the v2 API."""
     program = etcdctl_programs().get("3.4")
     if program is None:
         pytest.skip("no etcdctl 3.4 on this machine")

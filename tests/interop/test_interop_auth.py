@@ -44,7 +44,7 @@ FREQUENT_SNAPSHOTS = ("--snapshot-count=100", "--strict-reconfig-check=false")
 CATCH_UP_ENTRIES = 5000
 
 
-@pytest.fixture(params=[mix("3.5.1"), mix("3.6", slow=True), mix("3.7", slow=True)])
+@pytest.fixture(params=[mix("3.5"), mix("3.5.1", slow=True), mix("3.6", slow=True), mix("3.7", slow=True)])
 def reference(request: pytest.FixtureRequest) -> Kind:
     return kinds_of(request.param)[0]
 

@@ -23,6 +23,7 @@ pytestmark = pytest.mark.cluster
         mix("3.7 3.6 ours", 2),
         mix("3.7 3.7 ours", 10, slow=True),
         mix("3.7 ours ours", 10, slow=True),
+        mix("3.7 3.5 ours", 10, slow=True),
         mix("3.7 3.5.1 ours", 10, slow=True),
         mix("3.7 3.6 3.5.1 ours ours", 10, slow=True),
     ],

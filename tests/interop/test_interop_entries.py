@@ -1,4 +1,4 @@
-"""Log entries that etcd 3.5.1 accepts and protobuf rejects, in a cluster with etcdpy."""
+"""Log entries that etcd 3.5 accepts and protobuf rejects, in a cluster with etcdpy."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from tests.state.auth.conftest import QUICK_PASSWORDS, READWRITE, grant, make_root
 from tests.support.client import Client, Refusal
 from tests.support.nested_txns import nested_put
-from tests.support.programs import old_kind
+from tests.support.programs import built_kind
 from tests.support.quorum import MixedCluster
 from tests.support.raw_grpc import raw_call, raw_response
 
@@ -29,8 +29,8 @@ pytestmark = pytest.mark.cluster
 
 @pytest.fixture(scope="module")
 def reference() -> Kind:
-    """Later releases refuse names that are not UTF-8."""
-    return old_kind()
+    """3.7 refuses names that are not UTF-8."""
+    return built_kind("3.5")
 
 
 OK = Refusal("OK", "")

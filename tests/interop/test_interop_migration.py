@@ -59,7 +59,7 @@ class Migration:
 
 
 @pytest.mark.parametrize(
-    "releases", [mix("3.5.1 3.5.1 3.5.1"), mix("3.5 3.5 3.5", slow=True), mix("3.6 3.6 3.6", slow=True)]
+    "releases", [mix("3.5 3.5 3.5"), mix("3.5.1 3.5.1 3.5.1", slow=True), mix("3.6 3.6 3.6", slow=True)]
 )
 def test_cluster_migrates_to_etcdpy_and_then_to_3_7(tmp_path: Path, releases: str) -> None:
     with MixedCluster(tmp_path, kinds_of(releases), FLAGS) as cluster:

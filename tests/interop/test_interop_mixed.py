@@ -86,7 +86,7 @@ def test_every_member_leads_in_turn_under_load(tmp_path: Path, releases: str) ->
         check_no_alarm(cluster)
 
 
-@pytest.mark.parametrize("releases", [mix("3.7 3.5.1 ours"), mix(ALL_RELEASES, slow=True)])
+@pytest.mark.parametrize("releases", [mix("3.7 3.5 ours"), mix(ALL_RELEASES, slow=True)])
 def test_large_values_are_replicated(tmp_path: Path, releases: str) -> None:
     with MixedCluster(tmp_path, with_corruption_checks(kinds_of(releases))) as cluster:
         with Writers(2, lambda: cluster.endpoints, LARGE_VALUE) as writers:

@@ -6,7 +6,7 @@ tests of its storage are built from `tests/kubernetes`.
 they are installed. Only slow tests use jetcd, which Maven downloads on first use.
 
 3.5.1 has faults that later releases have repaired, so it is tested besides the newest 3.5. Not every module
-proxy serves so old a release. Its tests are then skipped; any other release that is missing fails its tests.
+proxy serves so old a release. Its tests are then skipped. If Go cannot get another release, its tests fail.
 
 Tests that compare servers use two *kinds*: the reference is etcd, and the candidate is etcdpy. With
 `--candidate=etcd`, both are etcd. This checks the tests: every difference that they report is their own

@@ -232,7 +232,6 @@ MEMBERS: list[Step] = [
 
 AS_ROOT, AS_BOB, AS_CARL = "--user root:rootpw", "--user bob:bobpw", "--user carl:x"
 
-# The commands do not read the permissions of the role `root`, because 3.5.1 does not report them.
 AUTH: list[Step] = [
     Run("auth status"),
     Run("auth status -w json"),
