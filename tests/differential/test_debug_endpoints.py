@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.support.programs import v2_kind
+from tests.support.programs import built_kind
 from tests.support.scrape import fetch
 from tests.support.server import Server, pair
 
@@ -38,7 +38,7 @@ def servers(reference: Kind, candidate: Kind, tmp_path_factory: pytest.TempPathF
 @pytest.fixture(scope="module")
 def v2_servers(candidate: Kind, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Servers]:
     flags = ("--enable-v2", *CORS_FLAGS)
-    with pair(v2_kind(), candidate, tmp_path_factory.mktemp("v2"), flags) as both:
+    with pair(built_kind("3.5"), candidate, tmp_path_factory.mktemp("v2"), flags) as both:
         yield both
 
 

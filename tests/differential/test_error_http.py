@@ -16,7 +16,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from tests.differential.gateway_requests import send_request
 from tests.state.auth.conftest import QUICK_PASSWORDS, make_root
 from tests.support.client import Client
-from tests.support.programs import v2_kind
+from tests.support.programs import built_kind
 from tests.support.scrape import fetch
 from tests.support.server import Server, pair
 from tests.support.v2_client import V2Client
@@ -40,7 +40,7 @@ def servers(reference: Kind, candidate: Kind, tmp_path_factory: pytest.TempPathF
 @pytest.fixture(scope="module")
 def v2_servers(candidate: Kind, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Servers]:
     """The store has a file `/f`, a directory `/d` with a file, and more events than the history keeps."""
-    with pair(v2_kind(), candidate, tmp_path_factory.mktemp("v2"), ["--enable-v2"]) as both:
+    with pair(built_kind("3.5"), candidate, tmp_path_factory.mktemp("v2"), ["--enable-v2"]) as both:
         for server in both:
             with closing(V2Client(server.endpoint)) as client:
                 client.keys("PUT", "/f", value="1")

@@ -19,10 +19,10 @@ from etcdpy.proto import rpc_pb2 as pb
 from tests.support.client import Client
 from tests.support.programs import (
     Kind,
+    built_kind,
     clean_environment,
     etcdctl_programs,
     system_etcd_kind,
-    v2_kind,
 )
 from tests.support.server import Server
 from tests.support.v2_client import V2Client, V2Response, Wait, read_all_events
@@ -38,7 +38,7 @@ pytestmark = pytest.mark.cluster
 @pytest.fixture(scope="module")
 def reference() -> Kind:
     """The last release with the v2 API."""
-    return v2_kind()
+    return built_kind("3.5")
 
 
 KEYS = (

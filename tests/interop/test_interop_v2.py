@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.support.client import Client
-from tests.support.programs import v2_kind
+from tests.support.programs import built_kind
 from tests.support.quorum import MixedCluster
 from tests.support.v2_client import V2Client
 from tests.support.waiting import eventually
@@ -26,7 +26,7 @@ pytestmark = pytest.mark.cluster
 @pytest.fixture(scope="module")
 def reference() -> Kind:
     """The last release that has the v2 API."""
-    return v2_kind()
+    return built_kind("3.5")
 
 
 V2 = "--enable-v2"

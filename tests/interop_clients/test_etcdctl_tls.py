@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.support.programs import clean_environment, etcdctl_programs, old_program
+from tests.support.programs import clean_environment, etcdctl_programs
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -61,7 +61,7 @@ def test_commands_for_keys_leases_and_txns_succeed(etcdctl: Callable[..., str]) 
 def test_watch_prints_events(mutual_tls_endpoint: Endpoint, etcdctl: Callable[..., str]) -> None:
     # Another test may have compacted the store. Watching from this revision misses nothing.
     revision = json.loads(etcdctl("get", "tls/w", "-w", "json"))["header"]["revision"]
-    program = [old_program("etcdctl"), "--endpoints", mutual_tls_endpoint.url]
+    program = [etcdctl_programs()["3.5"], "--endpoints", mutual_tls_endpoint.url]
     watch = [*mutual_tls_endpoint.certificate_flags, "watch", "tls/w", f"--rev={revision + 1}", "-w", "json"]
     with subprocess.Popen(
         [*program, *watch], stdout=subprocess.PIPE, text=True, env=clean_environment()
@@ -86,7 +86,7 @@ def test_commands_for_maintenance_succeed(etcdctl: Callable[..., str], tmp_path:
 def test_client_without_a_certificate_is_refused(mutual_tls_endpoint: Endpoint) -> None:
     done = subprocess.run(
         [
-            old_program("etcdctl"),
+            etcdctl_programs()["3.5"],
             f"--endpoints={mutual_tls_endpoint.url}",
             f"--cacert={mutual_tls_endpoint.ca}",
             "--dial-timeout=1s",

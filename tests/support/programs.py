@@ -70,16 +70,6 @@ def old_kind() -> Kind:
     return built_kind(OLD_RELEASE)
 
 
-def v2_kind() -> Kind:
-    """Return the newest etcd that serves the v2 API."""
-    return built_kind("3.5")
-
-
-def old_program(name: str) -> str:
-    """Return the path of the newest `etcd`, `etcdctl` or `etcdutl` 3.5."""
-    return str(built_programs("3.5") / name)
-
-
 def candidate_kind(name: str) -> Kind:
     """Return the candidate for `etcdpy`, for `etcd` (the reference again), or for the path of a program."""
     if name == "etcd":
@@ -109,7 +99,7 @@ def ctl_command() -> tuple[str, ...]:
 
 def etcdctl_programs() -> dict[str, str]:
     """Return the etcdctl programs by release: 3.7, 3.5, and 3.4 if Debian's is installed."""
-    programs = {"3.5": old_program("etcdctl"), "3.7": reference_program("etcdctl")}
+    programs = {"3.5": str(built_programs("3.5") / "etcdctl"), "3.7": reference_program("etcdctl")}
     system = shutil.which("etcdctl", path=SYSTEM_PATH)
     if system is not None and "etcdctl version: 3.4." in version_text(system):
         programs["3.4"] = system

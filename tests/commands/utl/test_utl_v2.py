@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.support.programs import v2_kind
+from tests.support.programs import built_kind
 from tests.support.server import Server
 from tests.support.v2_client import V2Client
 
@@ -39,7 +39,7 @@ def read_v2_store(server: Server) -> list[object]:
 def test_v2_store_is_imported_and_exported(candidate: Kind, utl: Utl, tmp_path: Path) -> None:
     """Only etcd versions up to 3.5 have a v2 store."""
     flags = ["--enable-v2", "--snapshot-count=30"]
-    go = Server(v2_kind(), tmp_path / "go", flags)
+    go = Server(built_kind("3.5"), tmp_path / "go", flags)
     with go, closing(V2Client(go.endpoint)) as client:
         for number in range(HISTORY):
             client.keys("PUT", f"/dir/{number % 7}", value=str(number), ttl="5000" if number % 3 else "")
@@ -48,7 +48,7 @@ def test_v2_store_is_imported_and_exported(candidate: Kind, utl: Utl, tmp_path: 
         go.stop()
     expected = read_v2_store(go)
 
-    ours, back = Server(candidate, tmp_path / "ours", flags), Server(v2_kind(), tmp_path / "back", flags)
+    ours, back = Server(candidate, tmp_path / "ours", flags), Server(go.kind, tmp_path / "back", flags)
     for server in (ours, back):
         server.client_port, server.peer_port = go.client_port, go.peer_port
     utl.run_ok("import", f"--from={go.data_directory}", f"--data-dir={ours.data_directory}")

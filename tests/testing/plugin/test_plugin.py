@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.support.networks import needs_namespaces
-from tests.support.programs import old_program
+from tests.support.programs import built_programs
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
@@ -244,12 +244,13 @@ def test_only_failed_tests_show_the_server_log(pytester: pytest.Pytester) -> Non
 @pytest.mark.usefixtures("scratch")
 @pytest.mark.external
 def test_fixtures_can_run_etcd(pytester: pytest.Pytester) -> None:
+    programs = built_programs("3.5")
     pytester.makepyfile(
-        """
+        f"""
         import pytest
 
         def test_one(etcd, etcd_client):
-            assert etcd_client.status().version.startswith("3.5.")
+            assert etcd_client.status().version == "{programs.name}"
             etcd.restart()
             assert etcd_client.put("k", "v").header.revision == 2
 
@@ -262,7 +263,7 @@ def test_fixtures_can_run_etcd(pytester: pytest.Pytester) -> None:
                 assert etcd_cluster.leader() is not lost
         """
     )
-    run_pytest(pytester, f"--etcd-command={old_program('etcd')}").assert_outcomes(passed=2)
+    run_pytest(pytester, f"--etcd-command={programs / 'etcd'}").assert_outcomes(passed=2)
 
 
 @pytest.mark.cluster
