@@ -7,8 +7,6 @@ fails. Editable installs are never compiled. In a working tree, `ETCDPY_PURE=0 p
 --inplace` compiles the modules and `python setup.py clean_inplace` removes them.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import re

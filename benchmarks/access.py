@@ -5,8 +5,6 @@
 The last apply changes each role, while a client whose rights remain writes all the time.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import secrets

@@ -6,8 +6,6 @@ each archived for the first time, while a client puts one key after the other.
 The exit code is 1 if the rate falls by more than 5 %, or if a put waits 100 ms.
 """
 
-from __future__ import annotations
-
 import argparse
 import statistics
 import sys

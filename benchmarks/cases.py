@@ -1,7 +1,5 @@
 """The cases of `benchmarks.figures`: the calls and their concurrency."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 

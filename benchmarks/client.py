@@ -8,8 +8,6 @@ bottleneck, the processor time per change is more meaningful than the rate. The 
 more than 2 s per 100,000 keys, or follows fewer than 10,000 changes a second.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -8,8 +8,6 @@ The results are medians: calls per second, the client's processor time per call,
 aetcd's in the same round. aetcd has no blocking client, so `Client` with threads is compared with its tasks.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import statistics

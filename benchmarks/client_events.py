@@ -8,8 +8,6 @@ iterator. The results are medians. `lag_s` is how late the last change was read;
 shows its highest rate. The exit code is 1 if that lag exceeds 0.1 s.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import contextlib

@@ -1,7 +1,5 @@
 """The clusters that benchmarks share."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING
 

@@ -7,8 +7,6 @@ server. The script also measures how long an event takes to reach all watches, a
 server.
 """
 
-from __future__ import annotations
-
 import argparse
 import resource
 import socket

@@ -9,8 +9,6 @@ the requests of the browser are recorded, and rounds in which they are repeated 
 Needs `tests/operations/console/requirements.txt` and Debian's package chromium.
 """
 
-from __future__ import annotations
-
 import argparse
 import http.client
 import statistics

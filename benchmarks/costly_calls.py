@@ -6,8 +6,6 @@ A name selects the rows that begin with it. Each row gets a new single member wi
 member's CPU time in milliseconds, including the flush that follows the calls.
 """
 
-from __future__ import annotations
-
 import ssl
 from functools import partial
 from typing import TYPE_CHECKING

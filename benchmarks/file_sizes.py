@@ -6,8 +6,6 @@ Each case fills a new member with random keys and values until `dbSize` has reac
 is measured after a restart, which flushes everything, and again after a defragmentation.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

@@ -5,8 +5,6 @@
 Every key matches, which gives the largest output. With --values, one value matches.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import tempfile

@@ -6,8 +6,6 @@ Each build of the current commit is installed once, in a new environment and wit
 `--directory`, the environments stay in D/pure and D/compiled.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

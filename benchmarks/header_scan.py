@@ -6,8 +6,6 @@ The store is a mock of S3 on loopback that delays each response. Marks cost CPU 
 The times include the listing. A named revision, which needs no scan, is measured for comparison.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import os

@@ -10,8 +10,6 @@ runs without other work (`quiet`), the second during a physical compaction of th
 during a defragmentation.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -5,8 +5,6 @@
 One member runs with its default flags. Each command is a process of its own, so its time includes its start.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

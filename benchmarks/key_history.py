@@ -6,8 +6,6 @@ Each other revision has created a key. The store is built in a temporary directo
 the median of five runs, with the start of the command, exceeds a second.
 """
 
-from __future__ import annotations
-
 import argparse
 import subprocess
 import sys

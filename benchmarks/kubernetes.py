@@ -3,8 +3,6 @@
 They follow `k8s.io/apiserver/pkg/storage/etcd3` and use the Go package with which it calls etcd.
 """
 
-from __future__ import annotations
-
 from .cases import Case, WatchCase
 from .tools import run_loadgen
 

@@ -13,8 +13,6 @@ show what the disk has caused. `pause_ms`, its latest wake-up, shows a pause of 
 should lose at most a tenth of their mean rate before and after it.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import math

@@ -8,8 +8,6 @@ increase of the server's memory without the page cache, and the latency of the s
 run at the same time.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import subprocess

@@ -18,8 +18,6 @@ almost empty store; the result contains the ratio of the medians. The exit code 
 puts. Its new keys are new only in the first run after `prepare`.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

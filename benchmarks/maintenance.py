@@ -6,8 +6,6 @@ Both clusters are restored from the same snapshot, whose keys were written in ra
 disk. The exit code is 0 if every figure has passed, otherwise 1.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from contextlib import contextmanager

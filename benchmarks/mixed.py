@@ -8,8 +8,6 @@ new servers, and the figures are medians of the rounds. The exit code is 1 unles
 times etcd's rate, and at most 1.5 times its p99.
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 from pathlib import Path

@@ -9,8 +9,6 @@ main thread has read from the disk, which includes reads without a fault. The ex
 thread has had more than 2 % of a step's faults.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

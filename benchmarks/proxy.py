@@ -9,8 +9,6 @@
 The exit code is 1 if etcdpy's proxy loses a lease, or delays an event by a second more than etcd's proxy.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import queue

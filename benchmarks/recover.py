@@ -7,8 +7,6 @@ is short. The cases alternate, and times are CPU seconds. The exit code is 1 if 
 than four times a snapshot's median time, or more than 300 MiB of the process's own memory.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

@@ -6,8 +6,6 @@ The store is a mock of S3 on loopback that delays each response. In the second r
 from the middle of the log on. The exit code is 1 if a restore fails, or if the first takes more than 30 s.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import subprocess

@@ -9,8 +9,6 @@ and checking the segments, the compactions and the flushes, but not the base. Me
 code is 1 if the rate is below 50,000.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json

@@ -5,8 +5,6 @@
 The time is from the start of the process to the response to the first linearizable read.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

@@ -6,8 +6,6 @@ One member runs with its default flags. The two commands take turns, and each un
 each writes every key. The result has the median of each cost.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import statistics

@@ -1,7 +1,5 @@
 """Runs a measurement on etcd, on etcdpy and perhaps on an earlier etcdpy, and prints the medians."""
 
-from __future__ import annotations
-
 import argparse
 from math import nan
 from statistics import median

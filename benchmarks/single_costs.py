@@ -5,8 +5,6 @@
 One member has 128,000 keys of 200 bytes. Each round restores a new one, and the figures are medians.
 """
 
-from __future__ import annotations
-
 import resource
 import tempfile
 from functools import partial

@@ -20,8 +20,6 @@ The exit code is 1 if a member dies, exceeds `--own-mib`, does not catch up, or 
 or if the archive lacks a write.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import subprocess

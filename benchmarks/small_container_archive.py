@@ -1,7 +1,5 @@
 """The backup of `small_container`: a directory that can become unavailable, and the check of its restore."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from typing import TYPE_CHECKING

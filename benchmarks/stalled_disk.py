@@ -15,8 +15,6 @@ hits every kind of sync, while the member's file system still accepts writes. Te
 `lost` counts leases, and `gap_s` is the longest time without a successful put, which proves the stall.
 """
 
-from __future__ import annotations
-
 import subprocess
 import tempfile
 import threading

@@ -6,8 +6,6 @@ revisions. The keys are not written in their sort order, which gives the indexes
 random writes. `build_store` gives etcdpy the same store faster, without a snapshot.
 """
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 from typing import TYPE_CHECKING

@@ -4,8 +4,6 @@
 changed.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -14,8 +14,6 @@ addresses   The tables' size after a million different addresses, users and pref
 kubernetes  Lists the prefixes of a real control plane. It runs in a network namespace, and only on request.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -10,8 +10,6 @@ With --span, the objects are deleted before their namespace, and --revisions sel
 case: there are thousands of rows, and the cluster-scoped one could have dependents in any namespace.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import tempfile

@@ -36,8 +36,6 @@ A rate must be 1.5 times etcd's with 100 watchers and equal to it with 1,000, fo
 time. A change of accounts may delay a read by 50 ms, and must leave no watch.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import tempfile

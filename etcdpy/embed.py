@@ -4,8 +4,6 @@
 is a context manager for tests, with free ports and a temporary directory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

@@ -10,8 +10,6 @@ into one process, which is what an embedded member in a test needs. And the modu
 the version of protobuf; see `remove_version_check`.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import sys

@@ -7,8 +7,6 @@ If it is compiled, the servers that tests start run compiled, and the tests them
 sources, which they may patch; with `ETCDPY_PURE=0` in the environment they run compiled as well.
 """
 
-from __future__ import annotations
-
 import concurrent.futures
 import os
 import signal

@@ -1,7 +1,5 @@
 """The files of this repository, for the tests that check its sources and pages."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

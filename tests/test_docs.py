@@ -1,7 +1,5 @@
 """What the documentation names exists: files, tests, and linked functions."""
 
-from __future__ import annotations
-
 import ast
 import re
 from functools import cache

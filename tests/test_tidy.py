@@ -4,8 +4,6 @@ A function has at most 70 lines besides its docstring, a file at most 800. `EXCE
 off; it may only shrink, so an entry that no longer breaks its rule fails as well.
 """
 
-from __future__ import annotations
-
 import ast
 import importlib
 import re

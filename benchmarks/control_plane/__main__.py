@@ -23,8 +23,6 @@ With --baseline, an earlier etcdpy runs as a third server. Its wanted ratios are
 The exit code is 1 if a run has ended with an error, or etcdpy had a failure, a missed event or an election.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

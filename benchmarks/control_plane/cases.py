@@ -1,7 +1,5 @@
 """The loads. Each runs on a new cluster, and yields the figures of its phases."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """A real control plane: kube-apiserver, the scheduler, the controller manager, and kwok for the nodes."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import shutil

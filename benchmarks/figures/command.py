@@ -19,8 +19,6 @@ case runs on them in turn, and the next round begins with the other server. A co
 CPU times and latencies are medians of the rounds. A failed run is left out, and makes the exit code 1.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import shutil

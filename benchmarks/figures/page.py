@@ -1,7 +1,5 @@
 """Turns a result into Markdown, and puts it between the marks of docs/performance.md."""
 
-from __future__ import annotations
-
 import re
 from itertools import groupby
 from statistics import median

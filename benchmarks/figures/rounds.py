@@ -1,7 +1,5 @@
 """Runs one round: each case on both servers, at their highest rate and at a given one."""
 
-from __future__ import annotations
-
 import contextlib
 import subprocess
 import tempfile

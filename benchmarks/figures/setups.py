@@ -1,7 +1,5 @@
 """The clusters that are measured, each with its data and its cases."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 

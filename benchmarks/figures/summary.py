@@ -1,7 +1,5 @@
 """Reduces the samples of all rounds to medians, ratios and curves."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import dataclass, replace
 from statistics import median

@@ -12,8 +12,6 @@ not grow. They fail if memory still rises in the last three rounds.
 Memory is the anonymous resident memory after the work. The exit code is 1 if a row fails.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from fnmatch import fnmatchcase

@@ -3,8 +3,6 @@
 Each row prepares a new server, and returns one repetition.
 """
 
-from __future__ import annotations
-
 import socket
 import ssl
 from functools import partial

@@ -1,7 +1,5 @@
 """A new server for one measurement, and the requests that several rows need."""
 
-from __future__ import annotations
-
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -3,8 +3,6 @@
 Each row prepares a new server for a size, and returns the work that is measured.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial

@@ -1,7 +1,5 @@
 """An incident, the limits of its figures, and the verdict on a figure."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Large calls and a change of leader in a cluster that is large in every way."""
 
-from __future__ import annotations
-
 import time
 
 from etcdpy.proto import rpc_pb2 as pb

@@ -1,7 +1,5 @@
 """Incidents of leases."""
 
-from __future__ import annotations
-
 import time
 
 from benchmarks.cluster import SecureCluster

@@ -1,7 +1,5 @@
 """Clients that ask one member for more than it can serve at once."""
 
-from __future__ import annotations
-
 import shutil
 import signal
 import socket

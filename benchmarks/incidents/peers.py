@@ -1,7 +1,5 @@
 """Incidents of members and of the network between them."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import statistics

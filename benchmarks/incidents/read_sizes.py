@@ -1,7 +1,5 @@
 """Modest reads beside a thousand queued lists."""
 
-from __future__ import annotations
-
 import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial

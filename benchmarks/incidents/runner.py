@@ -1,7 +1,5 @@
 """Runs a list of incidents on both servers from the command line, and prints the verdicts."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

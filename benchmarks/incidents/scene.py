@@ -1,7 +1,5 @@
 """The cluster of an incident, and the clients that stand by."""
 
-from __future__ import annotations
-
 import json
 import math
 import os

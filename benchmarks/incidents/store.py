@@ -1,7 +1,5 @@
 """Incidents of large calls, and of a store that is large, cold or nearly full."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -5,8 +5,6 @@
 runs `short_lived_clients` for so long, on etcdpy and on etcd at the same time.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import math

@@ -1,7 +1,5 @@
 """Judges the figures of incidents, and prints them as a table."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from .incident import NOT_RUN

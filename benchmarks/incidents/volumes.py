@@ -3,8 +3,6 @@
 A server that does not take writes again within `RECOVERY_S_MAX` has that time as its figure.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from contextlib import suppress

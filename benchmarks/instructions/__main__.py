@@ -13,8 +13,6 @@ The settings are alone, audited (with an audit log), secured (TLS and authentica
 10 KB), idle (a leader without clients, per second) and three (as the leader and as a follower).
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Runs a member under callgrind, and reads how many instructions all its threads have executed."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -4,8 +4,6 @@ A batch arrives in one read, so the member does the same work in each run, howev
 requests are encoded as by etcd's Go client, each with another `grpc-timeout`.
 """
 
-from __future__ import annotations
-
 import random
 import socket
 from collections import deque

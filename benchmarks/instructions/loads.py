@@ -1,7 +1,5 @@
 """The calls whose instructions are counted. Each load returns how many calls or events it has caused."""
 
-from __future__ import annotations
-
 import random
 from typing import TYPE_CHECKING
 

@@ -3,8 +3,6 @@
 Each setting starts its members and yields its cases. The first member runs under callgrind.
 """
 
-from __future__ import annotations
-
 import time
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass

@@ -5,8 +5,6 @@
     python -m benchmarks.micro.services
 """
 
-from __future__ import annotations
-
 import json
 import time
 from typing import TYPE_CHECKING, Any

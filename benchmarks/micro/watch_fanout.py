@@ -7,8 +7,6 @@ sockets.
     python benchmarks/micro/watch_fanout.py [--watchers 1000] [--revisions 1000]
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import time

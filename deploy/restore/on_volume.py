@@ -3,8 +3,6 @@
 The only argument is the step as JSON. The last line of the output is its result as JSON.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -33,8 +33,6 @@ needs. Type checkers read the import statements below; at run time, `_NAMES` is 
 Start with `sync_async.py`, then `transport/caller.py`.
 """
 
-from __future__ import annotations
-
 import sys
 from importlib import import_module
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """Validates timeouts and TTLs, so that an invalid argument raises a clear error at the call site."""
 
-from __future__ import annotations
-
 import math
 import threading
 from typing import SupportsFloat, SupportsIndex

@@ -1,7 +1,5 @@
 """The Auth service: users, roles and permissions."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final, Literal
 

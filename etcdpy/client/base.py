@@ -1,7 +1,5 @@
 """Base class of the client's API groups, such as KV and lease: passes their requests to the `Caller`."""
 
-from __future__ import annotations
-
 import copy
 import functools
 import inspect

@@ -1,7 +1,5 @@
 """Confirms that a member has all acknowledged writes. The Snapshot RPC does not check that."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """The two clients: `Client`, whose methods block, and `AsyncClient`, whose methods are awaited."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 

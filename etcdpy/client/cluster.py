@@ -4,8 +4,6 @@ Requests about one member (`status`, `hash_kv`, `defragment`, `snapshot`) go to 
 `client.at(endpoint)` to address a different member.
 """
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import dataclass
 from pathlib import Path

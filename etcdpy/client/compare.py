@@ -5,8 +5,6 @@
 Compare(version of b'key' > 2)
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, Literal
 
 from etcdpy.client.keys import Keys, as_bytes, bounds

@@ -1,7 +1,5 @@
 """Reads the settings of a client from etcdctl's environment variables."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final

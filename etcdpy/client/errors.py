@@ -4,8 +4,6 @@
 subclass if programs need to distinguish it from other errors with the same code.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, cast
 
 import grpc

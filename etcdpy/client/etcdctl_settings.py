@@ -3,8 +3,6 @@
 This module avoids heavy imports, so that a command line can be parsed before the gRPC library is loaded.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 

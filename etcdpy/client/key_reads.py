@@ -1,7 +1,5 @@
 """Reads many single keys at one revision, with one transaction for each batch of keys."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import op

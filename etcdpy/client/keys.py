@@ -3,8 +3,6 @@
 Keys are bytes; strings are encoded as UTF-8.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

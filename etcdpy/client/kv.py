@@ -1,7 +1,5 @@
 """The KV service: get, put, delete, transactions, compaction, and reading large ranges in pages."""
 
-from __future__ import annotations
-
 import contextlib
 import time
 from functools import partial

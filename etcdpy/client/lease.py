@@ -1,7 +1,5 @@
 """Leases that are renewed in the background, and the other RPCs of the Lease service."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final

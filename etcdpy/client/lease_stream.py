@@ -9,8 +9,6 @@ holds its parent's leases. A lost lease stays lost. The same rules apply to lock
 which only renew leases and wake waiters.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 import os

@@ -4,8 +4,6 @@ The translation works on protobuf messages, so it covers every RPC and recipe of
 uses it.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client.keys import FIRST_KEY, UNBOUNDED, prefix_end

@@ -1,7 +1,5 @@
 """Reads a range of keys in pages, with one Range request per page."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

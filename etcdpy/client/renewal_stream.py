@@ -4,8 +4,6 @@ An RPC for each of thousands of renewals would occupy the event loop for so long
 The background renewals have another stream, because a server ends a stream if it refuses one renewal.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from dataclasses import dataclass

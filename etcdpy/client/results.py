@@ -1,7 +1,5 @@
 """Result types of the client: dataclasses made from protobuf responses."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal
 

@@ -8,8 +8,6 @@ not repeatable: a second put would create another revision and could overwrite w
 in between. A second Authenticate only creates another token, which expires unused.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 

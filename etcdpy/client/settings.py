@@ -1,7 +1,5 @@
 """A client's connection settings (endpoints, TLS, user, timeouts) and the resulting gRPC options."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -10,8 +10,6 @@ form as an ordinary method, so that `inspect` and `unittest.mock` can introspect
 type checkers.
 """
 
-from __future__ import annotations
-
 import functools
 import inspect
 import logging

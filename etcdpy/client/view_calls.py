@@ -1,7 +1,5 @@
 """The clients' `view`, `discover` and `register` methods, which import their modules on first use."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, Final, Literal, overload
 
 from etcdpy.client.lease import LeaseCalls

@@ -5,8 +5,6 @@ The exit codes match etcd's: 0 for help and version, 2 for an invalid command li
 and `etcdpy grpc-proxy` are implemented in `etcdpy.commands.proxy`.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import socket

@@ -1,7 +1,5 @@
 """`etcdpy --check-config`: finds startup problems without writing files or using the network."""
 
-from __future__ import annotations
-
 import datetime
 import os
 import sys

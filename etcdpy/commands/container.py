@@ -8,8 +8,6 @@ Other images expect `etcd` as the first argument, so a leading `etcd` or `etcdpy
 argument names another program, that program runs instead.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -10,8 +10,6 @@ A key shares a file with its certificate, so that one rename replaces both under
 A cluster may run for years without a renewal, so the certificates are valid for as long as the CA.
 """
 
-from __future__ import annotations
-
 import argparse
 import datetime
 import ipaddress

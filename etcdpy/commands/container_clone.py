@@ -10,8 +10,6 @@ So a clone can get new, empty volumes, and two clones can get the same. The clon
 Each volume has the id in its file `.clone`. As a program, this checks and marks the volume for `restore.sh`.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from dataclasses import dataclass

@@ -8,8 +8,6 @@
 The results are only defaults, so every `ETCD_*` variable of the user wins.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import suppress

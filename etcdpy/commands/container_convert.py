@@ -5,8 +5,6 @@ next-step       prints `store-peer-url` if this running member has no peer TLS, 
 store-peer-url  stores its `https` URL, at which it listens after the next start
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import io

@@ -6,8 +6,6 @@
 Compose recreates all containers before any of them can refuse, so both must start without a conversion.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import ssl

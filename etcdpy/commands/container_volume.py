@@ -1,7 +1,5 @@
 """Chooses the image's default data directory: its own volume, or one that is mounted for Bitnami's image."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The plain lines that end a failed start on a terminal: the cause, and the next step."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

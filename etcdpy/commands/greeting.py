@@ -1,7 +1,5 @@
 """The plain lines that a member prints on a terminal when it is ready, after the log of its start."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """The log of a member that a person has started without any setting: warnings and errors, as plain lines."""
 
-from __future__ import annotations
-
 import json
 import os
 from typing import TYPE_CHECKING, Final

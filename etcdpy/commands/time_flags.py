@@ -1,7 +1,5 @@
 """Reads the flags of `etcdpyctl` and `etcdpyutl` that take a time or an age."""
 
-from __future__ import annotations
-
 import sys
 import time
 from typing import TYPE_CHECKING

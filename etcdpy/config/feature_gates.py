@@ -5,8 +5,6 @@ which in turn overrides the gate's default. The gates and stages are the same as
 is implemented or has no user-visible effect.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum
 from typing import TYPE_CHECKING

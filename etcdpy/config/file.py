@@ -7,8 +7,6 @@ its Go type. The settings for TLS, discovery and sockets are in nested blocks.
 Unlike etcd, etcdpy warns about what it ignores, and adds the line and a remedy to each error.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -10,8 +10,6 @@ come from older releases. Some flags exist only in etcdpy.
 generating them slows down startup.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import TYPE_CHECKING, Any

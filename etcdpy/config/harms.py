@@ -11,8 +11,6 @@ etcd starts after a slip in its settings, and looks healthy. etcdpy refuses only
 A member that has data is refused only for the first. Its backup pauses instead.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The output of `--help` and `--version`."""
 
-from __future__ import annotations
-
 import platform
 from itertools import groupby
 

@@ -1,7 +1,5 @@
 """Hints for configuration mistakes: misspelt names, misplaced keys and values of the wrong type."""
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING, Any
 

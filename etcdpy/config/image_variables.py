@@ -8,8 +8,6 @@ BITNAMI_DEBUG
     `true` makes `debug` the default log level
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.config.unmet import ROOT_PASSWORD, Request

@@ -5,8 +5,6 @@ Other modules warn about the remaining cases: the listeners about a certificate 
 `harms` refuses the flags that would leave a port open.
 """
 
-from __future__ import annotations
-
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Common setup for server processes: the event loop, stop signals and systemd readiness notification."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

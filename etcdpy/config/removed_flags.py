@@ -6,8 +6,6 @@ both are given, the removed flag wins. For feature gates and `warning-unary-requ
 an error. Flags that etcd already ignored only cause a warning.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.config.feature_gates import BadFeatureGates, parse_gates

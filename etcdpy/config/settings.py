@@ -5,8 +5,6 @@ Placeholder values that mean "use the default" (an empty directory, a zero limit
 so that code reading a setting need not handle them. `validation.check` rejects the same combinations as etcd.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from dataclasses import dataclass, field

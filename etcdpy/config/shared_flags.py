@@ -4,8 +4,6 @@ A member reports their values in the metric `etcdpy_flags_info`, and doctor comp
 the client port can read metrics, so a value that may be confidential is reported only as a digest.
 """
 
-from __future__ import annotations
-
 import hashlib
 import posixpath
 from contextlib import suppress

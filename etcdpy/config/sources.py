@@ -5,8 +5,6 @@ ignored. Setting the same flag on the command line and in the environment is an 
 exist until the settings are loaded, so log messages are collected as `DeferredLog` records.
 """
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal

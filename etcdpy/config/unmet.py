@@ -3,8 +3,6 @@
 The sources of a `Config` only record them. `harms` decides whether a start without them does any harm.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 

@@ -4,8 +4,6 @@
 network or the disk are not part of this module, and `harms` judges valid settings by their effect.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.config.flags import AUDIT_LEVELS, NAME_DEFAULT

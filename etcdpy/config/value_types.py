@@ -7,8 +7,6 @@ values remain integers. The attribute name of such a setting ends with the unit 
 name does not.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Parses a config file as Go's YAML library does, and records the line number of each key."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import dataclass, field

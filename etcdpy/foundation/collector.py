@@ -5,8 +5,6 @@ runs. With two million leases that takes longer than an election timeout. Data t
 needs no visits, because reference counting frees it.
 """
 
-from __future__ import annotations
-
 import gc
 from functools import cache
 from typing import TYPE_CHECKING

@@ -5,8 +5,6 @@ An installation can have a compiled extension module next to a source file (`set
 instead: for tests that patch code, for debugging, or to check whether the compiler causes a bug.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from importlib.machinery import SOURCE_SUFFIXES, ExtensionFileLoader, FileFinder, PathFinder, SourceFileLoader

@@ -4,8 +4,6 @@ Their files set a variable in each member's container. A member reports it as a 
 knows it from outside.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Parses and formats Go-style durations such as `1m30s`, for flags, config files, logs and output."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Escapes text from a cluster or an archive, so that it cannot inject terminal codes or fake lines."""
 
-from __future__ import annotations
-
 from typing import Final
 
 # The body of a character class: characters after U+007E that control a terminal, break or reorder a line, or

@@ -4,8 +4,6 @@ On macOS, `fsync` only passes the data to the drive, which may keep it in its ca
 flushes that cache. LMDB syncs its own file in the same way. All functions can raise `OSError`.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from threading import Event, Thread

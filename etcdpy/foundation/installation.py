@@ -4,8 +4,6 @@ etcdpy is not on the public package index, where its names may belong to anyone.
 our dependencies, or the directory of our source.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import suppress

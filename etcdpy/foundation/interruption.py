@@ -1,7 +1,5 @@
 """Lets a command remove its unfinished files before it exits on Ctrl-C, `kill` or a terminal hangup."""
 
-from __future__ import annotations
-
 import signal
 import threading
 from contextlib import contextmanager

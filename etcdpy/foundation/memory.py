@@ -1,7 +1,5 @@
 """Determines how much memory and address space this process may use."""
 
-from __future__ import annotations
-
 import mmap
 import os
 from functools import cache

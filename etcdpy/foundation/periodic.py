@@ -1,7 +1,5 @@
 """Periodic actions that share one timer, and that can run early when the process is awake anyway."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from math import inf
 from typing import TYPE_CHECKING, Final, Protocol

@@ -1,7 +1,5 @@
 """Redacts passwords and other secrets in settings, command lines and messages before they are displayed."""
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Detects that `google-crc32c` runs without its C extension, which slows down reading and writing data."""
 
-from __future__ import annotations
-
 from etcdpy.foundation.installation import install_command
 
 

@@ -1,7 +1,5 @@
 """Makes the standard streams behave like those of a Go program."""
 
-from __future__ import annotations
-
 import io
 import os
 import sys

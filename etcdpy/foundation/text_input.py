@@ -1,7 +1,5 @@
 """Turns what editors, shells and environment files deliver into text, or names what is wrong with it."""
 
-from __future__ import annotations
-
 import codecs
 import csv
 import json

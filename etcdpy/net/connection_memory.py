@@ -7,8 +7,6 @@ A connection reports only growth, which is cheap. The total is therefore too hig
 is recounted before any connection is closed.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:

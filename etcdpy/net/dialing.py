@@ -4,8 +4,6 @@ A name often has an IPv6 and an IPv4 address, and a firewall may drop the packet
 Go, the next address is tried while the first is still silent, and the first connection wins (RFC 8305).
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

@@ -4,8 +4,6 @@ A lookup cannot be cancelled, so retries for one hanging name would soon exhaust
 pool. Instead, each name gets at most one thread of its own, and all callers share its result.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import socket

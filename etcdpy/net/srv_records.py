@@ -1,7 +1,5 @@
 """Looks up the DNS SRV records that list the members of a cluster and their client endpoints."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import socket

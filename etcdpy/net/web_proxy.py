@@ -3,8 +3,6 @@
 As in Go's gRPC library, the variable also applies to endpoints without TLS, and never to loopback.
 """
 
-from __future__ import annotations
-
 import base64
 import ipaddress
 import os

@@ -11,8 +11,6 @@ In Compose, editing the setting changes root's password. Each member records a h
 it has started with, and acts only on a different one. So a restart never undoes a `user passwd root`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Sums what the members have counted, and formats it for both `etcdpyctl top` and the console."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections import defaultdict
 from typing import TYPE_CHECKING, Any, Final, NamedTuple

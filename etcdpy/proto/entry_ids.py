@@ -1,7 +1,5 @@
 """Reads the request id in the data of a log entry."""
 
-from __future__ import annotations
-
 from google.protobuf.message import DecodeError
 
 from etcdpy.proto import raft_internal_pb2

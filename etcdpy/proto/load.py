@@ -1,7 +1,5 @@
 """What members and clients share for `etcdpyctl top`: the limits of a request, and the tables."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:

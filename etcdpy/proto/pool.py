@@ -4,8 +4,6 @@ It is separate from the process's default pool, because other Python etcd client
 same names there; see `protos/generate.py`.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from google.protobuf.descriptor_pool import DescriptorPool

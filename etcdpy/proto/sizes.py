@@ -1,7 +1,5 @@
 """Formats sizes in bytes like etcd's programs."""
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

@@ -17,8 +17,6 @@ over too soon.
 A firewall that resets and refuses all connections of a running leader causes such a false report.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from .messages import CAMPAIGN_EARLY, CAMPAIGN_TRANSFER, Message, MessageType, Role

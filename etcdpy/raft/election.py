@@ -5,8 +5,6 @@ without entering that term. Only a candidate that would win starts the real elec
 keeps a partitioned member from returning with a high term and deposing a healthy leader.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Follower: replicates the leader's log and forwards requests to the leader."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from .messages import Message, MessageType, ReadState

@@ -4,8 +4,6 @@
 deterministic.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from . import codec

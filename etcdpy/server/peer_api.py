@@ -4,8 +4,6 @@ Status codes and messages match etcd's handlers, because Go members compare them
 are handled by the `peer` package.
 """
 
-from __future__ import annotations
-
 import json
 from functools import partial
 from typing import TYPE_CHECKING, Protocol

@@ -4,8 +4,6 @@
 random numbers), so the simulator tests the code that runs in production.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.server.background.tasks import BackgroundTasks, TaskHooks

@@ -5,8 +5,6 @@ member waits for its peers before it serves. `kill` and `start_member` simulate 
 command runs a cluster in the foreground, prints its endpoints, and shows the log of any member that exits.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json

@@ -5,8 +5,6 @@ proxies each connection to the same address inside the namespace. This file runs
 imports only the standard library.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import sys

@@ -9,8 +9,6 @@ The host's network is never changed, and several processes can use networks at t
 removes a namespace when its last process exits.
 """
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import subprocess

@@ -5,8 +5,6 @@ another test that is searching for free ports. This module therefore picks ports
 and reserves each one.
 """
 
-from __future__ import annotations
-
 import contextlib
 import random
 import socket

@@ -4,8 +4,6 @@ Once the package is installed, pytest loads this module on every run, so it impo
 else is imported when a test uses a fixture. See `docs/program/testing.md`.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

@@ -4,8 +4,6 @@ On macOS, LMDB guards each database with two named semaphores, which only a clea
 has 10,000 names until its next boot, so a test suite that kills its servers would use them up.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final

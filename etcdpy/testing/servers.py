@@ -7,8 +7,6 @@ alarms from an earlier test. Ports stay reserved while a server is stopped. Dire
 with their servers.
 """
 
-from __future__ import annotations
-
 import contextlib
 import tempfile
 from pathlib import Path

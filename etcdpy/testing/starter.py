@@ -9,8 +9,6 @@ dies.
 This works only on Linux (`can_fork`); elsewhere `Cluster` starts each member as a new program.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import gc

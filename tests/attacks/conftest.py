@@ -1,7 +1,5 @@
 """The fixture `under_attack`: one server for all attacks of a file."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

@@ -1,7 +1,5 @@
 """Thousands of connections that all send the same bytes. One process has too few descriptors for them."""
 
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 import resource

@@ -1,7 +1,5 @@
 """What attacking connections send first: requests, streams and the beginnings of TLS handshakes."""
 
-from __future__ import annotations
-
 import ssl
 
 import pytest

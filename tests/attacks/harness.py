@@ -4,8 +4,6 @@ The test fails if the server ends, if the other client gets an error or waits lo
 or if resources of the attacker are not released afterwards.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

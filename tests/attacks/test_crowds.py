@@ -1,7 +1,5 @@
 """A member with 1 GiB and tens of thousands of connections. `--log-cli-level=INFO` shows the figures."""
 
-from __future__ import annotations
-
 import logging
 import socket
 from base64 import b64encode

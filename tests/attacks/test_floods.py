@@ -1,7 +1,5 @@
 """Floods of requests, frames and TLS records. Other clients must not have to wait."""
 
-from __future__ import annotations
-
 import gzip
 from itertools import chain
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """HTTP/1.1 attacks on the client port and on the peer port."""
 
-from __future__ import annotations
-
 import json
 import resource
 import zlib

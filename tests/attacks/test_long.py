@@ -3,8 +3,6 @@
 pytest -m slow tests/attacks/test_long.py --seconds 1800
 """
 
-from __future__ import annotations
-
 import inspect
 import logging
 import random

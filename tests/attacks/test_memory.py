@@ -1,7 +1,5 @@
 """Clients that make the server use memory: with requests, responses and connections."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from contextlib import AsyncExitStack, ExitStack, suppress

@@ -1,7 +1,5 @@
 """Clients that request large responses and do not read them."""
 
-from __future__ import annotations
-
 from http.client import HTTPConnection
 from typing import TYPE_CHECKING
 

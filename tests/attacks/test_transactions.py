@@ -1,7 +1,5 @@
 """Small transactions that compare or read very many keys."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

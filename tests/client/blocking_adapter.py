@@ -1,7 +1,5 @@
 """Adapter with which tests call an `AsyncClient` like a `Client`, so that one test covers both."""
 
-from __future__ import annotations
-
 import inspect
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """Fixtures: both clients, on etcd and on etcdpy."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import TYPE_CHECKING, Any

@@ -10,8 +10,6 @@ A client is a module that gets the endpoints, joined by commas, as its first arg
 after its standard input is closed. What it prints is collected, so it should flush each line.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import random

@@ -4,8 +4,6 @@ Its arguments are the endpoint and the name of a scenario. Children end with `sy
 `with` blocks and run all finalizers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import os

@@ -5,8 +5,6 @@ a relay that adds 50 ms to each round trip to a member, or `opentelemetry` for i
 `test_intermediaries.py` sets the variable.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 

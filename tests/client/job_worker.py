@@ -4,8 +4,6 @@ Arguments: the endpoints, `sync` or `asyncio`, that file, the last delivery of a
 the number of workers, and the queue's options as JSON. It prints the class of each exception.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """A clock for leases that tests can move forward."""
 
-from __future__ import annotations
-
 import time
 
 

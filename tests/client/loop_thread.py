@@ -3,8 +3,6 @@
 Unlike with `BlockingAdapter`, the loop also runs between calls, which views and registrations need.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect

@@ -1,7 +1,5 @@
 """A client for the tests of work queues, and the faults that they cause: lost leases and responses."""
 
-from __future__ import annotations
-
 import contextlib
 
 import grpc

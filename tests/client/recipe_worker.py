@@ -4,8 +4,6 @@ It never asks whether it is still a holder, so only the conditions of its writes
 Arguments: the endpoints, `sync` or `asyncio`, the semaphore's limit, and optionally a defect from `DEFECTS`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect

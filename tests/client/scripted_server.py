@@ -1,7 +1,5 @@
 """A gRPC server whose failures a test prescribes."""
 
-from __future__ import annotations
-
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Unary calls of `AsyncClient` at a scripted server: results, errors, cancellation and TLS."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

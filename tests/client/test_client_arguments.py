@@ -1,7 +1,5 @@
 """No argument of a client is ignored, and errors keep their meaning when they are copied."""
 
-from __future__ import annotations
-
 import copy
 import math
 import pickle  # noqa: TID251 - only our own objects are loaded

@@ -1,7 +1,5 @@
 """Authentication through both clients, on etcd and etcdpy: users, roles, permissions, lost tokens."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """Single RPCs through both clients, on etcd and etcdpy: responses, errors and unreachable endpoints."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from types import SimpleNamespace

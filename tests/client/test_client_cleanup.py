@@ -1,7 +1,5 @@
 """Closed clients leave no threads or tasks behind, and waits that have timed out leave no futures."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import sys

@@ -1,7 +1,5 @@
 """Membership and maintenance through both clients, on one and on three members of etcd and etcdpy."""
 
-from __future__ import annotations
-
 import subprocess
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Runs the examples in `docs/program` (on etcd and etcdpy) and in the docstrings of the client."""
 
-from __future__ import annotations
-
 import doctest
 import re
 import socket

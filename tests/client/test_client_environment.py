@@ -1,7 +1,5 @@
 """`Client.from_env` reads etcdctl's variables, and `srv_endpoints` the SRV records of a domain."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 

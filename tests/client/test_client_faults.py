@@ -1,7 +1,5 @@
 """The client while servers are killed: every event arrives once, and no put is applied twice."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.client import Client, prefix

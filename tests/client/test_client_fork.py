@@ -1,7 +1,5 @@
 """After `fork()`, a child holds nothing of its parent, does not hang, and leaves the parent alone."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """KV calls through both clients: keys, ranges, revisions, transactions and paged reads."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdpy.client import (

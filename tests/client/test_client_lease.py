@@ -1,7 +1,5 @@
 """Leases through both clients, on etcd and etcdpy: renewal, loss and release."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """The public names of `etcdpy.client`: the same for Python and for type checkers, imported on first use."""
 
-from __future__ import annotations
-
 import ast
 import subprocess
 import sys

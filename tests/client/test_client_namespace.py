@@ -1,7 +1,5 @@
 """No call of a client with a namespace reads or changes a key outside of it."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 

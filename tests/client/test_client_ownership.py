@@ -1,7 +1,5 @@
 """Leases, locks and leaderships under failing callbacks, shared objects, cancellation and frozen members."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

@@ -1,7 +1,5 @@
 """Locks, elections and retried transactions through both clients, on etcd and etcdpy."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Which calls the client retries, and which it must not: scripted servers record the calls they get."""
 
-from __future__ import annotations
-
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The client's RPC definitions match the generated service descriptors."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.client import rpcs

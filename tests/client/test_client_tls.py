@@ -1,7 +1,5 @@
 """TLS through both clients, on etcd and etcdpy: server verification, client certificates and their users."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

@@ -1,7 +1,5 @@
 """Watches through both clients, on etcd and etcdpy."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Service discovery: registrations last, and both sides use the keys and values of etcd's Go client."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdpy.client import AsyncClient, Client, Instance, prefix

@@ -1,7 +1,5 @@
 """A Go program on etcd's client resolves a service that Python has registered, and the reverse."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 

@@ -1,7 +1,5 @@
 """The programs in `examples/` do what they say, as processes of their own."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

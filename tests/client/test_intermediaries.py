@@ -1,7 +1,5 @@
 """The client behind etcd's proxies, with latency and under tracing: a few tests, or with `-m slow` all."""
 
-from __future__ import annotations
-
 import contextlib
 import importlib.util
 import os

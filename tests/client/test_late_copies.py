@@ -1,7 +1,5 @@
 """A write whose response is lost, or that a member applies late, takes effect at most once."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 

@@ -1,7 +1,5 @@
 """When a lease counts as held: `LeaseStream` without a server and without its background threads."""
 
-from __future__ import annotations
-
 import sys
 import time
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """`etcdpyctl lock` and `elect` hold a lock by the same rule as the client library."""
 
-from __future__ import annotations
-
 import contextlib
 import re
 import signal

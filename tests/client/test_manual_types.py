@@ -1,7 +1,5 @@
 """Type checkers accept the examples of the manual, and find the usual mistakes."""
 
-from __future__ import annotations
-
 import dataclasses
 import doctest
 import importlib.util

@@ -1,7 +1,5 @@
 """With `follow_members`, a client adds the URLs that lead to its cluster and keeps the given endpoints."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 

@@ -1,7 +1,5 @@
 """Applications can replace the clients and their objects with mocks that check the calls."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from unittest import mock

@@ -1,7 +1,5 @@
 """Work queues with items that fail: delays, dead letters, and workers of releases that know neither."""
 
-from __future__ import annotations
-
 import asyncio
 import bisect
 import threading

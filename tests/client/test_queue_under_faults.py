@@ -1,7 +1,5 @@
 """Ten workers run jobs through an outage of their database, and while workers and leaders are killed."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections import Counter

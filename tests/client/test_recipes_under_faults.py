@@ -1,7 +1,5 @@
 """All recipes in several processes under faults. The checks read the complete history of the store."""
 
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 

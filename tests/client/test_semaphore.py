@@ -1,7 +1,5 @@
 """Semaphores: the limit, the order, and what a release costs."""
 
-from __future__ import annotations
-
 import asyncio
 
 import grpc

@@ -1,7 +1,5 @@
 """Views while the cluster works: reads, changes, waiting, decoding and arguments."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import queue

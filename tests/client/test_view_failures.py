@@ -1,7 +1,5 @@
 """Views while something goes wrong: a restore, compaction, members that fail, tokens that expire."""
 
-from __future__ import annotations
-
 import contextlib
 import queue
 from dataclasses import replace

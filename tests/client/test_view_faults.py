@@ -1,7 +1,5 @@
 """Every state of a view equals the store at its revision, while members, connections and clients fail."""
 
-from __future__ import annotations
-
 import bisect
 import json
 from collections import Counter

@@ -1,7 +1,5 @@
 """The snapshots of a view equal a plain dictionary, and stay as they are."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """What all recipes share: closing the client, deleted keys, `is_lost` and `wait_lost`, and failing calls."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import threading

@@ -1,7 +1,5 @@
 """`WatchStream` without a server: the watches it creates, and that every event is delivered once."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Work queues: order, returned items, fencing, requests without a response, and cancellation."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from concurrent.futures import ThreadPoolExecutor

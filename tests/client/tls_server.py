@@ -1,7 +1,5 @@
 """A server with TLS, and the authority that signs its certificates."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 

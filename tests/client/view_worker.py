@@ -4,8 +4,6 @@ Its arguments are the endpoints, and "sync" or "asyncio". Each line is JSON: the
 was seen, the revision, and the contents.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import logging

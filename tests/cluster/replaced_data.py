@@ -1,7 +1,5 @@
 """Replaces the data directories of a cluster's members, with copies or from a snapshot."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

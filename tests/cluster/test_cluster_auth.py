@@ -1,7 +1,5 @@
 """Auth in a cluster: tokens on all members, and members that lag behind, join or restart."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

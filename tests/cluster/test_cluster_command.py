@@ -1,7 +1,5 @@
 """The command `python -m etcdpy.testing.cluster`, and members that cannot create or join a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """Corruption checks: a member whose data differs from that of the others is detected."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Disaster recovery: `--force-new-cluster`, and a snapshot restored with etcdutl."""
 
-from __future__ import annotations
-
 import subprocess
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """v3 discovery: members find each other through a registry in another etcd."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Any
 

@@ -3,8 +3,6 @@
 Each test also runs on etcd.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 from uuid import uuid4

@@ -1,7 +1,5 @@
 """Downgrades: validation of the target, and the cluster version while a downgrade is active."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

@@ -1,7 +1,5 @@
 """Log entries with unusual content from members of other releases: all members apply them or stop."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

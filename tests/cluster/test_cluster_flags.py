@@ -1,7 +1,5 @@
 """Flags and feature gates whose effect can only be tested with a running member."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """`--force-new-cluster` that stays in a member's settings is reported, and removes no running voter."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

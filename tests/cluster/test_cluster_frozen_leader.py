@@ -3,8 +3,6 @@
 `tests/server/requests/test_frozen_leader.py` tests the same with renewals, on the simulated clock.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

@@ -1,7 +1,5 @@
 """`/health`, `/livez` and `/readyz` of a learner and of a member without a leader."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Data of two clusters that were bootstrapped or restored with the same flags is never merged."""
 
-from __future__ import annotations
-
 import re
 import shutil
 

@@ -1,7 +1,5 @@
 """Repeated kill -9 of members during writes: no acknowledged write is lost, and writes soon continue."""
 
-from __future__ import annotations
-
 import random
 import time
 from typing import TYPE_CHECKING

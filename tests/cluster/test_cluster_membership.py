@@ -3,8 +3,6 @@
 The expected refusals are the responses of etcd 3.5.1 to the same requests.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

@@ -3,8 +3,6 @@
 `test_cluster_partitions` has similar tests that do not need root: they block traffic in the peer transport.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import time

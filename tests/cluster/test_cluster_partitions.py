@@ -4,8 +4,6 @@ Tests that something does not happen for a while run on the simulated clock.
 The expected behaviour is that of the Raft thesis, sections 4.2.3, 6.2, 6.4 and 9.6.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Clusters with TLS between the members, also together with members of etcd."""
 
-from __future__ import annotations
-
 import subprocess
 from contextlib import contextmanager
 from typing import TYPE_CHECKING

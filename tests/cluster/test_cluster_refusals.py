@@ -1,7 +1,5 @@
 """Errors that clients cannot cause on purpose, provoked by changing the state of members in this process."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, cast

@@ -1,7 +1,5 @@
 """A learner with `--learner-serves-clients`, beside a leader that runs etcdpy or etcd."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

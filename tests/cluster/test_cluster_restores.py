@@ -1,7 +1,5 @@
 """Empty members stop beside a restored one, and every way of restoring ends with a working client."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

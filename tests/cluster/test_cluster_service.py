@@ -1,7 +1,5 @@
 """A cluster of three processes: every member serves all requests, and one member may fail."""
 
-from __future__ import annotations
-
 import time
 from typing import TYPE_CHECKING
 

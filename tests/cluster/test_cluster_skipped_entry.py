@@ -1,7 +1,5 @@
 """A member that has skipped an entry is replaced, or rebuilds its database from the log."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

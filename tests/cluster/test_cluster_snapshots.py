@@ -1,7 +1,5 @@
 """Snapshots between members: transfer, interrupted transfers, and installation after a crash."""
 
-from __future__ import annotations
-
 import asyncio
 from threading import Event
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """Self-maintenance of real processes, with its real waiting times, also beside etcd."""
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from typing import TYPE_CHECKING

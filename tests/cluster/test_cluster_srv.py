@@ -1,7 +1,5 @@
 """DNS discovery: members find each other through SRV records."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

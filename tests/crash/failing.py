@@ -9,8 +9,6 @@ A first run lists the calls. Those of one kind, on one file and from one Python 
 first stands for all. The process imports everything once, and forks for each run.
 """
 
-from __future__ import annotations
-
 import argparse
 import ctypes
 import errno

@@ -1,7 +1,5 @@
 """Scenarios for `failing`: members, the commands of etcdpyutl, and the pruning of an archive."""
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import io

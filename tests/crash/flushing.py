@@ -6,8 +6,6 @@ creates a database in the directory, copies it to `base`, and records the flushe
 database must contain after each flush.
 """
 
-from __future__ import annotations
-
 import ctypes
 import random
 import shutil

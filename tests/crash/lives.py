@@ -1,7 +1,5 @@
 """Scenarios for `stopping`: a member from start to end, the commands of etcdpyutl, installing a snapshot."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import os

@@ -7,8 +7,6 @@ one starts with the files that are left and checks them. `test_crash_steps` buil
 `stop_at.c` and runs this module.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import shutil

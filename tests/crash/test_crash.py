@@ -7,8 +7,6 @@ one that was in flight. Applying these requests to the model must give the same 
 By hand: `pytest tests/crash -m slow --seed=7 --rounds=100`.
 """
 
-from __future__ import annotations
-
 import random
 import threading
 from contextlib import closing

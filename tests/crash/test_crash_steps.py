@@ -5,8 +5,6 @@ and purges, flushes of the backend, compactions, a defragmentation, a snapshot f
 and the commands of etcdpyutl. The slow test stops at each step, the quick one at a sample of them.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A member whose files fail while it runs reports the reason, and stops if it must."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -1,7 +1,5 @@
 """The model of the key bucket has the hashes of etcd and etcdpy, also after a compaction."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb

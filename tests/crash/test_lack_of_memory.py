@@ -3,8 +3,6 @@
 A request that needs too much is refused.
 """
 
-from __future__ import annotations
-
 import json
 import resource
 import signal

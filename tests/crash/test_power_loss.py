@@ -5,8 +5,6 @@ the test constructs states from them that a loss of power may leave. Later chang
 only purged after a reported flush.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

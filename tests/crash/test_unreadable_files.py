@@ -1,7 +1,5 @@
 """A file that cannot be examined or read gives an error. It never counts as absent, empty or damaged."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

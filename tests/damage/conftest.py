@@ -1,7 +1,5 @@
 """Prints the outcomes of `test_seeded` as a table, by fault and by target."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The ways in which a disk damages a database file. All of them change the file in place."""
 
-from __future__ import annotations
-
 import os
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """`python killed_at.py STEP FLAGS...` runs a member that kills itself before one of the steps of a repair."""
 
-from __future__ import annotations
-
 import re
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Parses an LMDB file without LMDB, so that tests can aim at its live bytes and read damaged files safely."""
 
-from __future__ import annotations
-
 import struct
 from collections import defaultdict
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Every way in which stored data leaves a member. Each read returns a list of items, or raises RpcError."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import grpc

@@ -1,7 +1,5 @@
 """A cluster with data in every table, whose members are restarted when they die, as under systemd."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import socket

@@ -1,7 +1,5 @@
 """Real members whose data differs, and those that must not be taken for such."""
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING
 

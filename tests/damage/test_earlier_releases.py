@@ -1,7 +1,5 @@
 """No false alarm on a directory that an earlier release has written, or has changed in between."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import TYPE_CHECKING
 

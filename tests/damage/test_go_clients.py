@@ -1,7 +1,5 @@
 """A member that steps aside costs etcd's Go client no writes, and stays reachable for etcdctl."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections import Counter

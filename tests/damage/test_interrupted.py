@@ -1,7 +1,5 @@
 """A member is killed at each step of its repair, and still has every entry that it has acknowledged."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import signal

@@ -5,8 +5,6 @@ and `--seed` determine its choices; the layout of the file also depends on timin
 damage. `conftest` prints a table of the outcomes.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import os

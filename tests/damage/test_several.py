@@ -1,7 +1,5 @@
 """Damage to more than one member, and to the last copy. Without a healthy source, nothing is replaced."""
 
-from __future__ import annotations
-
 import os
 from random import Random
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """A real member that has missed the deletion of a user, while another member is down."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

@@ -1,7 +1,5 @@
 """Reads the alert rules of `deploy/prometheus`, and runs promtool there."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Runs Helm on the chart. The first `helm` on PATH is used, or else that of conda-forge."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

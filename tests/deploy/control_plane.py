@@ -1,7 +1,5 @@
 """The API server and StatefulSet controller of Kubernetes, without a kubelet."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -3,8 +3,6 @@
 Claims are directories. Jobs run in this process, with their real program and the real `etcdpyutl`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

@@ -4,8 +4,6 @@ The plain manifests are rendered from the chart. A chart can read only its own f
 alerts and of the names of the settings.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.config.flags import FLAGS

@@ -1,7 +1,5 @@
 """Reads the files of `deploy/` as Kubernetes and systemd do."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Any

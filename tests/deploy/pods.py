@@ -4,8 +4,6 @@ Each pod has its own loopback address and sees the names of the services in its 
 on which it listens and the directories of data and certificates are not those of the manifest.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import os

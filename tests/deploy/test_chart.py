@@ -1,7 +1,5 @@
 """What the chart renders and refuses without an API server."""
 
-from __future__ import annotations
-
 import base64
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The chart's pods as processes, with its own certificates and etcd's etcdctl."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import re

@@ -1,7 +1,5 @@
 """Releases on a real API server, under the restricted Pod Security level. Their pods are created, not run."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

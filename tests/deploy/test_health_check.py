@@ -1,7 +1,5 @@
 """The image's health check uses HTTP also if the client port has TLS."""
 
-from __future__ import annotations
-
 import json
 import re
 import socket

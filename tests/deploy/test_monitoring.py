@@ -1,7 +1,5 @@
 """Prometheus accepts the alerts and the dashboard's queries, and members export the metrics that they use."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import TYPE_CHECKING

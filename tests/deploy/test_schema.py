@@ -1,7 +1,5 @@
 """The manifests have only fields that Kubernetes knows, with values of the right types."""
 
-from __future__ import annotations
-
 import os
 import re
 

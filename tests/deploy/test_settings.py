@@ -1,7 +1,5 @@
 """The flags and variables of the manifests and of the systemd unit are valid settings."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 

@@ -1,7 +1,5 @@
 """Pods of the StatefulSet as processes: they form a cluster, which grows, shrinks and replaces lost data."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from typing import TYPE_CHECKING

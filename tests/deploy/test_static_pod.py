@@ -1,7 +1,5 @@
 """The static pod's command starts a member with certificates like kubeadm's, and its probes are answered."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from functools import partial

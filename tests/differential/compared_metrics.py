@@ -1,7 +1,5 @@
 """Which metrics of etcd and etcdpy are compared, and the requests that move them."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb

@@ -1,7 +1,5 @@
 """Tables of calls that fail, with and without auth, and the error of each."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import count

@@ -1,7 +1,5 @@
 """Sends a request to the JSON gateway, and masks what differs between two equal servers."""
 
-from __future__ import annotations
-
 import http.client
 import re
 from dataclasses import dataclass

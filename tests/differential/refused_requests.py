@@ -1,7 +1,5 @@
 """A table of requests for keys and leases that a server refuses, and the error of each."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb

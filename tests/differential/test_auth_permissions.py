@@ -1,7 +1,5 @@
 """With authentication, etcd and etcdpy accept and refuse the same calls of each kind of user."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 import grpc

@@ -6,8 +6,6 @@ To run other or longer sequences: `pytest tests/differential/test_auth_random_ca
 The test never uses a JWT that is older than the user's password, because only etcdpy rejects such tokens.
 """
 
-from __future__ import annotations
-
 import random
 from contextlib import ExitStack
 from typing import TYPE_CHECKING

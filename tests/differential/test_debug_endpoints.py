@@ -1,7 +1,5 @@
 """Endpoints of `--enable-pprof`, and CORS headers of streamed responses: etcdpy compared with etcd."""
 
-from __future__ import annotations
-
 import http.client
 from typing import TYPE_CHECKING
 

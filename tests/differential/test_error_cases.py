@@ -6,8 +6,6 @@ and states the reason. These tables are in `error_cases.py`; `test_error_coverag
 list of all errors.
 """
 
-from __future__ import annotations
-
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING
 

@@ -4,8 +4,6 @@ The same scenarios run on three members of etcd and on three of etcdpy. The test
 errors.
 """
 
-from __future__ import annotations
-
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack
 from typing import TYPE_CHECKING

@@ -5,8 +5,6 @@ servers. `ELSEWHERE` names the tests of others, whose files have to contain the 
 reasons for errors that etcdpy never sends.
 """
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 

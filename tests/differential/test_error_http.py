@@ -1,7 +1,5 @@
 """HTTP errors: error codes of the v2 API, wrong methods and paths, and statuses of the JSON gateway."""
 
-from __future__ import annotations
-
 import json
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 The tests run on etcd, too, which verifies the texts.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

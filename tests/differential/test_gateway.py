@@ -3,8 +3,6 @@
 The tests compare the text of the bodies, and with it the order of fields, quoting and omitted defaults.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from base64 import b64encode

@@ -1,7 +1,5 @@
 """The JSON gateway over WebSocket, tested on etcd and on etcdpy."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import TYPE_CHECKING, Any

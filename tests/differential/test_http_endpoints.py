@@ -1,7 +1,5 @@
 """Health and version endpoints, host whitelist, CORS and metrics port: etcdpy compared with etcd."""
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The Lock and Election services, tested on etcd and on etcdpy."""
 
-from __future__ import annotations
-
 from contextlib import closing, contextmanager
 from itertools import count
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """Malformed HTTP requests: etcd and etcdpy return the same statuses and bodies."""
 
-from __future__ import annotations
-
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Malformed protobuf messages: etcd and etcdpy end the call with the same status."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import grpc

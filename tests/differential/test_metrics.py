@@ -3,8 +3,6 @@
 The tables in `compared_metrics.py` list the exceptions with their reasons.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

@@ -3,8 +3,6 @@
 The tests replace member ids in labels by the roles of the members.
 """
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """The same quota holds the same data as in etcd."""
 
-from __future__ import annotations
-
 import random
 from typing import TYPE_CHECKING
 

@@ -3,8 +3,6 @@
 To run other or longer sequences: `pytest tests/differential --seed=7 --steps=20000`.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import TYPE_CHECKING
 

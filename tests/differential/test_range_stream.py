@@ -1,7 +1,5 @@
 """RangeStream: random requests return the same key-value pairs on etcd and etcdpy."""
 
-from __future__ import annotations
-
 import random
 from contextlib import ExitStack
 from typing import TYPE_CHECKING

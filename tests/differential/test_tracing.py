@@ -1,7 +1,5 @@
 """Distributed tracing: etcd and etcdpy send the same spans to a collector."""
 
-from __future__ import annotations
-
 import re
 import signal
 from typing import TYPE_CHECKING

@@ -4,8 +4,6 @@ The tests compare bodies, statuses, indexes, the order of JSON keys, and the eve
 response of etcd 3.4 to updates of directories differs, so this request is not sent to it.
 """
 
-from __future__ import annotations
-
 import random
 import re
 import subprocess

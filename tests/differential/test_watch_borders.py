@@ -3,8 +3,6 @@
 Each round of writes waits for the events of the one before. So the client keeps up, however busy the machine.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections import defaultdict

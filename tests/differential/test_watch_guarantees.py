@@ -1,7 +1,5 @@
 """Guarantees of a watch stream, tested on etcd and on etcdpy."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import TYPE_CHECKING
 

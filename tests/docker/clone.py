@@ -1,7 +1,5 @@
 """A fresh clone in which the commands of the manual run, and a client in the engine's network namespace."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -6,8 +6,6 @@ slirp4netns lets builds reach the package indexes from there, and forwards nothi
 `python -m tests.docker.engine` prepares the files of the base images in advance.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

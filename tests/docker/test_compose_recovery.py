@@ -1,7 +1,5 @@
 """The backup and `restore.sh` of the Compose cluster, with a real Docker engine."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import re

@@ -1,7 +1,5 @@
 """The container image, and README's commands for it, with a real Docker engine."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -4,8 +4,6 @@ Each line on standard input is answered with a line of JSON: `cycles` describes 
 become garbage since the last report, and `objects` counts the live objects by type.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import sys

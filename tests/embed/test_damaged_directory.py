@@ -1,7 +1,5 @@
 """Damaged data directories: the member does not start, and its error names the file and the remedy."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """Permissions of data directories: new ones are private; other permissions are logged as a warning."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """A start with `--force-new-cluster` whose log has more unapplied entries than one step applies."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """An unexpected exception in a callback of the event loop stops the member, which reports the reason."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

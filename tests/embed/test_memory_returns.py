@@ -3,8 +3,6 @@
 A member collects rarely, and a reference cycle can hold OpenSSL's buffers, which the collector cannot count.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

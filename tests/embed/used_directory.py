@@ -1,7 +1,5 @@
 """Fills a data directory by running a member on it."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

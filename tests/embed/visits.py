@@ -1,7 +1,5 @@
 """Short-lived clients of every kind. Each opens connections, uses them, and ends them in one of many ways."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -5,8 +5,6 @@ needs no search: a history is linearizable if this one order explains all respon
 That also holds across keys and with equal values, and it takes O(n log n) steps.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from itertools import accumulate, groupby, zip_longest

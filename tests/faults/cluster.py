@@ -1,7 +1,5 @@
 """Real members with a relay in front of each peer port and each client port."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import time

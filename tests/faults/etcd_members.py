@@ -9,8 +9,6 @@ etcd can end a lease early in two ways that no other member can prevent:
   meanwhile, it forwards the proposal later, although its successor has renewed the lease.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """The record of a run: what clients sent and received. Times are seconds of the monotonic clock."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import TYPE_CHECKING, NamedTuple

@@ -4,8 +4,6 @@ Each member has a client that stays with it, also while it is cut off. Two more 
 the library's default timeouts and retries. Every loop pauses between its calls, which limits the load.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

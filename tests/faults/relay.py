@@ -3,8 +3,6 @@
 It never changes, repeats or reorders the bytes of a connection, so it does only what a real network can do.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from dataclasses import dataclass, field

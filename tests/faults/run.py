@@ -8,8 +8,6 @@ No member may report damage or a disagreement.
 The seed repeats the schedule of faults, but not the timing of the processes.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import random

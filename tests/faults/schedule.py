@@ -4,8 +4,6 @@ A round applies one scenario, often with a second fault on random connections. A
 recover. Every scenario occurs once before any occurs again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

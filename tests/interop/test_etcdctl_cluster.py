@@ -3,8 +3,6 @@
 The tests in `tests/commands/etcdctl` compare the output of commands; these tests check their effects.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

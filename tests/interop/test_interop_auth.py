@@ -1,7 +1,5 @@
 """Users, roles and tokens in clusters of etcd and etcdpy, with leaders of both kinds."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """CompactHashCheck in a cluster of etcd and etcdpy, with the gate on at the leader only."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import TYPE_CHECKING

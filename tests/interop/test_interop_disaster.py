@@ -1,7 +1,5 @@
 """Acknowledged writes survive when all members of a mixed cluster are killed, or one loses its disk."""
 
-from __future__ import annotations
-
 import shutil
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """`etcdctl downgrade` from 3.7 to 3.6 and back in clusters of etcd and etcdpy."""
 
-from __future__ import annotations
-
 import subprocess
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Requests in unusual encodings, sent to etcdpy in a cluster with etcd 3.5, 3.6 and 3.7."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import grpc

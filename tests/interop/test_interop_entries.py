@@ -1,7 +1,5 @@
 """Log entries that etcd 3.5 accepts and protobuf rejects, in a cluster with etcdpy."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from typing import TYPE_CHECKING

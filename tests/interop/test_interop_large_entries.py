@@ -1,7 +1,5 @@
 """A member that is killed while it applies a large entry ends with the same data as members of etcd."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest

@@ -1,7 +1,5 @@
 """Rolling migrations between releases of etcd and etcdpy, while clients write."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

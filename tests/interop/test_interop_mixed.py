@@ -1,7 +1,5 @@
 """Clusters of etcd 3.5.1, 3.6, 3.7 and etcdpy: replication, snapshots, leases, learners, crashes."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 

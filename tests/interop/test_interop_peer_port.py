@@ -3,8 +3,6 @@
 Members of etcd compare the response bodies with fixed texts, so every byte counts.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import urllib.error

@@ -1,7 +1,5 @@
 """MemberPromote with auth enabled: followers forward the call and its token to the leader."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import TYPE_CHECKING

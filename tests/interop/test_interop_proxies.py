@@ -1,7 +1,5 @@
 """Proxies in front of etcdpy: `etcd gateway` (TCP), `etcd grpc-proxy`, and our own."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

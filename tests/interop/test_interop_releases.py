@@ -1,7 +1,5 @@
 """Clusters of etcdpy and etcd 3.6 and 3.7: restarts, imported data, and auth tokens."""
 
-from __future__ import annotations
-
 import time
 from contextlib import ExitStack
 from typing import TYPE_CHECKING

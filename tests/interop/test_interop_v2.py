@@ -1,7 +1,5 @@
 """The v2 API in clusters of etcd 3.5 and etcdpy: all members have the same tree and index."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from typing import TYPE_CHECKING

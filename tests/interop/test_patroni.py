@@ -1,7 +1,5 @@
 """Patroni with PostgreSQL on etcdpy: election, loss of an etcdpy member, failover, switchover."""
 
-from __future__ import annotations
-
 import importlib.util
 import subprocess
 import tempfile

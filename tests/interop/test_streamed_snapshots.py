@@ -1,7 +1,5 @@
 """Snapshots of a member in a difficult state are restored by etcd."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

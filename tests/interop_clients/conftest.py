@@ -1,7 +1,5 @@
 """Fixtures with running servers: without TLS, with TLS, with client certificates, and a cluster."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

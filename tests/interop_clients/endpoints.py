@@ -1,7 +1,5 @@
 """Endpoints of running servers, and a function that runs a client's session against one."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Third-party client libraries: grpcio, aetcd, etcetra, etcd3gw, and etcd3 for Node."""
 
-from __future__ import annotations
-
 import importlib.util
 from typing import TYPE_CHECKING
 

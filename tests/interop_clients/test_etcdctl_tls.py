@@ -1,7 +1,5 @@
 """etcdctl 3.4 and 3.5 over TLS with client certificates. Tests without TLS are in tests/commands/etcdctl."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """curl, nghttp and h2load as clients: they report every violation of the protocol."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

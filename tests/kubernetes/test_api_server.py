@@ -1,7 +1,5 @@
 """Kubernetes' API servers lose no write and no watch event while members of their etcd cluster are killed."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -3,8 +3,6 @@
 The Go tests themselves run with and without the feature gate EtcdRangeStream.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 from typing import TYPE_CHECKING

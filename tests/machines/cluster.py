@@ -1,7 +1,5 @@
 """A cluster with one member on each machine, with a load, power cuts, and checks of its data."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 from functools import partial

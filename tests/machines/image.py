@@ -3,8 +3,6 @@
 The disk has the interpreter and the packages that run the tests, so it is built anew for each run.
 """
 
-from __future__ import annotations
-
 import compileall
 import os
 import platform

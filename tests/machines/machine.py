@@ -5,8 +5,6 @@ thus runs between the machines' own kernels, and a machine without power does no
 One more network card accepts the test's connections. A machine can reach nothing through it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import subprocess

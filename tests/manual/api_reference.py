@@ -1,7 +1,5 @@
 """Makes the reference of `etcdpy.client` from the signatures and docstrings of its public names."""
 
-from __future__ import annotations
-
 import inspect
 import re
 

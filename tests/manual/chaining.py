@@ -1,7 +1,5 @@
 """Finds commands after whose failure a pasted block would go on. A reader's shell has no `set -e`."""
 
-from __future__ import annotations
-
 import re
 
 QUOTED_OR_COMMENT = re.compile(r"""'[^']*'|"[^"]*"|(?<!\S)#.*""")

@@ -7,8 +7,6 @@ one. `ready` only waits; `stop NAME...` ends servers.
 log, so that its end is seen although it is nobody's child.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

@@ -1,7 +1,5 @@
 """Describes classes and functions in Markdown, from their signatures and docstrings."""
 
-from __future__ import annotations
-
 import ast
 import dataclasses
 import inspect

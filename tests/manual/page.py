@@ -1,7 +1,5 @@
 """Turns a page of the manual into a shell script. CONTRIBUTING.md has the rules for such pages."""
 
-from __future__ import annotations
-
 import re
 import textwrap
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Writes `docs/reference` from flags, docstrings and metrics: `python -m tests.manual.reference`."""
 
-from __future__ import annotations
-
 from itertools import groupby
 from pathlib import Path
 

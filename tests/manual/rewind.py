@@ -3,8 +3,6 @@
 The older copy takes the database's place and its applied index, so the member skips the entries in between.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

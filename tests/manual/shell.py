@@ -4,8 +4,6 @@ The members get the addresses that the page shows. Loopback addresses would hide
 say only about ports that other machines can reach.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

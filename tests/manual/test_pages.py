@@ -1,7 +1,5 @@
 """Runs the commands of the operating pages."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.manual import shell

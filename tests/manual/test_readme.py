@@ -1,7 +1,5 @@
 """Runs README's example of an undo, and compares its output."""
 
-from __future__ import annotations
-
 import doctest
 import os
 import re

@@ -1,7 +1,5 @@
 """The reference, which is the record of what is public, is what the code says."""
 
-from __future__ import annotations
-
 import re
 
 from etcdpy.foundation.metrics.process import HAS_PROC

@@ -1,7 +1,5 @@
 """Builds memberships, and the changes that add and promote members."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.raft.messages import ConfChange, ConfChangeType

@@ -1,7 +1,5 @@
 """Creating a new cluster from flags, and joining a running one."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Membership changes: refused and applied ones, and their content in the backend."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

@@ -1,7 +1,5 @@
 """Ids of members and clusters, URLs, and versions."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

@@ -1,7 +1,5 @@
 """JSON of members and of the v2 store: the bytes that Go writes, and invalid input."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Ids, JSON and store dumps compared with those of a running etcd."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import urllib.request

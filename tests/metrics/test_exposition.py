@@ -1,7 +1,5 @@
 """Metrics in the text format of Prometheus, with numbers as Go formats them."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdpy.foundation.metrics import Family, Histogram, doubling, exposition, labels

@@ -1,7 +1,5 @@
 """Durations of requests and watch responses."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """One real node for all tests of this directory. ETCDPY_NODE names the WORK of a node that is already up."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import platform

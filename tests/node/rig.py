@@ -1,7 +1,5 @@
 """Pastes the commands of the pages into a shell on the real node of node.sh."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

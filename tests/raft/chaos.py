@@ -15,8 +15,6 @@ Also, a vote never changes, committed entries are on the disks of a majority, an
 everything that was committed when it was requested.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING
 

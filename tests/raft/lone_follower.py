@@ -1,7 +1,5 @@
 """A single follower whose ticks and messages come from the test."""
 
-from __future__ import annotations
-
 from etcdpy.raft.messages import CAMPAIGN_EARLY, Message, MessageType
 from tests.raft.network import answers, member_with
 

@@ -1,7 +1,5 @@
 """A raft cluster in one process, with messages delivered by the test. For all tests of the raft package."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 

@@ -3,8 +3,6 @@
 Each test name is a rule of the paper.
 """
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -3,8 +3,6 @@
 Each test name is a rule of the paper.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Linearizable reads (thesis 6.4) and leadership transfer (thesis 3.10)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

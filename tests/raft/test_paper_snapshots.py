@@ -1,7 +1,5 @@
 """Log compaction: paper section 7 and figure 13, thesis 5.1. Each test name is a rule."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdpy.raft.messages import ConfState, HardState, Message, MessageType, Role, Snapshot

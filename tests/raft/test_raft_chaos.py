@@ -1,7 +1,5 @@
 """Random faults on three and five members; the test's id has the seed, which replays a failure."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The raftpb codec: round trips, the exact bytes that etcd writes, and malformed data."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

@@ -1,7 +1,5 @@
 """A follower catches up with entries that the leader's caller still has, instead of a snapshot."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdpy.raft.leader import COMPACTED_INFLIGHT_MAX

@@ -1,7 +1,5 @@
 """Sequences of configuration changes, and their results or refusals."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

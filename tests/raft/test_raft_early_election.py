@@ -1,7 +1,5 @@
 """Elections before the election timeout, after a report that the leader is gone."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdpy.raft.early_election import YIELD_TICKS

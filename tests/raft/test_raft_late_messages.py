@@ -1,7 +1,5 @@
 """What a new role or round forgets, and what late messages must not change."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdpy.raft.messages import (

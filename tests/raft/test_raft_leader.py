@@ -1,7 +1,5 @@
 """A leader's rounds of heartbeats, and what it forgets between terms."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdpy.raft.messages import MessageType, Role

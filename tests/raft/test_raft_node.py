@@ -1,7 +1,5 @@
 """The interface of `RawNode`: start, `ready` and `advance`, and which messages it drops."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping  # noqa: TC003 - keeps the lambda types readable
 from itertools import product
 

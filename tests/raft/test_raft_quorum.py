@@ -1,7 +1,5 @@
 """Committed index and vote results equal those of simple, slow definitions."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 

@@ -3,8 +3,6 @@
 ETCDPY_REWRITE_TRACES=1 rewrites them (see `trace_language`).
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -28,8 +28,6 @@ Commands (ids of members are plain numbers):
     state [ID...] | progress ID | log ID | members ID | applied ID
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.raft.errors import RaftError

@@ -5,8 +5,6 @@ The new folder `tests/releases/NAME` gets `files.tar.xz` (a data directory and a
 `encrypted-backup`, and the directories after a recovery in `recovery`.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import tempfile

@@ -4,8 +4,6 @@ The archive begins without encryption, and is then encrypted with the key that i
 `tests.releases.record` uses this module for the archives of a release.
 """
 
-from __future__ import annotations
-
 import json
 import tempfile
 from pathlib import Path

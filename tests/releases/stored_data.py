@@ -1,7 +1,5 @@
 """Writes a data directory and a snapshot with the installed etcdpy, archives them, and reads them."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import json

@@ -1,7 +1,5 @@
 """Stored data stays readable: the files of each release open with the contents that the release read."""
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING, Any
 

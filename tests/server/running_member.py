@@ -1,7 +1,5 @@
 """Runs a member in this process with a client, and awaits the results of its work."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Three simulated members with what the tests of quota and volumes need: writes, alarms, restarts, a log."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 

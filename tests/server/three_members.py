@@ -1,7 +1,5 @@
 """A cluster of three members on simulated disks and a simulated clock, whose members can be paused."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from dataclasses import replace
 from types import SimpleNamespace

@@ -5,8 +5,6 @@ upper-case name is a variable's own. `+name` stands for one of the `GROUPS`. The
 file `password`, are gone at the last start. `harm` is a part of the message that refuses the first start.
 """
 
-from __future__ import annotations
-
 import tomllib
 from dataclasses import dataclass
 from pathlib import Path

@@ -4,8 +4,6 @@ Each function patches the running code; its docstring describes the programmer's
 tests.sim.mutations [NAME ...]` prints after how many seeds each bug was found, and the seed that found it.
 """
 
-from __future__ import annotations
-
 import sys
 from contextlib import ExitStack
 from dataclasses import replace

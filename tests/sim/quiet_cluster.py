@@ -1,7 +1,5 @@
 """Three members of the simulator without clients or random faults."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING
 

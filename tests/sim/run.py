@@ -4,8 +4,6 @@
 the command that replays it.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import sys

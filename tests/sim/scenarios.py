@@ -4,8 +4,6 @@ A scenario waits for states of the cluster, so it does not depend on a seed's ex
 nothing itself: clients and checkers are those of every run.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING
 

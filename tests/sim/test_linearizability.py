@@ -1,7 +1,5 @@
 """The linearizability checker, compared with a simple one that tries every order."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from math import inf

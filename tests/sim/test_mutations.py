@@ -1,7 +1,5 @@
 """The simulator finds each of the deliberate bugs within 200 seeds."""
 
-from __future__ import annotations
-
 import sys
 from typing import TYPE_CHECKING
 

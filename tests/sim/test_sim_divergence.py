@@ -1,7 +1,5 @@
 """Comparisons and disagreements that are too rare to wait for with random faults."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 from unittest.mock import patch
 

@@ -1,7 +1,5 @@
 """The simulated event loop and connections behave like asyncio's and TCP's, also when they fail."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

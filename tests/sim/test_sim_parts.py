@@ -1,7 +1,5 @@
 """The simulated clock, disk and backend behave like the real ones, also when they fail."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Simulated clusters with random faults. `python -m tests.sim.run --help` runs more seeds."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

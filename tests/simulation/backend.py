@@ -4,8 +4,6 @@
 atomically, together with the consistent index.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from itertools import islice
 from pathlib import Path

@@ -4,8 +4,6 @@ Requests to the store can fail, take effect despite a timeout, or hang. At the e
 entry must equal the committed entry, and replaying the archive must reproduce the cluster's state.
 """
 
-from __future__ import annotations
-
 import io
 import random
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A client whose requests are so large that a simulated member applies them in steps."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

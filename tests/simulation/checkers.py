@@ -16,8 +16,6 @@ Two more invariants concern the stores: each revision has the same records on al
 same applied index have made the same writes.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.raft.messages import MessageType, Role

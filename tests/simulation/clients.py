@@ -4,8 +4,6 @@ Each client sends one request at a time, to any member. After a timeout, the out
 unknown. There are only a few keys, so that clients conflict, and every written value is unique.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 

@@ -4,8 +4,6 @@ No real time passes: the clock jumps to the next event. Events with the same tim
 they were scheduled, so that a run depends only on its seed.
 """
 
-from __future__ import annotations
-
 from heapq import heappop, heappush
 from typing import TYPE_CHECKING, Any
 

@@ -3,8 +3,6 @@
 Each run has its own mix, because always mixing every kind of fault would miss some bugs.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

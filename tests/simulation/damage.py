@@ -3,8 +3,6 @@
 The other checkers need no exception for this fault: a changed record that leaves its member fails them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The simulated database file, and reads that check its records as `etcdpy.storage.backend.Reader` does."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from typing import TYPE_CHECKING, Self
 

@@ -6,8 +6,6 @@ or its new entries. As on Linux, the changes that a failed sync has left out sta
 writes them.
 """
 
-from __future__ import annotations
-
 import errno
 from typing import TYPE_CHECKING
 

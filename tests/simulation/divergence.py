@@ -7,8 +7,6 @@ A member may be copied if it has no peer to compare with. These runs therefore h
 which `Absence` lists.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Any
 

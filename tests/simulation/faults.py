@@ -1,7 +1,5 @@
 """Injects random faults into a run: crashes, partitions, resets, pauses, and slow or full disks."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.raft.messages import Role

@@ -5,8 +5,6 @@ leader was stalled. The clients check that a leader extends a lease by no more t
 lease once it expires.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb

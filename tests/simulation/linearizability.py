@@ -12,8 +12,6 @@ value, the call can be dropped, because any read between it and the next write w
 client saw the value, the call took effect immediately before one of the calls that saw it.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import IntEnum
 from math import inf

@@ -4,8 +4,6 @@ Real asyncio futures and tasks run on this loop. The loop is passive: the simula
 each of the process's events to `run_event`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from typing import TYPE_CHECKING, Any, cast

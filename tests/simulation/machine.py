@@ -6,8 +6,6 @@ latency. `SimDisk` holds the files, and `Database` replaces the LMDB file for sp
 crashes; a `Process` lasts from one start to the next crash.
 """
 
-from __future__ import annotations
-
 import string
 from collections import Counter, deque
 from dataclasses import dataclass, field, replace

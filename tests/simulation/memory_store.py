@@ -1,7 +1,5 @@
 """An in-memory store with fault injection, for tests and the simulator."""
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from contextlib import contextmanager, suppress

@@ -3,8 +3,6 @@
 A cut applies to a pair of member ids (sender, receiver), so a partition can affect just one direction.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from enum import Enum

@@ -3,8 +3,6 @@
 Each operator acts at random intervals, on any running member.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.proto import rpc_pb2 as pb

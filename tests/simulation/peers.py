@@ -3,8 +3,6 @@
 All formats are as in production, except for a snapshot's database, because the simulated backend has no file.
 """
 
-from __future__ import annotations
-
 import marshal
 from dataclasses import replace
 from io import BytesIO

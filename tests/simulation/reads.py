@@ -1,7 +1,5 @@
 """Reads ranges in scheduler steps, as the client port does, so that the simulator can count rows per step."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.state.mvcc import Compacted

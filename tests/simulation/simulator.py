@@ -5,8 +5,6 @@ fault. After the last turn, all faults are healed. The cluster must then converg
 members have the same log and store, containing every acknowledged write.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter, deque
 from dataclasses import replace

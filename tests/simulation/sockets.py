@@ -1,7 +1,5 @@
 """Simulated TCP connections. Bytes arrive in order but may be split, delayed or never delivered."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import socket

@@ -4,8 +4,6 @@ A client moves to another member when its member crashes, and sometimes at rando
 the next revision must neither miss nor repeat an event, despite crashes, slow receivers and snapshots.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.proto.kv_pb2 import Event, KeyValue

@@ -1,7 +1,5 @@
 """Changes users, roles and leases in the ways in which the members of a healthy cluster could differ."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

@@ -4,8 +4,6 @@ Healthy members do not prove that a recovery has worked. Open an `Application` b
 `check` when the cluster is back at one of the same endpoints.
 """
 
-from __future__ import annotations
-
 import itertools
 import threading
 from contextlib import suppress

@@ -1,8 +1,6 @@
 """Executes writes at once, on a write transaction of the store or of a model, and turns decoded requests back
 into messages."""
 
-from __future__ import annotations
-
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import (
     DeleteRangeRequest,

@@ -1,7 +1,5 @@
 """Makes one place of a file unreadable for `os.pread`, as a bad sector does."""
 
-from __future__ import annotations
-
 import errno
 import os
 from contextlib import contextmanager

@@ -5,8 +5,6 @@
 receives from its leader. The server runs in this process, from the sources.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

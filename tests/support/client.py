@@ -4,8 +4,6 @@
 because tests that compare servers treat errors like other responses.
 """
 
-from __future__ import annotations
-
 import queue
 import threading
 import time

@@ -1,7 +1,5 @@
 """Turns off the garbage collector, which would hide a reference cycle whenever it happens to run."""
 
-from __future__ import annotations
-
 import gc
 from contextlib import contextmanager
 

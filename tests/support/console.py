@@ -1,7 +1,5 @@
 """What the tests of the web console share: users, how they sign in, and Playwright's assertions."""
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING, Any
 

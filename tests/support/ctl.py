@@ -5,8 +5,6 @@ values of the session's server. The output includes standard error and the exit 
 versions, sizes and times are masked.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import signal

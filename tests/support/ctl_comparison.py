@@ -7,8 +7,6 @@ A step marked `state` prints values that differ even between two servers of one 
 database. Both programs run it on one server of each kind, and between the kinds these values are masked.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import re

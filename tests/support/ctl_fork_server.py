@@ -5,8 +5,6 @@ process with its own arguments, environment and standard streams. This file, run
 process: it reads a line of JSON for each command and writes a line with its exit code.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

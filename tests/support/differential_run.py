@@ -1,7 +1,5 @@
 """Sends one random sequence of calls to two servers and stops at the first response that differs."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

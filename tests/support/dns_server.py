@@ -1,7 +1,5 @@
 """A DNS server on loopback with SRV records."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any

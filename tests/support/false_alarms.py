@@ -1,7 +1,5 @@
 """Finds log lines that a member must not write unless a test has damaged its data."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

@@ -4,8 +4,6 @@ Slow tests of the second group and benchmarks start the installed program, as do
 or Python's environment.
 """
 
-from __future__ import annotations
-
 import atexit
 import functools
 import os

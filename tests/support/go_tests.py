@@ -1,7 +1,5 @@
 """Runs the compiled Go tests of `tests/kubernetes`, with the Go that built them."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections import defaultdict

@@ -16,8 +16,6 @@ A run without `-m`, `-k` or a path, which is README's command, has only those te
 Some tests have two sizes (`sized`): `-m slow` runs their full size, all other options a smaller one.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

@@ -5,8 +5,6 @@ on the wire. One task reads its messages and another one writes them. This is sl
 as `etcdpy.api.rpc.grpc.call` describes, because tests compare the engine with it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from typing import TYPE_CHECKING, Any

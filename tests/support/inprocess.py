@@ -1,7 +1,5 @@
 """Clusters whose members share one event loop. Tests can block the connections between members."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from contextlib import AsyncExitStack, asynccontextmanager

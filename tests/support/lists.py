@@ -4,8 +4,6 @@ A line of a list is a directory, a file, a function or a case below `tests/`, wr
 stands for any text. A line that begins with `!` names an exception.
 """
 
-from __future__ import annotations
-
 import functools
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What the garbage collector sees of this process."""
 
-from __future__ import annotations
-
 import gc
 from itertools import chain, compress, repeat
 from operator import call, is_not

@@ -6,8 +6,6 @@ first request without a response. All writers share the keys and may attach any 
 revokes only its own leases, so that the order of these requests is known.
 """
 
-from __future__ import annotations
-
 import random
 import threading
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The buckets of a backend in memory, for tests without a disk."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.storage.backend import Bucket

@@ -9,8 +9,6 @@ own KeyValue encoding. The format of the key bucket is etcd's:
   left out, unless they are still current at the requested revision.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, NamedTuple
 
 import google_crc32c

@@ -1,7 +1,5 @@
 """Skips tests that need network namespaces where this process cannot create them."""
 
-from __future__ import annotations
-
 from etcdpy.testing import namespaces
 
 from .groups import needs

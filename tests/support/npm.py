@@ -1,7 +1,5 @@
 """Packages of npm for tests."""
 
-from __future__ import annotations
-
 import subprocess
 from typing import TYPE_CHECKING
 

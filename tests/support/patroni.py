@@ -4,8 +4,6 @@ PostgreSQL refuses to run as root. If the tests run as root, each node runs in i
 it is an ordinary user that owns the files of the test.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A certificate authority for tests: certificates of servers and clients, revocation lists."""
 
-from __future__ import annotations
-
 import datetime
 import ipaddress
 import ssl

@@ -13,8 +13,6 @@ Tests that compare servers use two *kinds*: the reference is etcd, and the candi
 error.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

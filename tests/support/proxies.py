@@ -1,7 +1,5 @@
 """Running proxies: `gateway start` and `grpc-proxy start` of etcdpy and of etcd."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Self
 

@@ -1,7 +1,5 @@
 """Clusters of server processes, in which each member can run another program, such as etcd or etcdpy."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

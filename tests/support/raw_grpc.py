@@ -3,8 +3,6 @@
 They can contain bytes and metadata that libraries do not send, and a deadline that only the server observes.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from tests.api.rpc.listening import GrpcPeer

@@ -4,8 +4,6 @@ A text such as `"3.7 3.5 3.5.1 ours"` names the releases of the members: `3.5` i
 old one, and `ours` is etcdpy.
 """
 
-from __future__ import annotations
-
 import io
 import subprocess
 import sys

@@ -3,8 +3,6 @@
 This is identity (cluster, member, term), the remaining time of a lease, and orders that etcd does not define.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from google.protobuf import text_format

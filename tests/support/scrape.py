@@ -1,7 +1,5 @@
 """Reads and parses `/metrics` and other HTTP pages of a server."""
 
-from __future__ import annotations
-
 import re
 import urllib.request
 from dataclasses import dataclass, field

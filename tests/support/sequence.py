@@ -12,8 +12,6 @@ delete: etcd checks such a put against the state before the transaction, and pan
 the key. And no lease is so short that it could expire during the test.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING

@@ -4,8 +4,6 @@ The server counts as ready at the line that etcd and etcdpy log for it. No reque
 with TLS and leaves the metrics at zero. Errors contain the last lines of the server's log.
 """
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Runs a server on a small volume, in a mount namespace of its own."""
 
-from __future__ import annotations
-
 import subprocess
 from typing import TYPE_CHECKING
 

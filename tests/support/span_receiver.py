@@ -1,7 +1,5 @@
 """An OTLP receiver: collects the spans that servers export, and shows them as text that can be compared."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any
 

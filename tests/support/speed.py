@@ -1,7 +1,5 @@
 """A pytest plugin that keeps the overhead of a run low: bytecode, garbage collection, workers, and order."""
 
-from __future__ import annotations
-
 import gc
 import os
 import sys

@@ -1,7 +1,5 @@
 """Rows of a store without the data that only speeds up look-ups, so that tests can compare two stores."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Protocol
 
 from etcdpy.state.mvcc.key_index import DEPTH_BYTES, LEASED_BYTES, LIVE_BYTES, TOMBSTONE_BYTES

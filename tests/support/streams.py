@@ -1,7 +1,5 @@
 """A server for tests on asyncio streams. It closes all connections when it stops."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import TYPE_CHECKING

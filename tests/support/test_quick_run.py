@@ -1,7 +1,5 @@
 """The selection of tests for README's command."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

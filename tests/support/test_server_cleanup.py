@@ -1,7 +1,5 @@
 """Test servers close all connections when they stop. An open connection would fail a later test."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import socket

@@ -1,7 +1,5 @@
 """Waiting ends when the condition is true, and a timeout says what was awaited and last seen."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

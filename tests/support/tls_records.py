@@ -3,8 +3,6 @@
 Python's `ssl` does the handshake. The records after it are encrypted here, with the secret from the key log.
 """
 
-from __future__ import annotations
-
 import socket
 import ssl
 from typing import TYPE_CHECKING

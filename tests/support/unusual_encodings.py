@@ -4,8 +4,6 @@ Fields are repeated, reordered, empty, split, unknown or of the wrong wire type,
 necessary.
 """
 
-from __future__ import annotations
-
 import random
 
 from google.protobuf.descriptor import FieldDescriptor

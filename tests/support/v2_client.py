@@ -1,7 +1,5 @@
 """A simple client of the v2 API, whose responses tests can compare."""
 
-from __future__ import annotations
-
 import json
 import select
 import socket

@@ -4,8 +4,6 @@ The timeout is long, because it only matters when a test fails. An exception of 
 yet", since a server that is starting refuses requests. The error quotes the condition and what was last seen.
 """
 
-from __future__ import annotations
-
 import ast
 import asyncio
 import inspect

@@ -5,8 +5,6 @@ watch. One more watch records the history of all keys from revision 1. From this
 events each watch must have received, and `wait_for_events` waits for exactly that number.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import kv_pb2

@@ -1,7 +1,5 @@
 """A worker that runs its jobs without threads (see `etcdpy.server.base.platform.Worker`)."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:

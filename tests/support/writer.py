@@ -1,7 +1,5 @@
 """A client that writes from a shell throughout a recovery, and knows which of its keys must survive."""
 
-from __future__ import annotations
-
 import json
 import re
 import threading

@@ -4,8 +4,6 @@
 A write without an acknowledgement may or may not have been applied.
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

@@ -3,8 +3,6 @@
 Each paragraph there has a reason in its first line, and then names tests as in `tests/costly.txt`.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

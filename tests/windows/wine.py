@@ -8,8 +8,6 @@ It needs Wine, micromamba and binutils. The first run installs CPython and the p
 cache of the tests' programs. The checkout is installed as editable, so an edit needs no new installation.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Compares and probes the peer URLs of another cluster, without its certificates. All functions block."""
 
-from __future__ import annotations
-
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress

@@ -3,8 +3,6 @@
 `peer.leader_requests` defines the requests to the leader, and decides which responses cause a retry.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from dataclasses import replace

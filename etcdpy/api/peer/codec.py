@@ -11,8 +11,6 @@ All lengths are big-endian uint64. A *link heartbeat* is a keepalive that resets
 not passed to Raft.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.peer.errors import MalformedStream

@@ -12,8 +12,6 @@ error. grpcio is imported only when discovery is used.
 `Registry` uses grpcio directly, because `etcdpy.api` may not import `etcdpy.client`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any

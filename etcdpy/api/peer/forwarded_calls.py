@@ -9,8 +9,6 @@ All of these requests are safe to retry: a second renewal only extends the lease
 and a second promotion is refused because the member is no longer a learner.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol

@@ -1,7 +1,5 @@
 """HTTP headers of requests between members, and the checks of the sender's version and ids."""
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING
 

@@ -6,8 +6,6 @@ must not start again as new. When joining an existing cluster, a member fetches 
 it with its flags (in `cluster.bootstrap`). It also checks that its release supports the cluster version.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import time

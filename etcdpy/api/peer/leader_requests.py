@@ -3,8 +3,6 @@
 `peer.forwarded_calls` queues and retries the requests, and `peer.calls` sends them over HTTP.
 """
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING
 

@@ -5,8 +5,6 @@ bodies. We add the check of history id and origin. It runs first, because a late
 (removed member), which makes the sender exit.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The peer port's interface to the local member: `PeerApi` plus snapshot transfer."""
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from dataclasses import replace

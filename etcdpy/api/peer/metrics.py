@@ -4,8 +4,6 @@ The counters of a member are kept after it has left the cluster. Bytes that cont
 heartbeats of an idle stream, are counted under id 0; etcd does the same.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 

@@ -5,8 +5,6 @@ log removes it. A joining member learns its peers from a running member's respon
 own log. It keeps those connections until a snapshot replaces the membership.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """Probe a peer to measure the round-trip time, and log warnings about its health and its clock."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from datetime import UTC, datetime

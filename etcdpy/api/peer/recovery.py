@@ -1,7 +1,5 @@
 """What the peer port needs from `operations.fencing`."""
 
-from __future__ import annotations
-
 from typing import Final, Protocol
 
 REPORT_PATH: Final = "/etcdpy/report"

@@ -7,8 +7,6 @@ full, the message is dropped and the failure is reported to Raft. No message is 
 duplicated proposal would be applied twice. Raft itself recovers from the loss of other message types.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from typing import TYPE_CHECKING

@@ -13,8 +13,6 @@ The wait must not hide a cluster that works. It ends for good at the first of th
 A leader has voted for itself, so a cluster with a quorum always has a member that does not wait.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

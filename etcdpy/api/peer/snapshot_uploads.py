@@ -1,7 +1,5 @@
 """Stores the databases that other members upload with their snapshots."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import contextmanager
 from typing import TYPE_CHECKING

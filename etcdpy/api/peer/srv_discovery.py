@@ -6,8 +6,6 @@ are numbered. That is enough, because member ids are derived from URLs. A record
 resolved, or has our address with the wrong scheme. This is an error only if all records are skipped.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.net.srv_records import LookupFailed

@@ -1,7 +1,5 @@
 """Brings a member into its cluster: checks its data, opens the peer port and starts Raft."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from functools import partial

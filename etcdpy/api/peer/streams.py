@@ -3,8 +3,6 @@
 The messages of one batch share a write, because a TLS record and a system call cost more than a message.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Final
 

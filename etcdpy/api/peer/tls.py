@@ -4,8 +4,6 @@ The TLS contexts verify chains, revocation and allowed names during the handshak
 DNS, so it runs later, before the connection's first request is handled.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import time

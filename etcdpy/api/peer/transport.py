@@ -1,7 +1,5 @@
 """Sends Raft messages to the other members, and tracks which of them are connected."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Warns, beside a member's start, if its peer URL flag differs from the URLs that the cluster has stored."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Final
 

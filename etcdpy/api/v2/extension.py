@@ -4,8 +4,6 @@ In etcd, members are keys in the v2 store, so each membership change increases t
 two. etcdpy stores members elsewhere, but advances the index in the same way, because clients compare indexes.
 """
 
-from __future__ import annotations
-
 from time import time_ns
 from typing import TYPE_CHECKING, Final
 

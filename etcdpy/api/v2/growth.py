@@ -4,8 +4,6 @@ etcd applies v2 entries regardless of the alarm, so they can be refused only bef
 may still be refreshed and overwritten, because clients such as Patroni keep their locks that way.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.v2.extension import store_of

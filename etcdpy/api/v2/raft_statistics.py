@@ -3,8 +3,6 @@
 As in etcd, a follower's latency is the time taken to hand an append message to that follower's connection.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from dataclasses import dataclass

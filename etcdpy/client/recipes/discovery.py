@@ -4,8 +4,6 @@ Each instance of a service has the key `SERVICE/NAME`, attached to its lease. Th
 `{"Op":0,"Addr":"10.0.0.1:80","Metadata":null}`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import logging

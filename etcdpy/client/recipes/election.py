@@ -1,7 +1,5 @@
 """Leader election: at most one candidate leads at a time, and any client can observe the leader."""
 
-from __future__ import annotations
-
 from collections import deque
 from contextlib import aclosing
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Locks that are shared between processes and machines."""
 
-from __future__ import annotations
-
 from etcdpy.client.recipes.lock_queue import QueueEntry
 from etcdpy.client.sync_async import AsyncResource, SyncResource, sync_or_async
 

@@ -4,8 +4,6 @@ etcd's Go recipes, its Lock and Election services, `etcdctl lock` and `etcdctl e
 so mutual exclusion also holds between them and this client.
 """
 
-from __future__ import annotations
-
 import time
 from typing import TYPE_CHECKING, Final
 

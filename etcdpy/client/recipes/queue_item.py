@@ -1,7 +1,5 @@
 """The worker's side of a work queue: waiting for an item, holding it, and completing or returning it."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import math

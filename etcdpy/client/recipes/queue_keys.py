@@ -23,8 +23,6 @@ A server scans tombstones until they are compacted. To avoid them, slots are reu
 the cursor. Taking an item is therefore no slower after 100,000 items have been processed.
 """
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """Failed items of a work queue: the delay before the next delivery, and dead letters."""
 
-from __future__ import annotations
-
 import json
 import traceback
 from dataclasses import dataclass

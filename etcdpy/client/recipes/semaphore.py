@@ -4,8 +4,6 @@ Each client stores its limit in its wait-queue key. A client respects its own li
 older keys, so the number of holders never exceeds any holder's limit.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client.recipes.unique_entry import UniqueEntry, recipe_prefix

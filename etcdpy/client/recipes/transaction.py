@@ -6,8 +6,6 @@ user's function runs again. A commit that raises an error is not retried, becaus
 The first read of a retry also fetches the keys that the previous attempt read.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.client import compare, op

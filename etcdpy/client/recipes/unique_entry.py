@@ -6,8 +6,6 @@ All keys of such a recipe begin with its name and its kind, such as `jobs.queue/
     left/ENTRY    blocks a delayed write of `line/ENTRY`; it expires with the claim's lease
 """
 
-from __future__ import annotations
-
 import os
 import time
 from typing import TYPE_CHECKING, Final, Literal

@@ -13,8 +13,6 @@ read from any member. The waiter thus keeps its position after a member failure 
 another member. If the waiter does lose its position, it finds out because its lease is lost.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os

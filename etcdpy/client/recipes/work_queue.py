@@ -3,8 +3,6 @@
 `queue_keys` describes the stored keys.
 """
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 from functools import partial

@@ -14,8 +14,6 @@
 The client's other modules use only the `Transport` interface, so they work with both transports.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, Protocol
 
 if TYPE_CHECKING:

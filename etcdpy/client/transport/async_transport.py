@@ -1,7 +1,5 @@
 """Asyncio transport: `grpc.aio` channels, bound to the event loop that opens the first channel."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

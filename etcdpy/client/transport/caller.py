@@ -3,8 +3,6 @@
 `Caller` decides what happens when an RPC fails. A `Transport` sends one request to one endpoint.
 """
 
-from __future__ import annotations
-
 import copy
 import random
 import time

@@ -7,8 +7,6 @@ never closed or freed, because grpcio would then write to sockets that the paren
 grpcio does not survive every fork. Where it would hang or crash in the child, `before_channel` raises.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import threading

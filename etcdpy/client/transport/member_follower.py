@@ -4,8 +4,6 @@ The configured endpoints are never removed, because members often advertise name
 Such a name can also lead to another cluster, so a URL is added only if it answers with our cluster id.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import logging
 import os

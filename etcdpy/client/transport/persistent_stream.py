@@ -4,8 +4,6 @@ A broken stream is reopened at another endpoint if necessary. Subclasses send th
 stream and handle the responses.
 """
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING

@@ -7,8 +7,6 @@ before it executes the request. Only Lock and Campaign check the token again aft
 of these uses the same lease, and therefore writes the same key.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import TYPE_CHECKING, Final
 

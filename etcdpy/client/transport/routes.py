@@ -6,8 +6,6 @@ handshake fails but a handshake under etcd's rules succeeds, the endpoint is rea
 is slower.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os

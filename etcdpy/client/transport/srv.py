@@ -1,7 +1,5 @@
 """Finds a cluster's endpoints in the DNS SRV records of a domain."""
 
-from __future__ import annotations
-
 import grpc
 
 from etcdpy.client.errors import Unavailable

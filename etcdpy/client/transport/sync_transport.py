@@ -3,8 +3,6 @@
 Its coroutines never suspend; they block the calling thread instead. See `sync_async.py`.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import queue

@@ -4,8 +4,6 @@ Checking a password costs the server tens of milliseconds, and when a token expi
 at the same time.
 """
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

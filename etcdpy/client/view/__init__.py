@@ -7,8 +7,6 @@ changes     iterators and callbacks over the changes, each with a bounded backlo
 arguments   validation of the arguments of views and service discovery
 """
 
-from __future__ import annotations
-
 import inspect
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Validates the arguments of views and service discovery, so that errors are raised at the call site."""
 
-from __future__ import annotations
-
 import inspect
 from typing import TYPE_CHECKING
 

@@ -5,8 +5,6 @@ view keeps only the snapshot that the reader saw last, and the reader gets the d
 snapshot and the current one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import logging

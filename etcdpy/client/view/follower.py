@@ -1,7 +1,5 @@
 """Keeps a view's snapshot current: runs one session after another, and applies their keys and events."""
 
-from __future__ import annotations
-
 import logging
 import math
 import time

@@ -6,8 +6,6 @@ ends with its stream, and the next session reads all keys again. The watch is cr
 compaction can remove events between the two.
 """
 
-from __future__ import annotations
-
 import bisect
 import math
 import re

@@ -6,8 +6,6 @@ only the tiny layer. A layer that has grown too large is merged into the layer b
 change therefore copies about 100 entries on average.
 """
 
-from __future__ import annotations
-
 from collections.abc import ItemsView, KeysView, Mapping
 from dataclasses import dataclass
 from math import isqrt

@@ -4,8 +4,6 @@ This file defines the public classes and `client.watch`. The `stream` module run
 stream, and decides where each one resumes.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from typing import TYPE_CHECKING, Final, Literal

@@ -18,8 +18,6 @@ A watch that resumes at a revision which the member has not reached waits for it
 lags. After a restore, it would skip the new writes. A linearizable read distinguishes the two cases.
 """
 
-from __future__ import annotations
-
 import re
 from collections import OrderedDict, deque
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ Each script embeds a table of the words that may follow each command, so that co
 start Python.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.parser import UsageError

@@ -1,7 +1,5 @@
 """Exit codes of `etcdpyctl` and `etcdpyutl`, and the exception that ends a command with one of them."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 

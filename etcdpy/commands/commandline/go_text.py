@@ -5,8 +5,6 @@ their error messages. Keys and values are bytes that need not be valid UTF-8; in
 represented by surrogates (Python's `surrogateescape`).
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Formats help pages (usage, subcommands and flags) like Go's cobra library."""
 
-from __future__ import annotations
-
 import sys
 from operator import attrgetter
 from typing import TYPE_CHECKING

@@ -5,8 +5,6 @@ parser accepts the same syntax and reports the same errors. `Command` and `Flag`
 returns the command to run with its arguments and options.
 """
 
-from __future__ import annotations
-
 import sys
 from dataclasses import dataclass, field
 from itertools import pairwise, takewhile

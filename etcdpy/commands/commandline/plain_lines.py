@@ -1,7 +1,5 @@
 """Formats a log line for a person at a terminal."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.foundation.escaping import printable

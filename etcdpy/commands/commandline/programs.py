@@ -3,8 +3,6 @@
 The tables are static because importing the command tree of `etcdpyutl` loads the whole storage layer.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:

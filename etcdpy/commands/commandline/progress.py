@@ -4,8 +4,6 @@ Under `docker exec -t` or `ssh -t`, a script receives both streams through that 
 machine-readable output get no line.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

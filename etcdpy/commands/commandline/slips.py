@@ -1,7 +1,5 @@
 """Pure functions that say what a mistyped flag or command probably stands for."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.programs import ETCD_COMMANDS, OWN_COMMANDS, SYNONYMS

@@ -1,7 +1,5 @@
 """Formats tables as plain columns, or with borders as etcdctl and etcdutl do for `--write-out=table`."""
 
-from __future__ import annotations
-
 import unicodedata
 from typing import TYPE_CHECKING
 

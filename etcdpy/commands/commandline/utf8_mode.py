@@ -6,8 +6,6 @@ bytes than with etcd, and a path from a configuration file could not be opened. 
 like Go, but only a new interpreter can enter it.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The output of the `version` command in `etcdpyctl` and `etcdpyutl`."""
 
-from __future__ import annotations
-
 import os
 import sys
 from typing import Final

@@ -1,7 +1,5 @@
 """The commands `alarm list` and `alarm disarm`."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs

@@ -1,7 +1,5 @@
 """The commands `auth`, `user` and `role`. As in etcdctl, user and role RPCs have no timeout."""
 
-from __future__ import annotations
-
 import os
 from typing import TYPE_CHECKING, Any, Final
 

@@ -1,7 +1,5 @@
 """The command `backup now`, which adds a base snapshot to the continuous backup."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs

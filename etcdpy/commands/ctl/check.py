@@ -3,8 +3,6 @@
 The workloads, thresholds and messages match etcdctl's. etcdctl's progress bars are not implemented.
 """
 
-from __future__ import annotations
-
 import random
 import statistics
 import time

@@ -5,8 +5,6 @@ from a context. As in etcdctl, commands validate their arguments before they ope
 connection failure does not hide an invalid argument.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

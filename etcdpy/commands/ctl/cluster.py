@@ -1,7 +1,5 @@
 """Commands that change the cluster: `member`, `move-leader` and `downgrade`."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.client import rpcs

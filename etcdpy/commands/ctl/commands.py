@@ -4,8 +4,6 @@ Each command's module is imported only when the command runs, because imports do
 commands.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 from importlib import import_module

@@ -5,8 +5,6 @@ endpoints have failed, or when the command fails. A command that succeeds on ano
 A terminal gets sentences, and a failed command ends with them.
 """
 
-from __future__ import annotations
-
 import signal
 import sys
 from typing import TYPE_CHECKING, Final

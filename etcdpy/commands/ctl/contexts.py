@@ -3,8 +3,6 @@
 There is no current context, because hidden state would send a pasted command to the wrong cluster.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

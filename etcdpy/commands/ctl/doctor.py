@@ -1,7 +1,5 @@
 """The command `doctor`, which diagnoses problems in a cluster and suggests remedies."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, Final

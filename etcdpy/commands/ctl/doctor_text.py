@@ -1,7 +1,5 @@
 """Formats the `doctor` report to fit one screen: the verdict, the members, and findings grouped by remedy."""
 
-from __future__ import annotations
-
 import textwrap
 from collections import defaultdict
 from typing import TYPE_CHECKING, Final

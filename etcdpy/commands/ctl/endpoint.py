@@ -1,7 +1,5 @@
 """Commands that call each endpoint separately: `endpoint health`, `status` and `hashkv`, and `defrag`."""
 
-from __future__ import annotations
-
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor

@@ -3,8 +3,6 @@
 Each response type has a generator that yields its lines. `in_hex` is the value of `--hex`.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 

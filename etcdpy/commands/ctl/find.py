@@ -1,7 +1,5 @@
 """The command `find`, which searches keys or values at one revision."""
 
-from __future__ import annotations
-
 import base64
 import re
 import warnings

@@ -3,8 +3,6 @@
 This module avoids heavy imports, so that the command line can be parsed before the client library is loaded.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from etcdpy.commands.commandline.parser import Flag, Seconds

@@ -1,7 +1,5 @@
 """Multi-line descriptions and examples for the help pages of `etcdpyctl`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 NAME: Final = "etcdpyctl"

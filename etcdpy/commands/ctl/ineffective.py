@@ -1,7 +1,5 @@
 """Warnings about connection flags and variables that have no effect. etcdctl ignores them silently."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.client.settings import Endpoint, proxy_for

@@ -6,8 +6,6 @@ oneof is an object containing the field that is set. Lease and watch responses a
 client, which have different field names.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:

@@ -3,8 +3,6 @@
 The functions `range_request`, `put_request` and `delete_request` also parse the operations of `txn`.
 """
 
-from __future__ import annotations
-
 import math
 import sys
 import time

@@ -1,7 +1,5 @@
 """The commands `lease grant`, `revoke`, `timetolive`, `list` and `keep-alive`."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.client import rpcs

@@ -1,7 +1,5 @@
 """The command `ls`, which lists one level of keys and folders without reading the folders' contents."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import TYPE_CHECKING, Final
 

@@ -4,8 +4,6 @@ The lock or leadership depends on a lease, and the commands exit with an error a
 As in etcdctl, they wait for the cluster without a timeout.
 """
 
-from __future__ import annotations
-
 import contextlib
 import queue
 import signal

@@ -1,7 +1,5 @@
 """Writes `etcdpyctl` log lines to standard error."""
 
-from __future__ import annotations
-
 import sys
 
 from etcdpy.commands.commandline.go_text import json_text

@@ -3,8 +3,6 @@
 Also contains the commands that need no cluster: `version`, `completion` and `options`.
 """
 
-from __future__ import annotations
-
 import gc
 import io
 import os

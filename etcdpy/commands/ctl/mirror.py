@@ -1,7 +1,5 @@
 """The command `make-mirror`: copies keys to another cluster and keeps the copy up to date."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import closing
 from functools import partial

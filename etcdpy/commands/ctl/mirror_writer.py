@@ -1,7 +1,5 @@
 """Writes the changes of `make-mirror` to the destination, in order and with few round trips."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs

@@ -5,8 +5,6 @@ the regular command tree, so help pages and completions omit them. This module i
 with the regular tree finds no command to run.
 """
 
-from __future__ import annotations
-
 import sys
 from dataclasses import replace
 from functools import partial

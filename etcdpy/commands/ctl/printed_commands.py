@@ -5,8 +5,6 @@ the connection settings of this run, and names its context, or even the default 
 or token.
 """
 
-from __future__ import annotations
-
 import os
 from typing import TYPE_CHECKING, Final
 

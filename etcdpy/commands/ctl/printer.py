@@ -1,7 +1,5 @@
 """Prints the results of commands in the format that `--write-out` selects."""
 
-from __future__ import annotations
-
 import errno
 import os
 import signal

@@ -3,8 +3,6 @@
 This does not use `etcdpy.client.paging`, because the end of the range also changes from page to page.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client.keys import FIRST_KEY, prefix_end

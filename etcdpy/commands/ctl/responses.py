@@ -4,8 +4,6 @@ There is one function per response type. Every format matches etcdctl 3.7 byte f
 characters in names, URLs, versions and errors are escaped. Keys and values are never escaped.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 

@@ -1,7 +1,5 @@
 """Reads keys at one revision for `dump` and `find`, and prints their output only when it is complete."""
 
-from __future__ import annotations
-
 from tempfile import SpooledTemporaryFile
 from typing import IO, TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """The command `snapshot save`: writes the backend of one member to a file."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from pathlib import Path

@@ -4,8 +4,6 @@ UTF-16 and UTF-32 are converted. Other input is kept byte for byte, because keys
 The value of `put` is binary data and does not pass through this module.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import sys

@@ -3,8 +3,6 @@
 The client library's `LeaseStream` and `WatchStream` log in, fail over and resume.
 """
 
-from __future__ import annotations
-
 import queue
 from typing import TYPE_CHECKING, Any, Final
 

@@ -4,8 +4,6 @@ Each report is one Count RPC to every member. Members are reached as by doctor: 
 the URLs that they advertise if those protect the token as well.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

@@ -4,8 +4,6 @@ The input has three blocks of lines, each ended by an empty line: comparisons, o
 operations for failure.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from typing import TYPE_CHECKING, Final

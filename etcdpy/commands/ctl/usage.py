@@ -1,7 +1,5 @@
 """The command `usage`, which shows what takes up space in a member's database and how to free it."""
 
-from __future__ import annotations
-
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial

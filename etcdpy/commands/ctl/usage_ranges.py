@@ -5,8 +5,6 @@ pinned to a revision, so a compaction cannot abort the scan. History is not read
 oldest revision would make etcd load the entire history into memory.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left
 from contextlib import suppress

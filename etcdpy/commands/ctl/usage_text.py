@@ -1,7 +1,5 @@
 """Formats a usage report as human-readable text."""
 
-from __future__ import annotations
-
 import textwrap
 from functools import partial
 from typing import TYPE_CHECKING, Final

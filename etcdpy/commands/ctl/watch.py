@@ -1,7 +1,5 @@
 """The command `watch`, which prints changes to keys and can run a command for each event."""
 
-from __future__ import annotations
-
 import errno
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Runs a subcommand of `etcdpy` with the help pages, usage errors and exit codes of etcd's subcommands."""
 
-from __future__ import annotations
-
 import os
 import sys
 from typing import TYPE_CHECKING

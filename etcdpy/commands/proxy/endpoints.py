@@ -5,8 +5,6 @@ valid for the `--discovery-srv` domain. As in etcd, `--endpoints` is the fallbac
 remains.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from functools import partial

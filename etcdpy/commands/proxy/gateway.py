@@ -3,8 +3,6 @@
 Flags, messages and exit codes match `etcd gateway`. The forwarding itself is in `tcp_forwarding`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """`etcdpy grpc-proxy start`: serves the whole gRPC API in front of a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from typing import TYPE_CHECKING, Final

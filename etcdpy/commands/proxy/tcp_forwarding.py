@@ -7,8 +7,6 @@ connection therefore holds no buffers, and forwarded data is copied only once.
 Unlike etcd's gateway, this one limits the time to connect, and supports half-closed connections.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from contextlib import suppress

@@ -4,8 +4,6 @@ The file may be compressed, inside an archive, or a pipe. It is opened read-only
 to it.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import ExitStack, contextmanager
 from functools import partial

@@ -3,8 +3,6 @@
 Also contains the commands that read no files: `version` and `completion`.
 """
 
-from __future__ import annotations
-
 import sys
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final

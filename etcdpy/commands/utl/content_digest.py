@@ -7,8 +7,6 @@ revisions, which each member compacts at its own pace, and lease checkpoints, wh
 Members compare digests that different releases have computed. A change here makes them refuse each other.
 """
 
-from __future__ import annotations
-
 import hashlib
 from struct import Struct
 from typing import TYPE_CHECKING, Final

@@ -13,8 +13,6 @@ there.
 and moved one by one. Renaming the database completes the operation.
 """
 
-from __future__ import annotations
-
 import shutil
 from contextlib import contextmanager, suppress
 from pathlib import Path

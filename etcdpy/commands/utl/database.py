@@ -5,8 +5,6 @@ and the membership, because a restored member forms a new cluster, and etcd 3.5 
 outside its database.
 """
 
-from __future__ import annotations
-
 import stat
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass

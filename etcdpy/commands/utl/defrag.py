@@ -1,7 +1,5 @@
 """The command `defrag`: rewrites the database of a stopped member without its free pages."""
 
-from __future__ import annotations
-
 import time
 from functools import partial
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Identifies a file's type from its first bytes, and builds the errors for unusable database files."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from etcdpy.commands.commandline.errors import CommandError

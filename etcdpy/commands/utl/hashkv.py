@@ -5,8 +5,6 @@ compacted revision is included only if it is its key's newest record as of the h
 compacted backup, finding those records takes an extra pass that holds all keys in memory.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import TYPE_CHECKING

@@ -6,8 +6,6 @@ the database's applied index, with a Raft snapshot at that index. A follower tha
 receives a snapshot, as it would after any log compaction.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import contextmanager
 from dataclasses import replace

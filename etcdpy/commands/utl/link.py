@@ -1,7 +1,5 @@
 """The command `link`, which creates `etcd`, `etcdctl` and `etcdutl` symlinks to etcdpy's programs."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Final

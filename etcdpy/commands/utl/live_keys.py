@@ -1,7 +1,5 @@
 """Counts the keys that exist after a sequence of puts and deletes, in bounded memory."""
 
-from __future__ import annotations
-
 import tempfile
 from hashlib import blake2b
 from itertools import chain, pairwise

@@ -1,7 +1,5 @@
 """File locks that prevent a member from starting while its files are read or changed."""
 
-from __future__ import annotations
-
 import math
 import os
 import time

@@ -5,8 +5,6 @@ directories of both etcdpy and etcd. The additional commands `import` and `expor
 from etcd to etcdpy and back.
 """
 
-from __future__ import annotations
-
 import signal
 import sys
 from typing import TYPE_CHECKING, Final

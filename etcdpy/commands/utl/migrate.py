@@ -8,8 +8,6 @@ A running etcdpy member derives its storage version from the cluster version, so
 overwritten when the member next starts.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError

@@ -3,8 +3,6 @@
 What the new member inherits is decided here, so that it does not depend on the kind of source.
 """
 
-from __future__ import annotations
-
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING

@@ -4,8 +4,6 @@ A result is one row of named values. Each format matches etcdutl 3.7 byte for by
 output.
 """
 
-from __future__ import annotations
-
 import datetime
 import json
 import sys

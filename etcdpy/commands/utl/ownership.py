@@ -4,8 +4,6 @@ A file gets its owner before it gets the name under which a member opens it, bec
 the two steps. For other users than root, nothing here has an effect.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import tempfile

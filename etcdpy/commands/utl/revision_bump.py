@@ -9,8 +9,6 @@ restores of one snapshot would use the same revisions. So the jump grows with th
 hours. If it still lands below an earlier cluster, `api.rpc.services.watch_starts` ends that one's watches.
 """
 
-from __future__ import annotations
-
 import time
 from typing import Final
 

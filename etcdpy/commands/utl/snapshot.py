@@ -5,8 +5,6 @@ computed from the flags. As in any new cluster, the log contains one committed c
 member. The Raft snapshot and the database are at the index of the last of these changes.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Reads keys from a snapshot of etcd or etcdpy without restoring it, for `etcdpyctl kube undelete`."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 

@@ -5,8 +5,6 @@ contains the state outside the database: the ids, the hard state and the log ent
 write a new log that starts at the applied index of the database.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

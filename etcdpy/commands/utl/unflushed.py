@@ -1,7 +1,5 @@
 """Detects that the database file of a killed member lacks writes that its log has."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 Each layer is written to an anonymous temporary file, so nothing is left behind after an error or a crash.
 """
 
-from __future__ import annotations
-
 import errno
 import importlib
 import os

@@ -1,7 +1,5 @@
 """The command `verify`: searches the log and the database of a stopped member for damage, read-only."""
 
-from __future__ import annotations
-
 import base64
 import json
 import sys

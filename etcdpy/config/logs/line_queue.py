@@ -4,8 +4,6 @@ A full queue drops its oldest lines, because the newest ones explain why a proce
 dropped or cannot be written are counted, and the count is logged when the output works again.
 """
 
-from __future__ import annotations
-
 import atexit
 import functools
 import io

@@ -8,8 +8,6 @@ A disabled level costs only one comparison. Logging must not stall a server, so 
 in `line_queue`, and a line that cannot be written is dropped.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import time

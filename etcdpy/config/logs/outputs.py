@@ -8,8 +8,6 @@ the file is renamed with a timestamp. Old files are removed by count and age. Wi
 compressed in a background thread.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import select

@@ -18,8 +18,6 @@ the import, so a frequent call costs no more than the function of the standard l
     waits           waits that Ctrl-C can end
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from functools import cache

@@ -1,7 +1,5 @@
 """The features that do not run on every system, and the sentence that refuses them."""
 
-from __future__ import annotations
-
 import sys
 from typing import Final
 

@@ -4,8 +4,6 @@
 `fchmod`, `rename` and `unlink`. On Unix it is the module `os` itself.
 """
 
-from __future__ import annotations
-
 import errno
 import mmap
 import os

@@ -1,7 +1,5 @@
 """A child process of Windows together with its descendants. The module is empty on other systems."""
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import subprocess

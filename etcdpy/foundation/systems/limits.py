@@ -1,7 +1,5 @@
 """The limits of this process: its memory, its address space and its open files. None means no limit."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import sys

@@ -4,8 +4,6 @@ On Unix, the command gets a process group of its own. It then no longer receives
 supervisor sends to our group, so signals are passed on, and it gets the terminal when it needs it.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

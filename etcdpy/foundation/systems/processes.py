@@ -4,8 +4,6 @@ Unix does this with signals. On Windows, a program is often several processes: a
 environment's python.exe or cmd.exe, and the real one. A job object holds them together.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

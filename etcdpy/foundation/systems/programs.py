@@ -1,7 +1,5 @@
 """Finds the program that a user names, and builds the command line with which `subprocess` starts it."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -4,8 +4,6 @@
 program unchanged only since version 7.3, and never the word `--%`.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import sys

@@ -3,8 +3,6 @@
 Windows has only two that another program can cause, Ctrl-C and Ctrl-Break. Both count as SIGINT, as in Go.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Socket options and errors, and the operations in which asyncio's event loop for Windows differs."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import select

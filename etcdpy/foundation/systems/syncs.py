@@ -1,7 +1,5 @@
 """The system calls behind `foundation.fsync` that not every system has."""
 
-from __future__ import annotations
-
 import errno
 import os
 import sys

@@ -4,8 +4,6 @@ On Windows, a signal does not interrupt the wait for a lock, on which conditions
 runs the handler only after that wait. So the main thread, the only one that runs handlers, waits in steps.
 """
 
-from __future__ import annotations
-
 import math
 import sys
 import threading

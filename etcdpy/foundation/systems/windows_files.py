@@ -1,7 +1,5 @@
 """The file functions of `os` that Windows lacks or does differently. See `files.posix_files`."""
 
-from __future__ import annotations
-
 import sys
 
 assert sys.platform == "win32"

@@ -5,8 +5,6 @@ never closes a socket whose `shutdown` fails, which is normal after a reset. asy
 change either, so this module overrides its internal methods.
 """
 
-from __future__ import annotations
-
 import sys
 
 assert sys.platform == "win32"

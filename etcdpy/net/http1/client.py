@@ -1,7 +1,5 @@
 """An HTTP/1.1 client for requests to peers, with a connection pool, timeouts and streamed responses."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections import Counter, defaultdict, deque

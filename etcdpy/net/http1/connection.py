@@ -1,7 +1,5 @@
 """A server-side HTTP/1.1 connection: parses requests, handles them in order, and enforces timeouts."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import TYPE_CHECKING, Final
 

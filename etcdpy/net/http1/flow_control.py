@@ -1,7 +1,5 @@
 """Flow control for writes: waiting for a full write buffer to drain, and detecting a stalled transport."""
 
-from __future__ import annotations
-
 import asyncio
 
 

@@ -1,7 +1,5 @@
 """An HTTP/1.1 request: frames the response and decides whether the connection is kept open after it."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Binds, starts and closes listening sockets, working around bugs in uvloop and asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import ipaddress

@@ -1,7 +1,5 @@
 """The request, body and response objects that handlers use, shared by HTTP/1.1 and HTTP/2."""
 
-from __future__ import annotations
-
 import asyncio
 from abc import ABC, abstractmethod
 from copy import copy

@@ -5,8 +5,6 @@ target. The parser's lenient mode would also accept a bare LF in a chunked body,
 smuggling (CVE-2025-22871). So we split the input wherever a request may end, and rewrite only the heads.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 from urllib.parse import quote_from_bytes

@@ -1,7 +1,5 @@
 """Standard HTTP responses with the same texts as Go's net/http: errors, redirects and 405 responses."""
 
-from __future__ import annotations
-
 import posixpath
 from typing import TYPE_CHECKING
 from urllib.parse import quote

@@ -1,7 +1,5 @@
 """An HTTP/1.1 server: creates connections, runs the handler and enforces server-wide limits."""
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 from typing import TYPE_CHECKING

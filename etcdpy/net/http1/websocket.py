@@ -1,7 +1,5 @@
 """The server side of a WebSocket connection, built on `wsproto` and an HTTP/1.1 request."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 from base64 import b64encode

@@ -1,7 +1,5 @@
 """The callbacks of the HTTP/2 engine."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:

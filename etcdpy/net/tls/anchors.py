@@ -6,8 +6,6 @@ stripped of its extensions, which we have already enforced. OpenSSL then verifie
 and all leaves of a CA share one SSL context. If OpenSSL might reject a leaf, the leaf itself is the anchor.
 """
 
-from __future__ import annotations
-
 import functools
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Creates self-signed certificates (`--auto-tls`)."""
 
-from __future__ import annotations
-
 import datetime
 import ipaddress
 import os

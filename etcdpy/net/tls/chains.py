@@ -7,8 +7,6 @@ A rejected chain raises `BadCertificate`.
 This module does no I/O and does not read the clock.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import TYPE_CHECKING
 

@@ -11,8 +11,6 @@ decision never depends on the callback or on OpenSSL.
 Trusted certificates cannot be removed from a context, so changed files get a new one.
 """
 
-from __future__ import annotations
-
 import contextvars
 import ssl
 from dataclasses import replace

@@ -5,8 +5,6 @@ unsorted or repeated attributes, serial number 0. The structures are defined in 
 5.1. All functions raise `ValueError` for malformed data.
 """
 
-from __future__ import annotations
-
 import base64
 import datetime
 import re

@@ -4,8 +4,6 @@ An unusable file raises `BadTls`, with a message that names the file, the cause 
 re-encoded as standard PEM, because OpenSSL and grpcio each reject some files that etcd accepts.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import codecs

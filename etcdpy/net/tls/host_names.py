@@ -1,7 +1,5 @@
 """Matches host names as Go does: only ASCII case is ignored, and a wildcard must be the whole first label."""
 
-from __future__ import annotations
-
 import re
 import string
 

@@ -5,8 +5,6 @@ common name. Hosts are matched only against subject alternative names: a wildcar
 and an IP address matches only an IP entry. All functions raise `BadCertificate` for a malformed certificate.
 """
 
-from __future__ import annotations
-
 import functools
 import ipaddress
 import re

@@ -1,7 +1,5 @@
 """Finds the issuers of a certificate by name, without verifying them, in order to report their dates."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

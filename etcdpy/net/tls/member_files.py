@@ -1,7 +1,5 @@
 """Checks the TLS files in a member's configuration, without opening a port or writing anything."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING
 

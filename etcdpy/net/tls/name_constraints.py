@@ -4,8 +4,6 @@ The rules follow Go's interpretation of RFC 5280, section 4.2.1.10, and cover DN
 addresses and URIs. Malformed constraints and names raise `ValueError`.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from typing import TYPE_CHECKING

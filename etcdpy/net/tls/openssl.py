@@ -1,7 +1,5 @@
 """Loads in-memory certificates into OpenSSL contexts, and extracts received chains from connections."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import ssl

@@ -1,7 +1,5 @@
 """Validates certificate policies along a path (RFC 5280, section 6.1). Like etcd, accepts any policy."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.net.tls import der

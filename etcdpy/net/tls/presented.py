@@ -1,7 +1,5 @@
 """The name in the certificate that a client has presented."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

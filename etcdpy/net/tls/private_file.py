@@ -1,7 +1,5 @@
 """Exposes in-memory keys and certificates as files, because Python's `ssl` loads them only from a path."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import tempfile

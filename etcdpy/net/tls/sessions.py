@@ -8,8 +8,6 @@ But a server must forget a session after a fatal alert (RFC 5246, section 7.2.2)
 starting to resume it, in memory, with a ClientHello that OpenSSL has to refuse.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ssl
 from collections import deque

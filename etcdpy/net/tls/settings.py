@@ -1,7 +1,5 @@
 """TLS settings for one end of a connection: files, versions, cipher suites and allowed remote names."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Builds the TLS settings of a member's ports from its flags, and logs certificate reloads and problems."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Verifies certificate signatures. Accepts the same algorithms and key sizes as Go."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm

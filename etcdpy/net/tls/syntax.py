@@ -4,8 +4,6 @@ The `der` module is more lenient than Go, so that error messages can name the ce
 connection if it cannot parse every certificate that was sent, including those that the path does not use.
 """
 
-from __future__ import annotations
-
 import re
 
 from etcdpy.net.tls import der

@@ -4,8 +4,6 @@ grpcio connects in plaintext to a Unix socket. On Linux, only this process can u
 the same user can. A thread with its own event loop relays the bytes to and from the server over TLS.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import secrets

@@ -1,7 +1,5 @@
 """Verifies the certificates of the remote end: chain, revocation and names."""
 
-from __future__ import annotations
-
 import datetime
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

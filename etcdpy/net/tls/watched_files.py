@@ -5,8 +5,6 @@ briefly for the result. If the file system is slow, the handshake uses the cache
 polls once per second, which keeps the cache fresh on a slow file system.
 """
 
-from __future__ import annotations
-
 import errno
 import threading
 import time

@@ -1,7 +1,5 @@
 """A member's audit log: opens it, keeps its timers and metrics, and closes it."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import TYPE_CHECKING, Final

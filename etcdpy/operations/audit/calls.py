@@ -4,8 +4,6 @@ A call that has proposed something is recorded when that is applied, even if the
 Any other call is recorded when it ends.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final
 

@@ -1,7 +1,5 @@
 """Sums up repeated failures, so that a flood of them neither fills the audit log nor hides other callers."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from etcdpy.foundation.repeats import Repeats

@@ -1,7 +1,5 @@
 """Records the puts, deletes and Txns of one request. A Txn can have 100,000 parts, so it takes steps."""
 
-from __future__ import annotations
-
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Final
 

@@ -1,7 +1,5 @@
 """Encodes the fields of audit lines as ASCII JSON. Each field starts with a comma, so they can be joined."""
 
-from __future__ import annotations
-
 import time
 from base64 import b64encode
 from json.encoder import encode_basestring_ascii

@@ -1,7 +1,5 @@
 """What the audit log records of each RPC. Only the fields that are named here reach a line."""
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING, Any, Final
 

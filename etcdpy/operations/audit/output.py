@@ -4,8 +4,6 @@ Unlike `LineQueue`, a full queue drops the newest lines, and a failed write is r
 requests could erase the lines about what came before it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import select

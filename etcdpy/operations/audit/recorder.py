@@ -1,7 +1,5 @@
 """Filters audit events by level, user and prefix, and queues their lines unless the queue is full."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.errors import GO_NAMES, TABLE

@@ -1,7 +1,5 @@
 """Follows the requests of the v2 API for the audit log."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error

@@ -4,8 +4,6 @@ A lease therefore expires only when a log entry revokes it, however long the rep
 same apply code as a member, so a request that the members rejected is rejected again.
 """
 
-from __future__ import annotations
-
 import sys
 from contextlib import suppress
 from dataclasses import dataclass, field

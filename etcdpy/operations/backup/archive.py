@@ -1,7 +1,5 @@
 """Writes and reads the files of an archive, and performs all checks that involve a single file."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import struct

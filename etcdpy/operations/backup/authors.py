@@ -4,8 +4,6 @@ An entry names its user. The top 16 bits of its request id are the low bits of t
 proposed it. Times come from the marks, because the time in a request id is when that member started.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from dataclasses import dataclass
 from operator import attrgetter

@@ -3,8 +3,6 @@
 It uses the same code as a follower that receives a snapshot from its leader.
 """
 
-from __future__ import annotations
-
 import errno
 import gc
 from contextlib import contextmanager

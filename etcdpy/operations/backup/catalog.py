@@ -4,8 +4,6 @@ There is one rule. If the chain of segments from a base reaches the point that t
 enough. Otherwise, so for the newest state or at a hole, all headers are read, and `decision` chooses.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise

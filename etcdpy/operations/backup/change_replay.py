@@ -1,7 +1,5 @@
 """Replays the log after a base, and reports each change of some keys together with its author."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any

@@ -4,8 +4,6 @@
 `Accounts` with the newest accounts, to warn that it brings back old users and passwords.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 

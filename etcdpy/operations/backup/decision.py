@@ -3,8 +3,6 @@
 `bases` is always sorted by index. `catalog` and `log` collect the facts.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """A store in a directory. The files that it creates are readable only by their owner."""
 
-from __future__ import annotations
-
 import errno
 import os
 from contextlib import contextmanager, suppress

@@ -3,8 +3,6 @@
 The checksum covers the values, not their layout, so changed line endings or indentation do no harm.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import functools
 import hashlib

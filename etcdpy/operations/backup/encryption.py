@@ -3,8 +3,6 @@
 Only the streaming functions of `pyrage` are used, because its other functions hold the GIL until they return.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.foundation.escaping import printable

@@ -1,7 +1,5 @@
 """Errors of continuous backup. Their texts are written for operators and contain no credentials."""
 
-from __future__ import annotations
-
 from typing import Self
 
 from etcdpy.foundation.escaping import printable

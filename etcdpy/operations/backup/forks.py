@@ -5,8 +5,6 @@ archived. But the parent's log can also go on after the fork, with writes that w
 after that index are replayed, and count only as far as the child's oldest base shows their effects.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final

@@ -4,8 +4,6 @@ Times are nanoseconds since 1970 in UTC. `documents` encodes these classes. Thei
 format, and a new field needs a default.
 """
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple

@@ -1,7 +1,5 @@
 """The past of a cluster in an archive: its own timeline, and each ancestor up to its fork."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from itertools import pairwise
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Parses the URL of an archive. Errors never quote the URL, because it may contain credentials."""
 
-from __future__ import annotations
-
 import importlib
 import re
 from dataclasses import dataclass

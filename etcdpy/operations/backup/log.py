@@ -4,8 +4,6 @@ A week of backups has 120,000 segments, so the listing is taken to be one chain,
 are read. Where that chain has a hole, `scan` reads all headers, once. Later queries use its map.
 """
 
-from __future__ import annotations
-
 import functools
 from array import array
 from bisect import bisect_left, bisect_right

@@ -5,8 +5,6 @@ uploads the missing entries, or if a slow member uploads pruned entries again. A
 first index, so any segment may be the one that ends last.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from itertools import accumulate
 from operator import attrgetter

@@ -5,8 +5,6 @@ is the state right after the entry that created N, so it does not depend on what
 can also select a moment between two revisions.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from dataclasses import dataclass

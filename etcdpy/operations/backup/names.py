@@ -1,7 +1,5 @@
 """The names of the files in an archive. Indexes have 20 digits, so that names sort like numbers."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from typing import Final

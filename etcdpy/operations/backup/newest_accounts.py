@@ -3,8 +3,6 @@
 Users and roles depend only on auth entries, so keys and leases are not replayed.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """A store in S3, Google Cloud Storage or Azure, through `obstore`, which also finds the credentials."""
 
-from __future__ import annotations
-
 import os
 import re
 import ssl

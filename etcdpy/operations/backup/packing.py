@@ -1,7 +1,5 @@
 """Compresses the files of an archive with zstd, and encrypts them with age if there are recipients."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 

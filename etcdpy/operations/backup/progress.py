@@ -1,7 +1,5 @@
 """The interface through which long steps show their progress."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager, nullcontext
 from typing import Protocol
 

@@ -5,8 +5,6 @@ a time), the entries after a base have to be applied again. Entries have no time
 also has *marks*, which give the time and the revision at some of its indexes.
 """
 
-from __future__ import annotations
-
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

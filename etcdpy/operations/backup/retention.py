@@ -1,7 +1,5 @@
 """Prunes a timeline: deletes files that are not needed to restore any moment in the retention period."""
 
-from __future__ import annotations
-
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial

@@ -1,7 +1,5 @@
 """A store that retries reads during an outage. Only the tools use it; members retry in their next round."""
 
-from __future__ import annotations
-
 import sys
 import threading
 import time

@@ -1,7 +1,5 @@
 """Reads the headers of all segments of a timeline into a `LogMap`."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import TYPE_CHECKING, Final
 

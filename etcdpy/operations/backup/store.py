@@ -1,7 +1,5 @@
 """The interface of all stores: immutable files with names like `a/b/c`. Threads may share a store."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol
 

@@ -1,7 +1,5 @@
 """Threads that run store requests concurrently. They are daemons, so a hung request does not block exit."""
 
-from __future__ import annotations
-
 import queue
 import threading
 from bisect import bisect_left

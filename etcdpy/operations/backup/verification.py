@@ -3,8 +3,6 @@
 A recorded gap is not an error. A lost manifest can go unnoticed, because no other file refers to it.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 

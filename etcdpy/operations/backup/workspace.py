@@ -6,8 +6,6 @@ replay therefore locks its own directory, and first removes unlocked directories
 the same place.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

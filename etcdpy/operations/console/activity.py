@@ -1,7 +1,5 @@
 """Samples the member's metrics over the last few minutes, for the console's charts."""
 
-from __future__ import annotations
-
 from collections import deque
 from itertools import accumulate
 from typing import TYPE_CHECKING, Final, NamedTuple, TypedDict

@@ -1,7 +1,5 @@
 """Handles requests under `/console/`: static files, and API calls that the JSON gateway does not offer."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64decode
 from functools import partial

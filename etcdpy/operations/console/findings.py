@@ -4,8 +4,6 @@ The checks block, so they run in threads. The local member is read directly, bec
 connect to its own advertised URL.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -1,7 +1,5 @@
 """Lets the doctor checks, which run in another thread, read the local member through its event loop."""
 
-from __future__ import annotations
-
 from concurrent.futures import Future
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final

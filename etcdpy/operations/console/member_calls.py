@@ -5,8 +5,6 @@ client certificates while authentication is enabled. The client library is impor
 takes about 0.2 s.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from importlib import import_module

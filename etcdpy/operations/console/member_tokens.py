@@ -8,8 +8,6 @@ That token never leaves the members, and stands in only for a token that this me
 therefore cannot extend a session.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """Serves the console's static files with browser security headers."""
 
-from __future__ import annotations
-
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Final

@@ -4,8 +4,6 @@ A user that was added with `no_password` never gets one, although UserChangePass
 Authenticate checks no password before authentication is enabled.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Lets all members count their traffic, and sums it for the console, as `etcdpyctl top` does."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Any, Final
 

@@ -1,7 +1,5 @@
 """Exposes the Usage service to the console. etcd's JSON gateway has no route for this service."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

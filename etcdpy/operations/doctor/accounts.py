@@ -3,8 +3,6 @@
 Each request goes through the raft log, and the member that receives it answers from its own database.
 """
 
-from __future__ import annotations
-
 import time
 from functools import partial
 from typing import TYPE_CHECKING, Final

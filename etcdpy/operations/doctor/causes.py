@@ -1,7 +1,5 @@
 """The causes of a failed connection or login, each with its explanation and remedy."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final

@@ -1,7 +1,5 @@
 """Verifies server certificates, and collects the certificates whose expiry doctor checks."""
 
-from __future__ import annotations
-
 import datetime
 import ssl
 from typing import TYPE_CHECKING

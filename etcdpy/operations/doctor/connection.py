@@ -3,8 +3,6 @@
 grpcio reports most of these causes with the same message, or as a timeout.
 """
 
-from __future__ import annotations
-
 import ssl
 from typing import TYPE_CHECKING, Final
 

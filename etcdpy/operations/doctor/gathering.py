@@ -8,8 +8,6 @@ the member list. Such a URL may be wrong or unprotected, so it never gets the pa
 only after a check.
 """
 
-from __future__ import annotations
-
 import time
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace

@@ -10,8 +10,6 @@ the streams, and the member's probes of the peer succeed. The heartbeats alone w
 were being dropped silently.
 """
 
-from __future__ import annotations
-
 import time
 from dataclasses import replace
 from itertools import permutations

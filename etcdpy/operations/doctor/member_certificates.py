@@ -4,8 +4,6 @@ A handshake shows doctor only the certificates of the ports that it reaches, and
 presents when it connects to others.
 """
 
-from __future__ import annotations
-
 import datetime
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Parses the values that doctor's rules need from a member's `/metrics` and `/debug/vars`."""
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -1,7 +1,5 @@
 """Raw observations of a cluster, before any rule is applied. Durations are seconds, dates are Unix times."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING

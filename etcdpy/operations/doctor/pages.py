@@ -1,7 +1,5 @@
 """Maps each finding to its manual page, as a path in etcdpy's repository."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from etcdpy.operations.doctor.causes import Cause

@@ -1,7 +1,5 @@
 """Finds out what runs at a member's peer URLs, without sending the client's credentials."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.operations.doctor import threads

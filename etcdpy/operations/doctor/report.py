@@ -1,7 +1,5 @@
 """The result of an examination: findings with their remedies, and their JSON representation."""
 
-from __future__ import annotations
-
 import shlex
 from dataclasses import asdict, dataclass
 from enum import IntEnum

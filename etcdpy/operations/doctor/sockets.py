@@ -6,8 +6,6 @@ No password or token is sent on these connections. All functions block, and all 
 lookup, connection, handshake and verification separately, to report which step fails.
 """
 
-from __future__ import annotations
-
 import re
 import socket
 import ssl

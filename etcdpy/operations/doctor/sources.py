@@ -1,7 +1,5 @@
 """Queries one member over the network. No request changes data, and each has a timeout."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final, Protocol

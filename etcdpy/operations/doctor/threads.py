@@ -1,7 +1,5 @@
 """Runs blocking work in daemon threads, so that a hung member cannot block other queries or process exit."""
 
-from __future__ import annotations
-
 import threading
 from concurrent.futures import Future
 from functools import partial

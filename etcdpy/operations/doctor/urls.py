@@ -1,7 +1,5 @@
 """Decides which advertised URLs may be called with a token. `etcdpyctl top` follows the same rules."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client.settings import Endpoint

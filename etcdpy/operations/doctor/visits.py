@@ -1,7 +1,5 @@
 """Sends doctor's requests to one member, and fetches comparable hashes from several members."""
 
-from __future__ import annotations
-
 import math
 import time
 from contextlib import suppress

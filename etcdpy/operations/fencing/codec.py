@@ -1,7 +1,5 @@
 """Converts the classes of `records` to JSON values and back. Unknown fields are ignored."""
 
-from __future__ import annotations
-
 import json
 from contextlib import contextmanager
 from dataclasses import fields

@@ -1,7 +1,5 @@
 """Logs and metrics about a recovered cluster and a rival that both go on. They decide nothing."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.foundation.metrics import labels

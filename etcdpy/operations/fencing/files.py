@@ -3,8 +3,6 @@
 Earlier releases ignore them, and may replace the data beside them. So the record names its cluster.
 """
 
-from __future__ import annotations
-
 import json
 import zlib
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The checks before the first start of a member that was recovered or set aside."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from dataclasses import replace

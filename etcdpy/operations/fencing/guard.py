@@ -5,8 +5,6 @@ It asks only a peer that has this mark: for the record if it has joined that clu
 again, for as long as it dials that peer.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Final
 

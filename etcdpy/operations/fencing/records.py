@@ -1,7 +1,5 @@
 """The record of a recovery, and what members report to each other. Nothing here reads a file or a clock."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 

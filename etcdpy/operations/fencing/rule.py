@@ -9,8 +9,6 @@ A recovery leaves a `Record` of what it has replaced. Clusters with the same fla
 so only a *history*, which adds a unique id, identifies a cluster well enough for a fence.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from typing import TYPE_CHECKING
 

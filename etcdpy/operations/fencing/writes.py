@@ -1,7 +1,5 @@
 """Finds the clients' writes in a log."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Checks whether the other members could reach the peer URLs that a joining member advertises."""
 
-from __future__ import annotations
-
 import ipaddress
 import socket
 from contextlib import suppress

@@ -4,8 +4,6 @@ The other initial members may have started first, and written that data. So a me
 and queries its peers afterwards.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import TYPE_CHECKING

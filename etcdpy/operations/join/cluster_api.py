@@ -1,7 +1,5 @@
 """Lists, adds and removes members through a cluster's client ports, with the credentials of `--join`."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING

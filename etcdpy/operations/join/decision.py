@@ -28,8 +28,6 @@ A member that would harm the cluster is rejected before any change is made. A me
 would raise NOSPACE for the whole cluster, and an unreachable learner would block later joins.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 

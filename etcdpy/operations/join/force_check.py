@@ -4,8 +4,6 @@ The check runs before anything is changed. The member serves its peer port durin
 members may also have the flag set and be running the same check.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The cluster that a member with `--join` may bootstrap."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.config.validation import check_initial_cluster

@@ -1,7 +1,5 @@
 """Executes the steps that `decision` chooses until the member can start, and then requests its promotion."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from contextlib import AsyncExitStack

@@ -3,8 +3,6 @@
 A member needs that login only after it has lost its data. A stale password would otherwise show only then.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Final
 

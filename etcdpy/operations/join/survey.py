@@ -5,8 +5,6 @@ health is checked on the peer ports, which respond even without a quorum. The ch
 because every release of etcd and etcdpy performs a linearizable read for it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple

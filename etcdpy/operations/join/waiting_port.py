@@ -4,8 +4,6 @@ The other initial members fetch its founding report there. Any other request clo
 peers treat this member as down. Incoming raft streams reveal which peers expect a member at this address.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from contextlib import asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """`Call` wrappers that forward everything to the wrapped call and end their spans at the right time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from typing import TYPE_CHECKING

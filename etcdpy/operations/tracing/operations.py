@@ -1,7 +1,5 @@
 """Defines which operations get a child span under the RPC span, and the attributes of those spans."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.request_decoding import decode_request

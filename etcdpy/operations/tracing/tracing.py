@@ -1,7 +1,5 @@
 """Starts the spans of a member and exports them to an OpenTelemetry collector."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from functools import partial

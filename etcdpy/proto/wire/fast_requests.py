@@ -17,8 +17,6 @@ copied into the log unchanged. Common encoders produce that encoding: fields in 
 varints, and no zero or empty fields except in a oneof.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from etcdpy.proto.rpc_pb2 import Compare

@@ -5,8 +5,6 @@ All other requests are parsed by protobuf or `lenient_decoder`, and converted he
 costs a function call, so the conversion reads each field once.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.proto.rpc_pb2 import Compare

@@ -5,8 +5,6 @@ etcd 3.5 and 3.6 do not check that strings are UTF-8. They also limit the nestin
 has to apply it. The decoder is not recursive, so deep nesting cannot exhaust the stack.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, Final
 
 from google.protobuf.descriptor import FieldDescriptor

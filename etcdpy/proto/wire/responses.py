@@ -6,8 +6,6 @@ by concatenating the stored key-values, which are serialized `mvccpb.KeyValue` m
 messages serialized without a header.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

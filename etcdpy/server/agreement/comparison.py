@@ -12,8 +12,6 @@ stored checksums of the new revisions. Under load that waits for a quieter time.
 Under light but steady writes, and while nothing is in doubt, every second one of these questions is left out.
 """
 
-from __future__ import annotations
-
 import math
 from functools import partial
 from typing import TYPE_CHECKING, Final

@@ -4,8 +4,6 @@ All records are compared before the snapshot is opened, which may take a while. 
 entries that were applied in between.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The pure function that decides whether a member may send its database. A copy has its source's faults."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 

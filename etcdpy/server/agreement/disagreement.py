@@ -3,8 +3,6 @@
 The differences are stored beside the database, because a restart must not make a wrong member serve.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Final

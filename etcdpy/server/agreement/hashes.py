@@ -1,7 +1,5 @@
 """Compares all keys with peers through `/members/hashkv`, which etcd serves too."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """The state of the comparison with each peer, and a way to wait for several of them."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """What the comparisons have shown about this member's data, and what the member does about it."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.server.agreement import DECIDE, MANUAL

@@ -5,8 +5,6 @@ damaged record. Unlike HashKV, it depends on how far a compaction has got, so th
 digest of their own.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """The revision and the digests of the keys, accounts and leases after each of the latest applied entries."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.server.base.comparison_messages import Mark

@@ -1,7 +1,5 @@
 """Pure functions that decide whose data counts as right when members differ."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from itertools import combinations
 from typing import TYPE_CHECKING, NamedTuple

@@ -3,8 +3,6 @@
 In the alarm bucket, the key is the serialized `AlarmMember` and the value is empty.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.rpc_pb2 import AlarmMember, AlarmType

@@ -5,8 +5,6 @@ here may depend on a clock, on randomness or on the proposer. A rejected request
 changes nothing, and its result carries the error (`Result.error`).
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.proto import rpc_pb2 as pb

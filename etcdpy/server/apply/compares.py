@@ -7,8 +7,6 @@ For example, all versions are above 3 if the minimum is. A compare is dropped wh
 and reading stops when none are left.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, Protocol

@@ -5,8 +5,6 @@ still applied in order: this module only tells how far that is possible without 
 fetched in parts, each shortly before the steps that need it.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from functools import partial
 from itertools import islice

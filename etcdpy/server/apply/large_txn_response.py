@@ -1,7 +1,5 @@
 """The response of a Txn whose ranges are too large to be read while it is applied."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Lists the keys that a request may look up, so that their pages can be fetched before it runs."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.wire.kv_requests import TARGET_VALUE, DecodedDelete, DecodedPut, DecodedRange

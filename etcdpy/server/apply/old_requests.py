@@ -7,8 +7,6 @@ Requests that set member attributes or the cluster version are converted to the 
 others are handled by the extension (`server.base.extension`).
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError

@@ -6,8 +6,6 @@ the same result here. Requests that are handled locally, and permissions that et
 time, are checked at the client port instead.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.proto.wire.kv_requests import DecodedDelete, DecodedPut, DecodedRange, DecodedTxn

@@ -4,8 +4,6 @@ The estimates are the same as etcd's. They do not have to be exact, but they mus
 release, because a NOSPACE alarm from one member stops writes in the whole cluster.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.wire.kv_requests import DecodedPut, DecodedTxn

@@ -17,8 +17,6 @@ Only the middle entry carries the request ID that the proposing member is waitin
 An etcdpy leader also repeats the logins that Go followers forward to it. A Go leader does not.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from etcdpy.raft.messages import Entry, EntryType, Message

@@ -4,8 +4,6 @@ A kind is named after its field in InternalRaftRequest, which also determines th
 number (`server.apply.requests`). Metrics use the same name. `Applier` holds the table of all kinds.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:

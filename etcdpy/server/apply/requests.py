@@ -9,8 +9,6 @@ Every member, including the proposer, applies what `decode_entry` returns for th
 members apply the same request. Entries from etcd and from earlier releases may use any valid encoding.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 

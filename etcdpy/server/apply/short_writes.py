@@ -4,8 +4,6 @@ The results must be the same as those of `server.apply.txn`. `tests/server/apply
 `test_fast_applying.py` compare them on generated requests.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.wire.kv_requests import TARGET_VALUE, DecodedDelete, DecodedPut, DecodedRange

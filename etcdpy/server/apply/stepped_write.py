@@ -21,8 +21,6 @@ Pausing during the reads is safe, because later entries wait. While a request is
 hashes and snapshots see the previous revision, so after a crash the entry is applied again from the start.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final, cast

@@ -4,8 +4,6 @@ Such a generator yields the number of rows or items that it has just visited, an
 caller decides at each `yield` whether to pause or continue.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from typing import cast
 

@@ -17,8 +17,6 @@ Each pass is a generator (`server.apply.steps`), so that a large Txn can be appl
 recursive, because Go members may accept Txns that are nested thousands of levels deep.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.proto.kv_pb2 import KeyValue

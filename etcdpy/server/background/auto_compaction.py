@@ -5,8 +5,6 @@ check interval and compacts to the revision from one period ago. Revision mode k
 checks every five minutes. Only the leader starts a compaction, which it proposes like a client request.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import TYPE_CHECKING
 

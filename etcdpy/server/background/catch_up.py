@@ -4,8 +4,6 @@ This is much cheaper than sending a snapshot of a large database, and the follow
 If the WAL does not have the entries either, the follower gets a snapshot.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.raft import codec as raft_codec

@@ -12,8 +12,6 @@ An etcd 3.5.1 leader announces the version in a form that 3.7 members ignore. Wh
 3.5 members, each new leader therefore announces the version again, even if it has not changed.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.proto.membership_pb2 import ClusterVersionSetRequest, DowngradeInfoSetRequest

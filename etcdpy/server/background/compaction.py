@@ -1,7 +1,5 @@
 """Runs store compactions as a scheduler job, and proposes automatic compactions."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Decides how long a compaction waits for the reads that still need its revisions."""
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from typing import TYPE_CHECKING
 

@@ -13,8 +13,6 @@ Members that do not respond, or that have a different compact revision, are igno
 of damage in its database gives no hash and raises no alarm, because the alarm would stop the healthy members.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb

@@ -1,7 +1,5 @@
 """Hashes a member's data for `Hash` and `HashKV`, in short steps interleaved with other work."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 

@@ -1,7 +1,5 @@
 """Lease maintenance on the leader: revokes expired leases and proposes checkpoints."""
 
-from __future__ import annotations
-
 import math
 from functools import partial
 from typing import TYPE_CHECKING

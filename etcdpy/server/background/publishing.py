@@ -1,7 +1,5 @@
 """Publishes this member's name and client URLs to the cluster each time the member starts."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.proto.membership_pb2 import ClusterMemberAttrSetRequest

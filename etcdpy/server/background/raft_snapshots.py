@@ -1,7 +1,5 @@
 """Writes Raft snapshots, and removes entries from the in-memory log when they are covered or in the WAL."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING
 

@@ -7,8 +7,6 @@ Only the tasks whose timing clients can see run at every tick. The others are *h
 a second on a quiet member. It runs at every tick during heavy writes, and while anything is unusual.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 

@@ -1,7 +1,5 @@
 """Runs the scans for `etcdpyctl usage` and the console in short steps, as a scheduler job."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import TYPE_CHECKING, Final, Protocol
 

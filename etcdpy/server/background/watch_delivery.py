@@ -3,8 +3,6 @@
 The hub has no clock or scheduler of its own, so this module supplies them.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The messages of a comparison between two members (see `server.agreement`), and their encoding as JSON."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, field
 from enum import Enum

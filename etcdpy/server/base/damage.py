@@ -20,8 +20,6 @@ outvoted over a stall.
 `server.repair.damage_guard` turns the phase into answers for clients, and `server.repair` acts on it.
 """
 
-from __future__ import annotations
-
 from enum import Enum, IntEnum, auto
 from typing import Final
 

@@ -4,8 +4,6 @@ The data is stored in the member's backend, modified by log entries, and sent to
 snapshots. `Runtime` receives the extension class; nothing else in `server` depends on what it stores.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.server.base.errors import NotSupported

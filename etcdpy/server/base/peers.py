@@ -1,7 +1,5 @@
 """The interfaces that a member needs from its peer port. `etcdpy.api.peer` implements them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 

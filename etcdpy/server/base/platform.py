@@ -4,8 +4,6 @@
 (`tests.simulation.machine`).
 """
 
-from __future__ import annotations
-
 import time
 from dataclasses import dataclass
 from functools import partial

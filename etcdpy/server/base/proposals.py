@@ -3,8 +3,6 @@
 The constructors are explicit because mypyc does not compile the ones that `dataclass` generates.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Protocol

@@ -4,8 +4,6 @@ The request body is a list of lease IDs. The response body has one number per le
 All numbers are signed 64-bit big-endian integers. etcd responds to this request with 404.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import TYPE_CHECKING, Final
 

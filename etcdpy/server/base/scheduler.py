@@ -21,8 +21,6 @@ All long-running work in a member follows the same pattern:
 - A received snapshot may replace the state between two steps, so each step must look up the state again.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from time import perf_counter
 from typing import TYPE_CHECKING, Final

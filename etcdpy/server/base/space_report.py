@@ -4,8 +4,6 @@ etcdpy members respond to `GET /etcdpy/space` on the peer port. etcd does not se
 and quota are read from the metrics on its client port.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import asdict, dataclass

@@ -4,8 +4,6 @@ Messages and field names are etcd's, so that alerts written for it work. Every m
 applies it. No line has a password, a hash or a token.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.foundation.addresses import host_of

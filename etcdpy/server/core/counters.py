@@ -4,8 +4,6 @@ Applying a request takes microseconds, so requests are not timed individually. E
 is timed, and its duration is divided equally among its requests.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from functools import partial
 from typing import TYPE_CHECKING, Final

@@ -13,8 +13,6 @@ The file does go stale if etcd, or a release without history IDs, replaces the m
 show equal data, the remedy is to stop the member and delete the file.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import TYPE_CHECKING
 

@@ -5,8 +5,6 @@ cannot take a proposal back, so this queue is the last place that can drop it. E
 comes before this one, and needs no check of its own.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import TYPE_CHECKING, Final
 

@@ -6,8 +6,6 @@ a quorum that it is still the leader. Reads that arrive during a round share the
 reads cost one exchange of heartbeats.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass

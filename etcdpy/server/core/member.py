@@ -7,8 +7,6 @@ to Raft and applies the committed entries.
 A member holds no references to the Raft loop, the background tasks or the peers.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 

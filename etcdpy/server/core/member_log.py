@@ -4,8 +4,6 @@ They are in a separate module because `Member` is compiled. The logger finds its
 the call stack, where compiled functions do not appear.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.config.logs.logger import error_text

@@ -17,8 +17,6 @@ An old member without a history ID goes unnoticed if it first connects after the
 committed a request.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 # The file in the WAL directory.

@@ -10,8 +10,6 @@ renewal that this leader confirms before T plus one election timeout, provided t
 timeout. Counting ticks would be unsafe, because a CPU-starved process misses ticks.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import TYPE_CHECKING
 

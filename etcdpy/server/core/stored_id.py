@@ -4,8 +4,6 @@ The file has three hexadecimal fields: the ID, the index of the snapshot that it
 CRC-32. Any failure leaves the member without an ID, never with a wrong one.
 """
 
-from __future__ import annotations
-
 import zlib
 from typing import TYPE_CHECKING
 

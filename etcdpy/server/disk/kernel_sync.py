@@ -9,8 +9,6 @@ AIO may be unavailable: on other operating systems, in a sandbox, or on a file s
 In that case `open_kernel_sync` returns None or `start` returns False.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

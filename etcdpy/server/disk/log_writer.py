@@ -11,8 +11,6 @@ Only one job runs at a time, so the log needs no lock. A failed write is permane
 unknown, so the failure is reported for this job and for all later ones.
 """
 
-from __future__ import annotations
-
 import queue
 import threading
 import time

@@ -6,8 +6,6 @@ applied index advances only after the last step of an entry. If the file is larg
 wait until their pages have been fetched (`server.apply.entry_fetches`).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final

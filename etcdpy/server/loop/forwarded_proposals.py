@@ -5,8 +5,6 @@ Followers learn about the change later. Proposals that they forward in the meant
 the new leader. The buffer holds the only copy of each proposal, so each is still applied at most once.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import TYPE_CHECKING, Final
 

@@ -3,8 +3,6 @@
 See `raft.early_election`.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.raft.messages import CAMPAIGN_EARLY, LEADER_TYPES

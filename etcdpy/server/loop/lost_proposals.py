@@ -10,8 +10,6 @@ leadership transfer. Proposals sent to such a leader get a grace period. No prop
 it could be applied twice.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import TYPE_CHECKING, Final
 

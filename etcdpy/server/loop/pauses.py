@@ -1,7 +1,5 @@
 """Notices that the process was paused or blocked, so that the requests in its sockets may be old."""
 
-from __future__ import annotations
-
 from math import inf
 from typing import TYPE_CHECKING, Final
 

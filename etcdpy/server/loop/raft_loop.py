@@ -7,8 +7,6 @@ save finishes (Raft thesis, section 10.2.1). A follower sends them afterwards, b
 the entries are on its disk.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from functools import partial
 from typing import TYPE_CHECKING, Final

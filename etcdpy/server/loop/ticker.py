@@ -7,8 +7,6 @@ as without the deferral. Above all, followers keep their own random phases: if t
 heartbeat, their elections would start later and collide more often.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:

@@ -1,7 +1,5 @@
 """Divides the process's file descriptors among clients, peers and files."""
 
-from __future__ import annotations
-
 from etcdpy.foundation.systems.limits import descriptor_limit
 
 # Reserved for logs, peers and snapshots, as in etcd.

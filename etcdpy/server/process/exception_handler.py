@@ -5,8 +5,6 @@ Otherwise every callback would fail, and a member that looks alive but serves no
 member that is down. No data is lost, because every acknowledged write is in the WAL.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import warnings

@@ -4,8 +4,6 @@ glibc keeps the memory that a burst of large values has used, unless it lies at 
 list of large objects, that can be more than the member needs for everything else.
 """
 
-from __future__ import annotations
-
 import ctypes
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Determines how many CPUs this process may use."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

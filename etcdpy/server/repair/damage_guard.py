@@ -12,8 +12,6 @@ reads such records before it proposes a write. Once damage is known, it also loo
 index, which may have unreadable pages. A single member always checks the index entries that a write needs.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING

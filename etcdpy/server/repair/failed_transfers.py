@@ -1,7 +1,5 @@
 """Counts the failed transfers of a repair, so that the member pauses and tells the operator why."""
 
-from __future__ import annotations
-
 import errno
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Pure functions that decide whether a repair installs, keeps or deletes a database file."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """The pure function that decides whether a damaged, outvoted or stalled leader hands over, and to whom."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 

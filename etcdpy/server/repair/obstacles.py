@@ -1,7 +1,5 @@
 """The reasons why a database is not being repaired, as a code for programs and a text for the operator."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final
 

@@ -5,8 +5,6 @@ any other. So the damaged member asks a healthy one, which need not be the leade
 special mark. It applies no entries meanwhile, so that the database cannot be older than what it has served.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

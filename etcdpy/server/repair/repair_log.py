@@ -1,7 +1,5 @@
 """Limits the rate of repairs, because a disk or memory that keeps failing needs a person."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import TYPE_CHECKING
 

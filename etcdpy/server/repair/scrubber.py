@@ -1,7 +1,5 @@
 """Reads the whole database slowly, to find damage before a client needs the data."""
 
-from __future__ import annotations
-
 from enum import Enum, auto
 from functools import partial
 from typing import TYPE_CHECKING, Final

@@ -4,8 +4,6 @@ No repair is possible if the only healthy member needs entries that the damaged 
 The damaged members then serve as last copies.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """When a flush counts as stalled, and what a member remembers of its stalls."""
 
-from __future__ import annotations
-
 from typing import Final
 
 # A flush has stalled when it has held back writes for this many election timeouts.

@@ -6,8 +6,6 @@ A Raft snapshot from etcd 3.8 has only the IDs of the members. Their records the
 peer port uses the URLs that each member sends with its requests (`PeerApi.reported_urls`).
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import TYPE_CHECKING
 

@@ -4,8 +4,6 @@ This module is outside the `backup` package because a member without `--backup-u
 package. The settings are stored in the `identity` bucket, which is excluded from snapshots and hashes.
 """
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import TYPE_CHECKING, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Detects a container that has its own network, where listening on all addresses publishes nothing."""
 
-from __future__ import annotations
-
 from functools import cache
 from pathlib import Path
 from typing import Final

@@ -3,8 +3,6 @@
 Most `etcdpy_backup_` metrics exist only with `--backup-url`.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.foundation.metrics import Family

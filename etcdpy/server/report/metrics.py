@@ -5,8 +5,6 @@ measure steps that etcdpy does not have, such as page rebalancing. Those are rep
 a duration of zero.
 """
 
-from __future__ import annotations
-
 import platform
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """A member's Raft status, in the format of etcd's debug variable `raft.status`."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.raft.messages import Role

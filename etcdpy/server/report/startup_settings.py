@@ -1,7 +1,5 @@
 """The settings in a member's "starting an etcd server" log line. The field names match etcd's."""
 
-from __future__ import annotations
-
 import os
 from typing import TYPE_CHECKING
 

@@ -4,8 +4,6 @@ Health checks and client libraries request the status often, and it seldom chang
 therefore cached until one of its input values changes.
 """
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """The codes that end etcdpy's own errors in a StatusResponse, so that programs need not match their texts."""
 
-from __future__ import annotations
-
 import re
 from enum import StrEnum
 from typing import Final

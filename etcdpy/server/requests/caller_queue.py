@@ -9,8 +9,6 @@ and none would get a result. Every few turns, the oldest group is served, so tha
 do not starve.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from typing import TYPE_CHECKING, cast
 

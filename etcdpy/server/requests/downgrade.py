@@ -6,8 +6,6 @@ leader removes the job when all members run that release. As in etcd 3.6, reques
 linearizable read.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

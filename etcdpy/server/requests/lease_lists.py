@@ -3,8 +3,6 @@
 Each list is a point-in-time view: the first step copies the references, and later steps sort and encode them.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import deque
 from itertools import islice, repeat

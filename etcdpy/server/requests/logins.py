@@ -10,8 +10,6 @@ Passwords wait in a `CallerQueue` until a thread is free. Nothing is hashed or p
 already ended. The queue needs no size limit, because the client port limits the number of open RPCs.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass
 from functools import partial

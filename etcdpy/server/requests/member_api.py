@@ -3,8 +3,6 @@
 Operations that only delegate to another class are stored as bound methods, which saves a function call.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

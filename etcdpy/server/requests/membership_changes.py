@@ -5,8 +5,6 @@ connected, so they only run locally. Checks that depend only on the member list 
 when the entry is applied.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Builds the contents of a snapshot from a backend view: the Raft snapshot and etcd's buckets."""
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING, Protocol, cast
 

@@ -9,8 +9,6 @@ reads the file in one of three ways:
 - If disk space is low, reading always waits for the complete file, and each part is freed after it is read.
 """
 
-from __future__ import annotations
-
 import errno
 import mmap
 import sys

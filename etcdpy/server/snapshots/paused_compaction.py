@@ -8,8 +8,6 @@ A snapshot uses no other disk space. While no compaction is pending, a full data
 aborts none.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

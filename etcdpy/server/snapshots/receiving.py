@@ -7,8 +7,6 @@ installs the new database at its next startup.
 A transfer fails rather than filling the volume, because the member needs free space to keep running.
 """
 
-from __future__ import annotations
-
 from itertools import chain
 from typing import TYPE_CHECKING
 

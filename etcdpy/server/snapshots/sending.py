@@ -1,7 +1,5 @@
 """Opens snapshots for clients and followers, and aborts snapshots that block a compaction for too long."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

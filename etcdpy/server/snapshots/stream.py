@@ -7,8 +7,6 @@ are paused. The header must state the file's size and last page ID, so a first p
 The second pass reads the records, and compares each with its checksum before it is encoded.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.server.base.extension import Extension

@@ -3,8 +3,6 @@
 The counts are exported as `etcdpy_maintenance_actions_total`.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Clears the NOSPACE alarm that this member raised. For other alarms, logs the command to disarm them."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.server.apply.alarms import NOSPACE, name_of

@@ -4,8 +4,6 @@ etcd applies their changes regardless of the alarm, so all members must. They ca
 are proposed. Some are needed to end the alarm, such as the right to delete keys, so there is an allowance.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.server.apply.alarms import NOSPACE

@@ -5,8 +5,6 @@ compaction leaves most pages partly filled. All members see the same gain at the
 their starts, with the leader last. A member does not start while another one is defragmenting.
 """
 
-from __future__ import annotations
-
 import math
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Defragments the backend. Writes the same log lines as etcd, because maintenance scripts wait for them."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.foundation.durations import duration_text

@@ -3,8 +3,6 @@
 A delete initially uses more space: it adds a tombstone and a link for each key, and copies index pages.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 

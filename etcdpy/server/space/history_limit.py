@@ -6,8 +6,6 @@ grow into the last third of the volume. The limit does not apply to current valu
 not free them.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.server.space.quota_compaction import HistorySearch

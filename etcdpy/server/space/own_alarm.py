@@ -8,8 +8,6 @@ leader, the cause is unknown, because an operator may have cleared the alarm and
 A repair keeps the log, which shows whether that has happened.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import TYPE_CHECKING
 

@@ -5,8 +5,6 @@ by revision, so scanning it shows how much a compaction at each revision would f
 reads only the history, not the current values.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import deque
 from operator import itemgetter

@@ -1,7 +1,5 @@
 """Creates a member's space management tasks and runs those that its flags enable."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.server.base.space_report import SpaceReport

@@ -12,8 +12,6 @@ cannot be written.
 Before any of this happens, old WAL segments are removed. `HistoryLimit` reserves space for a defragmentation.
 """
 
-from __future__ import annotations
-
 import mmap
 import sys
 from typing import TYPE_CHECKING

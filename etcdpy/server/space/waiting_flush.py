@@ -4,8 +4,6 @@ Until the flush succeeds, the member keeps all applied changes in memory. The NO
 use by blocking new writes. A member that is not needed for the quorum raises no alarm, so it has to exit.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.storage.backend.volume import SPARE_BYTES

@@ -3,8 +3,6 @@
 A restore begins a new cluster, so it is the wrong remedy for one member of several.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING

@@ -9,8 +9,6 @@ starts like a restarted member: open the backend, choose the Raft snapshot, read
 node.
 """
 
-from __future__ import annotations
-
 import glob
 import os
 import stat

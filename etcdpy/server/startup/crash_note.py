@@ -5,8 +5,6 @@ therefore checks the whole database first. The note is a file of zero bytes, all
 signal handler overwrites it and the disk may be full. A power cut or SIGKILL leaves it blank.
 """
 
-from __future__ import annotations
-
 import faulthandler
 import os
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Opens a member's database, and replaces it with a database received in a snapshot."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING
 

@@ -4,8 +4,6 @@ Exiting is not enough: a service manager restarts the old members, and they woul
 new cluster is unreachable. So a member also leaves a marker, which only an operator removes.
 """
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple

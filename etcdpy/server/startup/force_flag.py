@@ -7,8 +7,6 @@ member checks with the other voters before it forces a new cluster again (`join.
 The first start with the flag is not checked, so that it works on a copy of a running member's directory.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.foundation.advice import SEE_RECOVERY

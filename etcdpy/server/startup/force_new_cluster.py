@@ -8,8 +8,6 @@ That index is saved lazily, so the later entries may have been acknowledged to a
 would commit them too.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import TYPE_CHECKING
 

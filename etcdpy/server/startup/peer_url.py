@@ -4,8 +4,6 @@ The flag counts only at the first start. Afterwards, the members dial the URLs i
 that is restarted at a new address is unreachable, although its settings look right.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.config.flags import PEER_URL_DEFAULT

@@ -4,8 +4,6 @@ Restore scripts often lack that flag, and so put the log into the data directory
 from its flags. But the restored log has the new cluster's IDs and its origin, so the member needs that one.
 """
 
-from __future__ import annotations
-
 import filecmp
 import shutil
 from typing import TYPE_CHECKING

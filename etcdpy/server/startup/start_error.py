@@ -1,7 +1,5 @@
 """Completes the error of a failed start with the advice that fits this member."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.config.logs.logger import error_text

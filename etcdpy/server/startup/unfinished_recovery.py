@@ -1,7 +1,5 @@
 """Recognises a data directory in which `etcdpyutl recover --in-place` is running or was interrupted."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.paths import is_present

@@ -6,8 +6,6 @@ determines whether the search finds the permission that contains the start key. 
 result when they apply a request, so this tree has the same shape as etcd's.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

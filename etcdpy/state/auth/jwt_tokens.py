@@ -12,8 +12,6 @@ PyJWT creates and verifies the signatures. The claims are checked here, with the
 of etcd's JWT library: only `exp` and `nbf` are checked, and only if present.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 By design, hashing takes about fifty milliseconds of CPU time, so the hashing functions must run in a thread.
 """
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 from hashlib import sha256
 from typing import Final

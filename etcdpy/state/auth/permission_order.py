@@ -6,8 +6,6 @@ roles with 13 to 49 permissions. This module implements that algorithm for a lis
 permission may be out of order.
 """
 
-from __future__ import annotations
-
 import operator
 from typing import TYPE_CHECKING
 

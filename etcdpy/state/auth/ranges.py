@@ -5,8 +5,6 @@ in etcd. Ranges follow the API's convention: an empty `range_end` means a single
 all following keys.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from typing import TYPE_CHECKING
 

@@ -8,8 +8,6 @@ The state is stored in three backend buckets in etcd's format: `auth` (enabled, 
 `authRoles`. It is also kept in memory, because every authenticated request needs it.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 from zlib import crc32

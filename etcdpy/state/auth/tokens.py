@@ -11,8 +11,6 @@ both, and `server.apply.repeated_logins` creates tokens that all members accept.
 recognise a token whose log entry it has not applied yet (`required_index`).
 """
 
-from __future__ import annotations
-
 import secrets
 import string
 from collections import OrderedDict

@@ -5,8 +5,6 @@ entries from the same `--initial-cluster`. A joining member fetches the member l
 (`peer.initial_cluster`), and checks that its own flags describe the same cluster, including itself.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 

@@ -3,8 +3,6 @@
 etcd answers this path with 404, and is then assumed to have existing data.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import asdict, dataclass
 from enum import StrEnum

@@ -5,8 +5,6 @@ added later, the hash also includes the time of the request. A machine that is r
 therefore gets a new id, which matters because the id of a removed member cannot be reused.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import TYPE_CHECKING
 

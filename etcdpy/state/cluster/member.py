@@ -5,8 +5,6 @@ changes. It matches Go's encoder byte for byte: fixed key order, no empty values
 escaped.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

@@ -10,8 +10,6 @@ Changes are written to the buckets `members`, `members_removed` and `cluster`, i
 the entry that is being applied.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Protocol

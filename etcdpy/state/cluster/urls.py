@@ -6,8 +6,6 @@ which etcd operators are used to. URL lists are sorted, because member ids are d
 does not use DNS: functions that compare addresses take a resolver as an argument.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from typing import TYPE_CHECKING
 

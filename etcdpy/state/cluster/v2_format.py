@@ -8,8 +8,6 @@ version.
 The dump is a tree of nodes. Members are under `/0/members`, with one JSON leaf per group of attributes.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 

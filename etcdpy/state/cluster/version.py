@@ -5,8 +5,6 @@ rises only when all members are known to be new enough. It falls only when an op
 then by one minor version. While the version of any member is unknown, the cluster version does not change.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from functools import total_ordering

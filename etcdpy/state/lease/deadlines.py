@@ -8,8 +8,6 @@ ones, a new heap is started, and each later change moves a few valid entries int
 proportional to the number of leases.
 """
 
-from __future__ import annotations
-
 import heapq
 from typing import Any, Final
 

@@ -13,8 +13,6 @@ The backend stores a `leasepb.Lease` for each lease: id, TTL and the remaining T
 lease's keys are not stored here: each key's record names its lease, and the caller passes them to `load`.
 """
 
-from __future__ import annotations
-
 import math
 from itertools import islice
 from struct import Struct

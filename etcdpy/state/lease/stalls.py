@@ -3,8 +3,6 @@
 Each lease stores the total stall time at its last renewal, so recording a stall does not touch any lease.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 # A check that is late by more than this counts as a stall rather than as normal load.

@@ -1,7 +1,5 @@
 """Derive advice on freeing space from a usage report, and list the report's limitations."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 

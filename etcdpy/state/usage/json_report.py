@@ -3,8 +3,6 @@
 Unknown values are null.
 """
 
-from __future__ import annotations
-
 from base64 import b64encode
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Convert keys to text that is safe to display."""
 
-from __future__ import annotations
-
 
 def key_label(key: bytes) -> str:
     r"""Return a key as one line. Backslashes and bytes that cannot be shown are written like `\x00`."""

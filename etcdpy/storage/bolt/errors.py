@@ -1,7 +1,5 @@
 """Exceptions for bbolt files that are damaged or lack a bucket."""
 
-from __future__ import annotations
-
 
 class BoltError(Exception):
     """Base class of all errors of this package."""

@@ -6,8 +6,6 @@ pages. The elements of the root bucket are the other buckets. A small bucket is 
 page inside the value of its element.
 """
 
-from __future__ import annotations
-
 from struct import Struct
 from typing import Final, NamedTuple
 

@@ -6,8 +6,6 @@ the file. Damage raises `CorruptFile`. The file is memory-mapped, so memory use 
 are not supported, because etcd has none.
 """
 
-from __future__ import annotations
-
 import mmap
 from collections import deque
 from itertools import chain

@@ -3,8 +3,6 @@
 A database's size is a multiple of 512 bytes, so a file with 32 bytes more than that ends with a digest.
 """
 
-from __future__ import annotations
-
 import hashlib
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol

@@ -13,8 +13,6 @@ Pages are filled to 90%, as bbolt does for sequential inserts, so that the first
 in etcd's own files, no freelist is stored; bbolt scans for free pages when it opens the file, and finds none.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from struct import pack
 from typing import TYPE_CHECKING, Final, NamedTuple

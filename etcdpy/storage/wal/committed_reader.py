@@ -5,8 +5,6 @@ snapshot from the leader. The reader therefore scans up to an entry that is know
 log matching property, the contiguous entries before that entry are committed too.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError, Message

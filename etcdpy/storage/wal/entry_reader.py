@@ -8,8 +8,6 @@ Another thread may append at the same time. Only committed and saved entries may
 runs never change.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final, NamedTuple

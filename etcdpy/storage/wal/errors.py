@@ -1,7 +1,5 @@
 """Errors of the write-ahead log. Each message names the file and says what the operator can do."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.foundation.advice import RECOVER, REPLACE

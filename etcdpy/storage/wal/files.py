@@ -5,8 +5,6 @@ written or unchanged. Renames, new files and removals may be lost until the dire
 disk should model exactly these losses.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from typing import TYPE_CHECKING, Final, Protocol

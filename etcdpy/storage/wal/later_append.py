@@ -12,8 +12,6 @@ agrees with the records before the hole and with the chains after it. A value wh
 ones of this log can still pass. The bytes are then the same as those of a damaged log, which is refused.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final

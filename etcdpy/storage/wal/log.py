@@ -13,8 +13,6 @@ is unknown, so the log rejects all further writes and the member must be restart
 Only one thread at a time may use a log. Entries are opaque bytes; the log uses only their indexes.
 """
 
-from __future__ import annotations
-
 from contextlib import contextmanager, suppress
 from time import perf_counter
 from typing import TYPE_CHECKING, Final

@@ -10,8 +10,6 @@ The encoder is hand-written because it runs for every Put. The decoder is hand-w
 protobuf: the CRC covers only the data, so flipped bits in a tag, a kind or the padding must be detected here.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from struct import Struct
 from typing import TYPE_CHECKING, Final, Protocol

@@ -6,8 +6,6 @@ not cover a record's kind and Raft must never receive a log with a gap: indexes 
 must not decrease, and the commit index must not exceed the last entry.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path

@@ -5,8 +5,6 @@ with the same indexes, or by its snapshot. A start reads only what follows the l
 Every reader that also wants earlier entries uses this rule.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from typing import TYPE_CHECKING
 

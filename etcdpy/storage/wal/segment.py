@@ -6,8 +6,6 @@ is preallocated, given its header records and fsynced under a temporary name, an
 segment therefore has a complete header.
 """
 
-from __future__ import annotations
-
 import re
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final, NamedTuple

@@ -4,8 +4,6 @@ A segment has 64 MB, which is more than a small member needs for everything else
 because an unreadable block would then kill the process with SIGBUS.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.read_errors import is_unreadable

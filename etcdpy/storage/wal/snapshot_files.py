@@ -6,8 +6,6 @@ file is renamed to `*.broken`, and the previous snapshot is used instead if the 
 A file that the disk cannot read keeps its name, because the next read may succeed.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import contextmanager, suppress
 from time import perf_counter

@@ -13,8 +13,6 @@ A corrupt record whose value has many zeros could pass that test, so two more co
 - No later append may follow, because that proves that the record was fsynced (see `later_append`).
 """
 
-from __future__ import annotations
-
 from etcdpy.storage.wal.files import SECTOR_BYTES
 from etcdpy.storage.wal.later_append import has_later_append
 from etcdpy.storage.wal.record import (

@@ -1,7 +1,5 @@
 """Delays packets, even on kernels without `netem`."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -4,8 +4,6 @@ The kernel holds the packets and sends only their ids over a netlink socket, so 
 than small ones. This file runs as a standalone script, so it imports only the standard library.
 """
 
-from __future__ import annotations
-
 import collections
 import os
 import select

@@ -1,7 +1,5 @@
 """Network faults between hosts: partitions, packet loss and slow links."""
 
-from __future__ import annotations
-
 import itertools
 import os
 from dataclasses import dataclass, replace

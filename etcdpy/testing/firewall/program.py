@@ -1,7 +1,5 @@
 """Runs iptables: detects the features of its version, handles locking and classifies its errors."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

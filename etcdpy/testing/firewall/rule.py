@@ -1,7 +1,5 @@
 """Firewall rules: converts them to iptables arguments and parses them from iptables listings."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """One table of the firewall: its chains and their rules."""
 
-from __future__ import annotations
-
 import os
 import threading
 from dataclasses import dataclass

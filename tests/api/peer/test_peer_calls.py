@@ -1,7 +1,5 @@
 """Requests to the leader, with a change of leader while they are pending."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from types import SimpleNamespace

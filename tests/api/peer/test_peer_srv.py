@@ -1,7 +1,5 @@
 """DNS discovery of the initial cluster, with a fake resolver and with a small DNS server on loopback."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """TLS of the peer port: client and server certificates, allowed names, revocation, and changed files."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import socket

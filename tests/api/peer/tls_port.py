@@ -1,7 +1,5 @@
 """A peer port with TLS, and a check of who can connect to it."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING

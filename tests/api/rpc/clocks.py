@@ -1,7 +1,5 @@
 """A fake clock with timers, which tests advance."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 from typing import TYPE_CHECKING

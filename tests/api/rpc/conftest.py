@@ -1,7 +1,5 @@
 """The fixture `transport`, which runs a test on our server and on grpcio's."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

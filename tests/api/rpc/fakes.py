@@ -3,8 +3,6 @@
 `FakeMember` has the real store, watch hub and lessor, and applies proposals immediately.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import tempfile

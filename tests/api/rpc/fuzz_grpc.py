@@ -8,8 +8,6 @@ frames have their own fuzzer. `run_and_check` checks the contract of `etcdpy.api
 the messages that services received with those of a simple reference parser.
 """
 
-from __future__ import annotations
-
 import gzip
 import sys
 import zlib

@@ -1,7 +1,5 @@
 """A gRPC client that can send invalid data, connected in memory: no socket, no event loop, a fake clock."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, ClassVar

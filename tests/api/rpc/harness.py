@@ -4,8 +4,6 @@ There are two servers: our own, and grpcio as the reference. A module with the f
 (`pytestmark = pytest.mark.usefixtures("transport")`) runs every test on both; the results must be the same.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from functools import wraps

@@ -1,7 +1,5 @@
 """Sends HTTP requests over HTTP/2 to a handler, in memory."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """An HTTP/1.1 client for the tests of the gateway."""
 
-from __future__ import annotations
-
 import json
 from base64 import b64encode
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """A port with little memory for responses, and clients that request large lists and read them slowly."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """A client port on a fake member, and clients that send raw bytes to it."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

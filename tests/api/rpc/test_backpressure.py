@@ -1,7 +1,5 @@
 """Under overload, calls wait for their turn: none is refused, memory stays bounded, and others pass."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

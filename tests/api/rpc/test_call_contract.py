@@ -1,7 +1,5 @@
 """The rules of `etcdpy.api.rpc.grpc.call`, checked on our server and on grpcio's."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

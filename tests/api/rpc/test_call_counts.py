@@ -1,7 +1,5 @@
 """Metrics of gRPC calls, which are counted like in go-grpc-prometheus."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

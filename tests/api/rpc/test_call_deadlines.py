@@ -1,7 +1,5 @@
 """The timer wheel for deadlines, with a fake clock."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

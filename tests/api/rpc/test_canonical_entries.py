@@ -1,7 +1,5 @@
 """Every log entry is in canonical form, however the client has encoded its request."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

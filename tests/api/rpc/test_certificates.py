@@ -1,7 +1,5 @@
 """Creating self-signed certificates, and reading names and revocation lists."""
 
-from __future__ import annotations
-
 import datetime
 import ipaddress
 import ssl

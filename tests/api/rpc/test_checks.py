@@ -1,7 +1,5 @@
 """Validation of requests before they are proposed, with one test for each rule."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

@@ -1,7 +1,5 @@
 """Attacks on the client port through the whole stack, one per limit. Other clients must not be affected."""
 
-from __future__ import annotations
-
 import asyncio
 import dataclasses
 import gc

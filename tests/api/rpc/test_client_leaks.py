@@ -1,7 +1,5 @@
 """Disconnected clients leave nothing behind: no tasks, streams, calls, deadlines, watchers or sessions."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import socket

@@ -1,7 +1,5 @@
 """The client port: protocol detection, kinds of listeners, connections and shutdown."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """TLS on the client port: client certificates, versions, cipher suites, and certificate files that change."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """A compaction waits for responses that are being read. When it cannot wait, their clients learn why."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager, suppress
 

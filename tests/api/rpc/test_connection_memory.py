@@ -1,7 +1,5 @@
 """Everything that a connection holds counts towards the memory budget of its port."""
 
-from __future__ import annotations
-
 import os
 import ssl
 import tracemalloc

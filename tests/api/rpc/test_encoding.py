@@ -1,7 +1,5 @@
 """The fast response encoders give the same bytes as protobuf messages."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 

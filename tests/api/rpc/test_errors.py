@@ -1,7 +1,5 @@
 """The table of gRPC statuses: every exception has a row, and clients receive code and text unchanged."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdpy.api.rpc.grpc.errors import FAULTS, TABLE, Code, RpcError, to_rpc_error

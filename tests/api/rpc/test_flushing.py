@@ -1,7 +1,5 @@
 """`FlushQueue` flushes all connections once per iteration of the event loop; errors do not spread."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 import pytest

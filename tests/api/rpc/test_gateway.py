@@ -1,7 +1,5 @@
 """The JSON gateway on the client port: routes, headers, errors and streams in both directions."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """The JSON mapping of the gateway: encoding, decoding, malformed input and streams of objects."""
 
-from __future__ import annotations
-
 import json
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """The corpus of the gRPC fuzzer, and random programs of the same kind."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Parsing of gRPC requests on the wire, and the errors for invalid ones."""
 
-from __future__ import annotations
-
 import gzip
 from typing import TYPE_CHECKING
 

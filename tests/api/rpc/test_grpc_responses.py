@@ -1,7 +1,5 @@
 """gRPC responses on the wire, and flow control in both directions."""
 
-from __future__ import annotations
-
 import gzip
 import inspect
 import pkgutil

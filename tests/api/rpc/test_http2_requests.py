@@ -1,7 +1,5 @@
 """HTTP requests over HTTP/2: what handlers receive, and how their responses are sent."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """Lease renewals on the HTTP/2 connection: responses, cancelled streams, deadlines and slow clients."""
 
-from __future__ import annotations
-
 import gc
 
 import pytest

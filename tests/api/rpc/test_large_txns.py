@@ -1,7 +1,5 @@
 """Txns with large ranges, which are read in steps after the Txn has been applied."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Any
 

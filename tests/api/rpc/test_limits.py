@@ -1,7 +1,5 @@
 """Limits on the processor time, memory and connections that clients can use."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 from collections import Counter

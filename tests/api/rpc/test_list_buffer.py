@@ -1,7 +1,5 @@
 """A large list is read once if it fits into the memory budget, and otherwise twice."""
 
-from __future__ import annotations
-
 import json
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Responses with long lists of keys are sent in parts and cached for repeated requests."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 

@@ -1,7 +1,5 @@
 """The Lock and Election services, on our own gRPC server and on grpcio's."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Any
 

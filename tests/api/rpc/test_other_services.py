@@ -1,7 +1,5 @@
 """The Lease, Cluster, Maintenance, Auth and Health services, on our own gRPC server and on grpcio's."""
 
-from __future__ import annotations
-
 import asyncio
 from hashlib import sha256
 from typing import Any

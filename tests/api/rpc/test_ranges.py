@@ -1,7 +1,5 @@
 """Limits, filters and sort orders of a Range."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A read waits according to its size: neither smaller nor larger reads keep it from finishing."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 

@@ -1,7 +1,5 @@
 """How a member that has stepped aside refuses calls, so that their clients repeat them elsewhere."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AsyncExitStack
 

@@ -1,7 +1,5 @@
 """A refused caller learns nothing about the data and changes nothing, also when the volumes are full."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import pytest

@@ -1,7 +1,5 @@
 """A request that waits is counted once, and leaves nothing behind. A write is checked after its wait."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdpy.api.rpc.grpc.errors import Code

@@ -1,7 +1,5 @@
 """The checks of the router, and their order."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdpy.api.rpc.grpc.router import (

@@ -1,7 +1,5 @@
 """Limits of the client port that depend on the process's file descriptors and on flags."""
 
-from __future__ import annotations
-
 import resource
 
 import pytest

@@ -1,7 +1,5 @@
 """Floods, pauses and limits of one HTTP/2 connection, on a fake clock: the client waits, and stays."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

@@ -1,7 +1,5 @@
 """Logins and TLS handshakes: nothing is computed for callers that have gone, and clients take turns."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """Applying puts, deletes and transactions to the store."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 import pytest

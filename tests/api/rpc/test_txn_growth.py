@@ -1,7 +1,5 @@
 """The work for a Txn grows in proportion to its operations and compares, and that of one step does not."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """The Watch service: create, cancel, progress, fragments and slow clients."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdpy.api.rpc.services.watch import GRPC_OVERHEAD_BYTES, PENDING_BYTES_MAX, fragments

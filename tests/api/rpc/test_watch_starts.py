@@ -1,7 +1,5 @@
 """A watch that starts far ahead of the cluster is cancelled. Other future watches wait, as in etcd."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import TYPE_CHECKING
 

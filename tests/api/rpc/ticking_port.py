@@ -1,7 +1,5 @@
 """A port whose ticks the test runs, and clients that are connected to it in memory."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.api.rpc.grpc.router import Kind, Method, Router

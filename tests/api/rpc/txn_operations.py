@@ -1,7 +1,5 @@
 """Builds the operations of transactions, and has a backend for those whose writes do not matter."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from etcdpy.proto.rpc_pb2 import DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest

@@ -1,7 +1,5 @@
 """Runs a test with a member in this process that serves the v2 API."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import aiohttp

@@ -1,7 +1,5 @@
 """The v2 API: rejected proposals, disconnected clients and malformed forms."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import random

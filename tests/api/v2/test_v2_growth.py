@@ -1,7 +1,5 @@
 """During a NOSPACE alarm, v2 writes succeed only if they do not grow the store."""
 
-from __future__ import annotations
-
 from etcdpy.api.v2.extension import store_of
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.alarms import NOSPACE

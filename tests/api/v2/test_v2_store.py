@@ -1,7 +1,5 @@
 """Tests of the v2 store: rows, dumps, expiration and watchers. Other tests compare it with a real server."""
 
-from __future__ import annotations
-
 import random
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Proposes a request as root, at a member in this process."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Runs a command line: that of real etcd in a process, those of our tools in this one."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The choice between compiled modules and sources (`ETCDPY_PURE`), and the rules for compiled modules."""
 
-from __future__ import annotations
-
 import ast
 import itertools
 import os

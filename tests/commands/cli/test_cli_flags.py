@@ -3,8 +3,6 @@
 Exceptions are listed with their reason. Config files are tested in `test_cli_sources.py`.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What a person sees when a member starts on a terminal."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

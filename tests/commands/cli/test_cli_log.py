@@ -1,7 +1,5 @@
 """Log lines in zap's format, log outputs, and log rotation."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import logging

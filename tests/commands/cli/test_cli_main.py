@@ -1,7 +1,5 @@
 """The command `etcdpy`: exit codes, output, and a comparison of its errors with those of etcd."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Notification of systemd when a member is ready, compared with etcd."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import socket

@@ -1,7 +1,5 @@
 """Settings from the command line, the environment and a config file, and their errors."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

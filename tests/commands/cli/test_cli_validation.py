@@ -1,7 +1,5 @@
 """Validation of the settings: errors with etcd's text, warnings, and derived values."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdpy.config.feature_gates import GATES

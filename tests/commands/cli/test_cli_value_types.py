@@ -1,7 +1,5 @@
 """Types of flag values: parsing with the rules of Go's flag package, and formatting of durations."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

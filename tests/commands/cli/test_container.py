@@ -1,7 +1,5 @@
 """The entry point of the container image, run as a normal process."""
 
-from __future__ import annotations
-
 import asyncio
 import struct
 import subprocess

@@ -1,7 +1,5 @@
 """A member starts fast, because it imports modules that only some members need when they are used."""
 
-from __future__ import annotations
-
 import re
 import sys
 from typing import TYPE_CHECKING

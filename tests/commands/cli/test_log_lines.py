@@ -1,7 +1,5 @@
 """Log lines that scripts and programs depend on, compared with etcd: message, level and field names."""
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING, Any
 

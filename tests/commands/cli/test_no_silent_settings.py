@@ -1,7 +1,5 @@
 """Each setting of a member takes effect, or a warning says why it does not."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from types import SimpleNamespace

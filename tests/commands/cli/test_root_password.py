@@ -1,7 +1,5 @@
 """`ETCD_ROOT_PASSWORD` enables authentication in any cluster that has never had it."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -1,7 +1,5 @@
 """What start scripts and service managers expect of the programs."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Members that fail to start, compared with etcd: exit code and last error in the log."""
 
-from __future__ import annotations
-
 import json
 import resource
 import subprocess

@@ -1,7 +1,5 @@
 """A terminal gets the cause of a failure and the next step, and a slip gets what was probably meant."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """The commands whose output `test_ctl_output.py` compares between etcdctl and `etcdpyctl`."""
 
-from __future__ import annotations
-
 import signal
 
 from etcdpy.commands.ctl import main as ctl

@@ -1,7 +1,5 @@
 """Features of etcdctl 3.7 that 3.5 does not have: `get --stream` and `--auth-jwt-token`."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from typing import TYPE_CHECKING

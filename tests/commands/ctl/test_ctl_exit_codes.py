@@ -1,7 +1,5 @@
 """All documented exit codes of etcdctl and etcdutl: our programs return the same ones."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor

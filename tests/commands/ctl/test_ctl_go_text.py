@@ -1,7 +1,5 @@
 """Numbers, quoted strings, durations and JSON are parsed and printed as in Go."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdpy.commands.commandline.go_text import json_text, parse_int, parse_uint, quote, split_words, unquote

@@ -1,7 +1,5 @@
 """Locks, elections, watches, mirrors and snapshots of `etcdpyctl`, also in combination with etcdctl."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import select

@@ -4,8 +4,6 @@ Several hundred commands run with both programs on both servers. `tests/support/
 and masks the few parts of the output that cannot be equal.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

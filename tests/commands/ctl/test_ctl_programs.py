@@ -1,7 +1,5 @@
 """The installed programs: loading of commands, imported modules, shell completion and password prompts."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from importlib import import_module

@@ -1,7 +1,5 @@
 """Tables of `--write-out=table`, as etcdctl and etcdutl 3.7 print them."""
 
-from __future__ import annotations
-
 from etcdpy.commands.commandline.table import table_text
 
 

@@ -1,7 +1,5 @@
 """`HTTPS_PROXY`, and warnings about other connection settings that have no effect."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import select

@@ -4,8 +4,6 @@ Each sequence of commands runs on two new servers. The tests use etcdctl 3.5 and
 installed, 3.4.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

@@ -1,7 +1,5 @@
 """`etcdpy gateway`: forwarding, selection of endpoints, and a comparison of its messages with etcd's."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

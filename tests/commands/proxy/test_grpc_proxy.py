@@ -1,7 +1,5 @@
 """`etcdpy grpc-proxy` in front of real servers, used by real clients."""
 
-from __future__ import annotations
-
 import random
 import subprocess
 from contextlib import ExitStack, closing

@@ -1,7 +1,5 @@
 """Fixtures for the tests of `etcdpyutl`: runs `etcdpyutl` and `etcdutl`, and provides members with data."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os

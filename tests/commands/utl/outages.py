@@ -1,7 +1,5 @@
 """Runs a cluster through failures, and keeps copies of its data directories and its archive as sources."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

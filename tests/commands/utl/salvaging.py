@@ -1,7 +1,5 @@
 """Data directories for the tests of `etcdpyutl salvage`, ways to damage them, and what a member serves."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import errno

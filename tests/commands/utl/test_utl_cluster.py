@@ -1,7 +1,5 @@
 """The members of a running cluster are converted from etcd to etcdpy and back, one after the other."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

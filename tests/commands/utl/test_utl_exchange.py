@@ -1,7 +1,5 @@
 """Snapshots and data directories are exchanged between etcd and etcdpy, in both directions."""
 
-from __future__ import annotations
-
 import gzip
 import shutil
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """After a failure, `etcdpyutl` leaves no directory that a server would accept, and no changed files."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """`etcdpyutl link` and the programs that it makes available under the names of etcd's."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`etcdpyutl migrate`: upgrades, downgrades, and the conditions that prevent a downgrade."""
 
-from __future__ import annotations
-
 import shutil
 from typing import TYPE_CHECKING
 

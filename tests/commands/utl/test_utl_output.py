@@ -4,8 +4,6 @@ Log lines are compared only in `test_restore_logs_the_same_steps_as_etcdutl`. He
 flags of only one program are not compared.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import re

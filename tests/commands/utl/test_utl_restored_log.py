@@ -1,7 +1,5 @@
 """A member with `--wal-dir` starts after a restore that lacked this flag."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from typing import TYPE_CHECKING

@@ -3,8 +3,6 @@
 etcdctl and etcd's gRPC proxy stand for all programs that use Go's client.
 """
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from contextlib import ExitStack, contextmanager

@@ -1,7 +1,5 @@
 """`etcdpyutl import` and `export` convert the v2 store, too."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import TYPE_CHECKING
 

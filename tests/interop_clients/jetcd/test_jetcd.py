@@ -3,8 +3,6 @@
 Each scenario also runs on etcd, which shows that it expects nothing that etcd does not do.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

@@ -1,7 +1,5 @@
 """A handler that echoes the body and the path, for the tests of the HTTP/1.1 client."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.net.http1.messages import Response

@@ -1,7 +1,5 @@
 """Test helper: an HTTP/1.1 server in this process, and clients that send raw bytes to it."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any

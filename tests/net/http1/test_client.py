@@ -1,7 +1,5 @@
 """Tests of the HTTP/1.1 client: connection pool, timeouts, malformed responses, streams and uploads."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import TYPE_CHECKING

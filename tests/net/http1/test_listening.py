@@ -1,7 +1,5 @@
 """The addresses of a host name, and a connection that arrives while its listener closes."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 

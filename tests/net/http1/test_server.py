@@ -1,7 +1,5 @@
 """Tests of the HTTP/1.1 server on real sockets: framing, order of responses, timeouts and limits."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import socket

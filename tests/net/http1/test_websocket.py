@@ -1,7 +1,5 @@
 """The WebSocket server's pings and frames."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -10,8 +10,6 @@ then checks that the engine raises no exception, calls the handler in a valid or
 writes whole frames.
 """
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

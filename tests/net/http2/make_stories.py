@@ -4,8 +4,6 @@ Needs the packages hpack and grpcio, libnghttp2 and etcdctl. The header blocks o
 connection. They are decoded by Python's `hpack`, never by our own decoder.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -3,8 +3,6 @@
 curl and nghttp use the same library.
 """
 
-from __future__ import annotations
-
 import ctypes
 import ctypes.util
 import functools

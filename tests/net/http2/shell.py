@@ -4,8 +4,6 @@
 it is complete. The server follows the docstring of `etcdpy.net.http2` and can record what it receives.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from typing import TYPE_CHECKING

@@ -5,8 +5,6 @@ files were written by `python -m tests.net.http2.make_stories`, which needs the 
 them does not.
 """
 
-from __future__ import annotations
-
 import json
 import random
 from pathlib import Path

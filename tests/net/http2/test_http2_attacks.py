@@ -1,7 +1,5 @@
 """One attack per limit. Attackers must be stopped or slowed down; normal clients must not be affected."""
 
-from __future__ import annotations
-
 import dataclasses
 import tracemalloc
 from typing import TYPE_CHECKING

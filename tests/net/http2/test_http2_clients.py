@@ -1,7 +1,5 @@
 """Real HTTP/2 clients against the engine on a socket: neither side may report a protocol error."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """RFC 9113 sections 3 to 6, frame by frame: what is accepted, and the required error for everything else."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdpy.net.http2 import PREFACE, ErrorCode, Limits

@@ -5,8 +5,6 @@ steps, and resets streams. The data is delivered in random chunks. There must be
 exchange that was not reset must be complete.
 """
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

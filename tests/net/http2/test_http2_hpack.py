@@ -1,7 +1,5 @@
 """HPACK (RFC 7541): its rules, the examples of its appendix, and blocks from other encoders."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

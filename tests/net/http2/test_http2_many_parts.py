@@ -1,7 +1,5 @@
 """Response bodies of many small parts are joined only when they are sent."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 import pytest

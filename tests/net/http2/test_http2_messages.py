@@ -1,7 +1,5 @@
 """RFC 9113 section 8: malformed requests are stream errors (section 8.1.1) and are not delivered."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdpy.net.http2 import ErrorCode

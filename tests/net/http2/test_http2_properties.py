@@ -1,7 +1,5 @@
 """Chunk sizes do not change what the engine delivers, and invalid data raises no unexpected errors."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """RFC 9113 section 5 (stream states and flow control) and the graceful shutdown of section 6.8."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdpy.net.http2 import ErrorCode, Limits, RequestHeaders, prepare_headers

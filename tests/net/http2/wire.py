@@ -3,8 +3,6 @@
 Frames are encoded and parsed here without the engine's code, so that an error cannot cancel itself out.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Members with an audit log, and users for them."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 

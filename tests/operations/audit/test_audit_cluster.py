@@ -1,7 +1,5 @@
 """The merged audit logs of three members, against an independent watch."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """What the audit log and the ordinary log of a real member say about each kind of request."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

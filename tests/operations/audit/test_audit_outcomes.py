@@ -1,7 +1,5 @@
 """Writes whose status hides what has happened to them."""
 
-from __future__ import annotations
-
 from math import inf
 from types import SimpleNamespace
 

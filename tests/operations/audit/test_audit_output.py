@@ -1,7 +1,5 @@
 """The audit log's queue and files: floods, blocked outputs, full volumes and rotation."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import json

@@ -1,7 +1,5 @@
 """The logs of a member's process: SIGHUP, logrotate, and passwords in the place of a name."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -11,8 +11,6 @@ What is expected comes from the responses of the running cluster, never from the
 `etcdpyutl backup`, such as `--identity`; the credentials of a store are read from the environment.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import itertools

@@ -3,8 +3,6 @@
 So the entries may be those of etcd, and the state after each step is known from the server's own responses.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """A real browser for the tests of the console: Debian's Chromium, driven by Playwright."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

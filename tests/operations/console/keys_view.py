@@ -1,7 +1,5 @@
 """Finds and opens keys in the console's view of keys."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

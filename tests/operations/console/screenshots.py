@@ -4,8 +4,6 @@ It takes two minutes, because the charts show the activity of that time. It need
 `tests/operations/console/requirements.txt`.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import tempfile

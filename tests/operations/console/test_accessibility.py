@@ -1,7 +1,5 @@
 """axe-core finds no fault in any view, for example for people who use a screen reader."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

@@ -1,7 +1,5 @@
 """The samples of a member's recent activity."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

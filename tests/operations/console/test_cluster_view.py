@@ -1,7 +1,5 @@
 """The view of the cluster: health, members and maintenance."""
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING, Any
 

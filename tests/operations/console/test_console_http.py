@@ -1,7 +1,5 @@
 """The HTTP responses below `/console/`, and which web pages may use a member."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

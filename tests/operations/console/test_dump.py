@@ -1,7 +1,5 @@
 """Downloading a prefix as a file for `etcdpyctl apply`."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

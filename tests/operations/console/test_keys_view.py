@@ -1,7 +1,5 @@
 """The view of keys: tree, search, values, history and changes."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """The view of leases: times that count down, keys, and changes in edit mode."""
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING
 

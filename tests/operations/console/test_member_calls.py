@@ -1,7 +1,5 @@
 """Calls that the console forwards to other members, here to one on TLS."""
 
-from __future__ import annotations
-
 import contextlib
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any

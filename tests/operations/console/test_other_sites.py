@@ -1,7 +1,5 @@
 """What a page of another site, or injected markup, can do in a real browser."""
 
-from __future__ import annotations
-
 import threading
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer

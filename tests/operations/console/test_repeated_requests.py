@@ -1,7 +1,5 @@
 """A change is applied once, although a browser repeats a request whose connection ends without a response."""
 
-from __future__ import annotations
-
 import json
 from http.client import HTTPConnection
 

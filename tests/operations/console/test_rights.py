@@ -8,8 +8,6 @@ When the console calls a new method, the test fails until the method is in `RIGH
 below uses it.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import re

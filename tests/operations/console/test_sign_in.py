@@ -1,7 +1,5 @@
 """Signing in and out, and what a person without a valid token sees."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

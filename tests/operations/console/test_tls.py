@@ -1,7 +1,5 @@
 """The console over https, with HTTP/2 and client certificates, also on three members with one down."""
 
-from __future__ import annotations
-
 import http.client
 import json
 from typing import TYPE_CHECKING, Any

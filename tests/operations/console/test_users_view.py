@@ -1,7 +1,5 @@
 """The view of users: enabling authentication, users without password, and the ranges of permissions."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

@@ -1,7 +1,5 @@
 """Other line ends, YAML, broken JSON and large values; and reading without a quorum."""
 
-from __future__ import annotations
-
 import json
 
 from etcdpy.client import Client

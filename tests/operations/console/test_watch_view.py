@@ -1,7 +1,5 @@
 """The view of events, which arrive while it is open."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Processes with `--join`, and a client that writes all the time and remembers what was acknowledged."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The decision of a member without data: named cases, and the rules of safety over all combinations."""
 
-from __future__ import annotations
-
 import itertools
 from collections import Counter
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Real processes with `--join` and `--initial-cluster` found one cluster, and never a second one."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Real processes join a cluster and replace themselves, and lose no acknowledged write."""
 
-from __future__ import annotations
-
 import signal
 
 import pytest

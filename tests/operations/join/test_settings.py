@@ -1,7 +1,5 @@
 """The settings of `--join`, and the errors that come before any request."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

@@ -1,7 +1,5 @@
 """etcd accepts URLs that Python's sockets reject with other exceptions than OSError. None may escape."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

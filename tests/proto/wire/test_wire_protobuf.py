@@ -1,7 +1,5 @@
 """Varints and fields are encoded and decoded as by protobuf."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

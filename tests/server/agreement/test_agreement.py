@@ -1,7 +1,5 @@
 """Members compare their data, and a wrong one is neither served nor copied. The clock is simulated."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import pytest

@@ -1,7 +1,5 @@
 """A state for the tests of writes that are applied in steps."""
 
-from __future__ import annotations
-
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.wire.kv_requests import MessageTxn, convert_delete
 from etcdpy.server.apply.stepped_write import SteppedWrite

@@ -1,7 +1,5 @@
 """Alarms that this release does not know. No client can raise them, but a snapshot may contain them."""
 
-from __future__ import annotations
-
 from etcdpy.proto.rpc_pb2 import AlarmType
 from etcdpy.server.apply.alarms import name_of
 

@@ -1,7 +1,5 @@
 """Whole states stay equal when one applies requests by the fast path, and the other by the general one."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from types import SimpleNamespace

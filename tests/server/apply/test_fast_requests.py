@@ -1,7 +1,5 @@
 """The fast path for Puts, deletes and Txns decodes and executes requests like the general path."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Entries that members up to 3.5 write as v2 requests."""
 
-from __future__ import annotations
-
 import pytest
 from google.protobuf.message import DecodeError
 

@@ -1,7 +1,5 @@
 """Logins in clusters with members of etcd up to 3.5.2 and later ones: all members know each token."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Log entries are encoded and decoded as by protobuf."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A write in steps has the same result as one at once, and nothing of it is seen or stored before its end."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

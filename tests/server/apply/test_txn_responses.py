@@ -1,7 +1,5 @@
 """Only the member that responds to a Txn reads its ranges."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb

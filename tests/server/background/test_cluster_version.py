@@ -1,7 +1,5 @@
 """The cluster version: when it is logged, and when a leader announces it."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The log in memory is limited in bytes, not only in entries."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

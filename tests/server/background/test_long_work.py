@@ -1,7 +1,5 @@
 """Long work and work that many clients request at once: hashes, slow reads."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from typing import TYPE_CHECKING

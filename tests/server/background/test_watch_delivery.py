@@ -1,7 +1,5 @@
 """Each revision is delivered at once, in a response of its own, unless writes outrun the delivery."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 import pytest

@@ -1,7 +1,5 @@
 """The scheduler: slices of time, turns of the kinds of work, and jobs."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdpy.server.base.scheduler import FREE_ITERATIONS_MAX, SLICE_S, Lane, Scheduler

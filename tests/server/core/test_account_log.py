@@ -1,7 +1,5 @@
 """Log lines about accounts, failed logins and rejected tokens."""
 
-from __future__ import annotations
-
 import json
 import re
 from types import SimpleNamespace

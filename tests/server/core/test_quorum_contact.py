@@ -1,7 +1,5 @@
 """A leader confirms renewals only as long as any successor covers them, however few ticks it gets."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb

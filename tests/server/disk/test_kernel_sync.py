@@ -1,7 +1,5 @@
 """Asynchronous syncs: a write is reported after the kernel has synced it, and a failure is final."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

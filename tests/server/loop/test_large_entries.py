@@ -1,7 +1,5 @@
 """What a member does while it applies a large entry, or a backlog of entries."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """Every proposal is answered within the request timeout. If raft has not taken it by then, it never does."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb

@@ -1,7 +1,5 @@
 """A removed leader stays the leader until the other members know that its removal is committed."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

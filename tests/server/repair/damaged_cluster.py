@@ -1,7 +1,5 @@
 """Three simulated members with a few keys, and ways to damage, halt and delay them."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.proto import rpc_pb2 as pb

@@ -1,7 +1,5 @@
 """What clients get from a member whose database is damaged, with and without healthy peers."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 from itertools import product

@@ -1,7 +1,5 @@
 """A member replaces its damaged database with that of a healthy member. The clock is simulated."""
 
-from __future__ import annotations
-
 import errno
 from typing import TYPE_CHECKING, Any
 from unittest.mock import patch

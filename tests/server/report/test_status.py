@@ -1,7 +1,5 @@
 """The cached status is updated after every change."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from types import SimpleNamespace

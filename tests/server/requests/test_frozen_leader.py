@@ -1,7 +1,5 @@
 """Leaders that are paused while another one is elected, or that fail, with simulated disks and clocks."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 

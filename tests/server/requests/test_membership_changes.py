@@ -1,7 +1,5 @@
 """Checks before a membership change is proposed."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

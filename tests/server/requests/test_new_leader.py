@@ -1,7 +1,5 @@
 """Lease requests to a leader that has been elected, but has not yet applied the first entry of its term."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

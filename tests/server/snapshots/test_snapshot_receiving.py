@@ -1,7 +1,5 @@
 """Receiving a snapshot: while it arrives, from several senders, and on a nearly full volume."""
 
-from __future__ import annotations
-
 import asyncio
 import mmap
 import os

@@ -1,7 +1,5 @@
 """Snapshots that are encoded while they are read: what may happen meanwhile, and when they are aborted."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 

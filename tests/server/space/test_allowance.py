@@ -1,7 +1,5 @@
 """During a NOSPACE alarm, users and roles can be changed, but not grow without a limit."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 
 import pytest

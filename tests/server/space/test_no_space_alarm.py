@@ -1,7 +1,5 @@
 """A member without space stops all writes of the cluster, also those proposed by other members."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

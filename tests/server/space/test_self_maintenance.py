@@ -1,7 +1,5 @@
 """Members defragment, clear their own alarm and compact at the quota by themselves; on a simulated clock."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb

@@ -1,7 +1,5 @@
 """A volume that fills up is reported, and stops the writes only if the quorum depends on its member."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

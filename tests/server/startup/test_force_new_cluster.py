@@ -1,7 +1,5 @@
 """`--force-new-cluster`: all log entries are kept, and all other members are removed."""
 
-from __future__ import annotations
-
 from etcdpy.proto.raft_pb2 import Entry as WireEntry
 from etcdpy.proto.raft_pb2 import HardState as WireHardState
 from etcdpy.raft import codec as raft_codec

@@ -1,7 +1,5 @@
 """Fixtures for the tests of auth: a server with auth enabled, its users, and their clients."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

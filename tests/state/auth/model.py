@@ -3,8 +3,6 @@
 Each change has the name of the store's method, takes the request's fields, and raises the same errors.
 """
 
-from __future__ import annotations
-
 from base64 import b64decode
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Opens an auth store, and fills it with users and permissions."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb

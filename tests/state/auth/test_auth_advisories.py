@@ -4,8 +4,6 @@ etcd 3.5.1, with which other tests compare, is vulnerable to most of them. So th
 etcdpy and expect the responses of the fixed releases.
 """
 
-from __future__ import annotations
-
 import urllib.request
 from typing import TYPE_CHECKING
 

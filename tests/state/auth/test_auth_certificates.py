@@ -1,7 +1,5 @@
 """Users that are identified by a client certificate, and the exception for gateways."""
 
-from __future__ import annotations
-
 import asyncio
 import http.client
 import ssl

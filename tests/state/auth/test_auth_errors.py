@@ -1,7 +1,5 @@
 """Exact texts of auth errors that need a special configuration, or that etcd 3.5.1 does not have."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

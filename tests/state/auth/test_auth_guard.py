@@ -1,7 +1,5 @@
 """Every gRPC method requires a user, and checks the request and the user in the order of etcd."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Logins: comparison of passwords, and tokens after a change of the password."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, cast
 

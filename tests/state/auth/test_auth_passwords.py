@@ -1,7 +1,5 @@
 """Password hashes: comparison, length limit, cost, and their form in the log."""
 
-from __future__ import annotations
-
 import bcrypt
 import pytest
 

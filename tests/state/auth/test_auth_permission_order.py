@@ -1,7 +1,5 @@
 """The order of the permissions in a role, compared with the result of Go's `sort.Sort`."""
 
-from __future__ import annotations
-
 import string
 
 import pytest

@@ -1,7 +1,5 @@
 """Unions of key ranges, compared with a model that checks each key."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import pytest

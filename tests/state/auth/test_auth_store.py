@@ -1,7 +1,5 @@
 """The stored format of users and roles, unusual names, and etcd's quirks. `test_auth_model` has the rules."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

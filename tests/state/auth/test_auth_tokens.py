@@ -1,7 +1,5 @@
 """Simple tokens and JWT: identification of users, expiry, and the options of `--auth-token`."""
 
-from __future__ import annotations
-
 import base64
 import hmac
 import json

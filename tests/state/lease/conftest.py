@@ -1,7 +1,5 @@
 """Fixture `backend`: the lease bucket in memory."""
 
-from __future__ import annotations
-
 import pytest
 
 from etcdpy.storage.backend import Bucket

@@ -1,7 +1,5 @@
 """The queue of deadlines compared with a dictionary."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 

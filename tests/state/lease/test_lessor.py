@@ -1,7 +1,5 @@
 """The lessor, one rule in each test."""
 
-from __future__ import annotations
-
 import gc
 import weakref
 from math import inf

@@ -1,7 +1,5 @@
 """Random sequences of lease operations on a simulated clock, compared with a model."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from math import inf
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """Compactions leave the records, and have the hashes, of one that reads all records as etcd's does."""
 
-from __future__ import annotations
-
 from itertools import count, pairwise
 from random import Random
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Look-ups of older revisions by links, and the refusal of databases from before the links."""
 
-from __future__ import annotations
-
 import random
 from bisect import bisect_right
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """The range cache admits repeated requests and limits its size. `test_store_model` checks its responses."""
 
-from __future__ import annotations
-
 from etcdpy.state.mvcc.range_cache import CACHE_BYTES_MAX, CACHED_MAX, KEY_BYTES_MAX, SEEN_MAX, RangeCache
 
 

@@ -1,7 +1,5 @@
 """The range reader: what it holds between its steps, and the work of its steps."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

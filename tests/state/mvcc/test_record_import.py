@@ -1,7 +1,5 @@
 """A store that was imported from another one's records equals it."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

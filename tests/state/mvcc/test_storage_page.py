@@ -1,7 +1,5 @@
 """The example in docs/formats.md shows what a real store contains."""
 
-from __future__ import annotations
-
 from itertools import zip_longest
 from pathlib import Path
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Fixtures for tests of the watch hub: a store in memory and a sink that records its responses."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 

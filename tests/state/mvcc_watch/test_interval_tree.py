@@ -1,7 +1,5 @@
 """The interval tree compared with a list of intervals."""
 
-from __future__ import annotations
-
 import random
 from itertools import product
 

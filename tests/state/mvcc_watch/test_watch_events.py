@@ -1,7 +1,5 @@
 """Events are encoded byte for byte as by protobuf."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """The watch hub, one rule in each test."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 import pytest

@@ -3,8 +3,6 @@
 The model is a queue of expected events for each watcher. A sink checks each response when it arrives.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter, deque
 from dataclasses import dataclass, field

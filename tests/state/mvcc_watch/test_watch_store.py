@@ -1,7 +1,5 @@
 """The watch hub on a real store: older events read from the database equal those delivered live."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 import pytest

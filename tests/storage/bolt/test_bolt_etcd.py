@@ -1,7 +1,5 @@
 """Exchange of bbolt files with the programs of etcd, in both directions."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """The bbolt reader and writer: databases are read back unchanged, and damaged files are refused."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import re

@@ -1,7 +1,5 @@
 """Fixtures for the tests of the log: a simulated disk, and a writer of distinct entries."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 from typing import TYPE_CHECKING

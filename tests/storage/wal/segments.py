@@ -1,7 +1,5 @@
 """Builds the bytes of a segment of the log, and recovers from them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from etcdpy.proto import raft_pb2

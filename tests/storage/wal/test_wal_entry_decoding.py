@@ -1,7 +1,5 @@
 """`read_entry_head` returns the same as protobuf, or None."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

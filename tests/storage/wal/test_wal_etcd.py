@@ -1,7 +1,5 @@
 """Logs written by etcd are read and continued, and etcd continues them again."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 import pytest

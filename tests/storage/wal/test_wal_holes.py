@@ -1,7 +1,5 @@
 """A hole before a later append is refused, and whatever a power cut leaves is accepted."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

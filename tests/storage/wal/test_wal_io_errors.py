@@ -1,7 +1,5 @@
 """The log after an fsync or a read has failed with EIO."""
 
-from __future__ import annotations
-
 import random
 from typing import TYPE_CHECKING
 from unittest.mock import Mock

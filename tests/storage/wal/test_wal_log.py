@@ -1,7 +1,5 @@
 """`Log`: create, append, new segments, purge, locks and reopening."""
 
-from __future__ import annotations
-
 import stat
 import subprocess
 import sys

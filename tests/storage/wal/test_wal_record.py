@@ -1,7 +1,5 @@
 """Records are encoded and decoded as by etcd. Malformed ones raise `BadRecord`."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

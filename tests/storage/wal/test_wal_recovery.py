@@ -1,7 +1,5 @@
 """After crashes and full disks all synced entries are there, and damage is never taken for a torn write."""
 
-from __future__ import annotations
-
 import random
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """Snapshot files: save, find the newest valid one that the log names, purge."""
 
-from __future__ import annotations
-
 import random
 from typing import TYPE_CHECKING, Any
 

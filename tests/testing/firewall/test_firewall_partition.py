@@ -1,7 +1,5 @@
 """`Partition` with single packets. `tests/cluster/test_cluster_network.py` tests clusters."""
 
-from __future__ import annotations
-
 import sys
 from typing import TYPE_CHECKING
 

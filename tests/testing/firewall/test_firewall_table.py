@@ -1,7 +1,5 @@
 """`Firewall` with the installed iptables, in network namespaces: IPv4 and IPv6, nf_tables and legacy."""
 
-from __future__ import annotations
-
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING

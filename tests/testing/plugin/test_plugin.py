@@ -1,7 +1,5 @@
 """The pytest plugin as users see it: test files like theirs, run by a separate pytest process."""
 
-from __future__ import annotations
-
 import importlib.metadata
 import json
 import os

@@ -1,7 +1,5 @@
 """The starter process, which imports the server once and forks a process for each member."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

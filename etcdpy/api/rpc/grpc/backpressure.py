@@ -21,8 +21,6 @@ A client may read its responses in any order without causing a deadlock. If a co
 all of its queued streams are blocked, one more read is admitted and fetched from the store in small chunks.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from enum import Enum
 from functools import partial

@@ -20,8 +20,6 @@ Every transport follows these rules:
   `rpc.grpc.backpressure`).
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Final
 

@@ -10,8 +10,6 @@ As in etcd, RPCs that the router rejects are counted, but RPCs that fail before 
 Unlike in etcd, a rejected server-streaming request counts as received. Excluding it would slow down all RPCs.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.errors import GO_NAMES, Code

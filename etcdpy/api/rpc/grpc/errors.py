@@ -5,8 +5,6 @@ exception by its class. As in etcd, an exception that is not in the table become
 message.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 from google.protobuf.message import DecodeError

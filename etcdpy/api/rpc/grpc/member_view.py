@@ -5,8 +5,6 @@ if the client has disconnected, and may do so before they return. A `Result` hol
 response. The response has no header yet; the `Result` carries the revision to put in the header.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:

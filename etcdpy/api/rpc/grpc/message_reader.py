@@ -4,8 +4,6 @@ This is only needed for messages that are compressed, span several frames or sha
 arrive alone in one DATA frame, and `http2_calls` delivers them directly.
 """
 
-from __future__ import annotations
-
 import zlib
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The hooks through which the audit log follows one RPC. Without that log, a call has no `Observation`."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

@@ -8,8 +8,6 @@ Except for `check_user`, `check_admin`, `may_write` and `busiest_user`, call the
 is enabled. Writes are checked again when they are applied (`server.apply.permissions`).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import lru_cache
 from typing import TYPE_CHECKING, Final

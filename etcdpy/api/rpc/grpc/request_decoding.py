@@ -8,8 +8,6 @@ releases interpret that form identically. Only the fast path (`proto.wire.fast_r
 because it accepts nothing but canonical requests.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError

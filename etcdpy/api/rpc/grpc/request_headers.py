@@ -4,8 +4,6 @@ Clients repeat the same fields for every call, so a port caches the result (`Rou
 grpc-go.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from functools import lru_cache

@@ -4,8 +4,6 @@ The request has not been checked yet, and decoding it would cost too much. So th
 of the fields that lead to a key. It never returns the bytes of another field, such as a value or a password.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from etcdpy.proto.wire.protobuf import LENGTH_DELIMITED, read_field

@@ -3,8 +3,6 @@
 Timing every RPC costs CPU time. Unlike etcd, a member therefore logs slow ones only if a threshold is set.
 """
 
-from __future__ import annotations
-
 import time
 from datetime import UTC, datetime, timedelta
 from math import inf

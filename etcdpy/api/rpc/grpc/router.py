@@ -4,8 +4,6 @@ The checks run in etcd's order, so that an RPC with two problems gets the same s
 capabilities, learner status, damage, client version, presence of a leader. Each method does the rest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from enum import Enum, auto

@@ -5,8 +5,6 @@ time (`ReadSteps`). A turn alone is not enough on a slow link, where running rea
 seconds. So each class also has a few `SpareSlots` that other classes cannot use.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.server.base.scheduler import LONG_CALLS, Lane, Work

@@ -10,8 +10,6 @@ Looking up a flow for each watch event would slow the delivery down. So a watche
 `services.top` collects these sums.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.call_metrics import UNCOUNTED

@@ -8,8 +8,6 @@ with the older ones. As in the Space-Saving algorithm, it therefore starts with 
 that has been dropped. The credit decides only what stays, so no reported sum is ever too high.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, cast
 
 from etcdpy.proto.load import TABLES

@@ -5,8 +5,6 @@ makes its own name resolve to this server's address (CVE-2018-5702). The gateway
 client certificates, so it rejects certificates that have one while auth is enabled.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.http.gateway import OLD_PREFIX, PREFIX

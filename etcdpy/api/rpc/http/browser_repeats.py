@@ -5,8 +5,6 @@ cannot prevent this. The console therefore gives each request a random ID, and a
 once.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from typing import TYPE_CHECKING, Final
 

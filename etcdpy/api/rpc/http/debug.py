@@ -1,7 +1,5 @@
 """Endpoints for debugging: `/debug/vars`, `/debug/pprof/` and `/config/local/log`."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

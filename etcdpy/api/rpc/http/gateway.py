@@ -8,8 +8,6 @@ A request stream is a sequence of JSON objects, and the client receives response
 Unread responses count as `pending_bytes`, and backpressure applies as it does in gRPC.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from dataclasses import dataclass

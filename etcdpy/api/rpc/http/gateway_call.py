@@ -1,7 +1,5 @@
 """An RPC over the JSON gateway. The service's responses are queued here until they are written."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import deque

@@ -10,8 +10,6 @@ or lowerCamelCase names, both base64 alphabets with or without padding, quoted o
 by name or number. It ignores unknown names and `null` values. Anything else raises `MalformedJson`.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from base64 import b64decode

@@ -1,7 +1,5 @@
 """Converts a RangeResponse to JSON while it is read from the store, so that it is never fully in memory."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from etcdpy.api.rpc.http.gateway_json import encode

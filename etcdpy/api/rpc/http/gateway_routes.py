@@ -1,7 +1,5 @@
 """The JSON gateway's paths under `/v3/`, by gRPC method. Some methods also have a legacy path."""
 
-from __future__ import annotations
-
 ROUTES: dict[str, tuple[str, ...]] = {
     "/etcdserverpb.KV/Range": ("kv/range",),
     "/etcdserverpb.KV/Put": ("kv/put",),

@@ -6,8 +6,6 @@ follows `Bearer`, or in the `token` cookie. An RPC with a single request starts 
 etcd waits until the client closes the connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Any
 

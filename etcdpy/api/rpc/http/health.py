@@ -5,8 +5,6 @@ path. A member is live if it can read its own data, and ready if it can serve cl
 `/readyz?rollout` adds a check to etcd's: that the next member of a rolling restart may stop.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

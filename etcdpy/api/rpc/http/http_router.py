@@ -1,7 +1,5 @@
 """Routes HTTP requests by path: to the JSON gateway, or to a handler of the route table."""
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING, Final
 

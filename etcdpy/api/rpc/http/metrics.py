@@ -1,7 +1,5 @@
 """The `/metrics` endpoint: all metrics in the Prometheus text format."""
 
-from __future__ import annotations
-
 import zlib
 from typing import TYPE_CHECKING
 

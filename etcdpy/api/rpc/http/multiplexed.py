@@ -1,7 +1,5 @@
 """Finds the backpressure state for an HTTP request. Requests on one HTTP/2 connection share that state."""
 
-from __future__ import annotations
-
 from abc import abstractmethod
 
 from etcdpy.api.rpc.grpc.backpressure import Backpressure, Client

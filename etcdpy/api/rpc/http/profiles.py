@@ -5,8 +5,6 @@ capped. The CPU profile samples the stacks of all threads a hundred times a seco
 slows the event loop by well under one percent. The memory profile slows down allocations while it runs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import sys

@@ -1,7 +1,5 @@
 """The `/version` endpoint."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.net.http1.messages import Response

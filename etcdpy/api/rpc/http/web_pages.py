@@ -8,8 +8,6 @@ An Origin that equals the Host header is not enough. With DNS rebinding, another
 resolve to this server's address (CVE-2018-5702). So the host must also be one that no other site can own.
 """
 
-from __future__ import annotations
-
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import urlsplit

@@ -8,8 +8,6 @@ bidirectional stream is counted only if its metadata is large, because its servi
 This module is not compiled, because it relies on `__del__`.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:

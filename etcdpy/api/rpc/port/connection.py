@@ -6,8 +6,6 @@ RPCs completed. A TLS connection starts in `etcdpy.api.rpc.port.tls_transport`, 
 and supplies the common name of the client's certificate.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from dataclasses import replace

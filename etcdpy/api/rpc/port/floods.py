@@ -6,8 +6,6 @@ and each further batch is a step of the scheduler. All flooding connections shar
 clients wait no longer for many of them than for one.
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import Final
 

@@ -4,8 +4,6 @@ Every RPC creates one of these objects, so it has to be cheap. A call therefore 
 own, and a unary response is three frames with pre-encoded headers and trailers.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.backpressure import SMALL_BYTES, Need

@@ -7,8 +7,6 @@ themselves are in `http2_call`.
 The protocol follows the gRPC-over-HTTP/2 specification, and error texts match grpc-go.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.backpressure import NARROW_WINDOW_BYTES, SMALL_BYTES, Client, Need

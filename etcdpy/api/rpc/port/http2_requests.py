@@ -3,8 +3,6 @@
 Over TLS, browsers and curl use HTTP/2 even for /health, /metrics and the JSON gateway.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import TYPE_CHECKING

@@ -4,8 +4,6 @@ The limits and TLS contexts are built from the configuration. `member_port` defi
 that a member serves.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections import Counter

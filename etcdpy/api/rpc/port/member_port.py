@@ -1,7 +1,5 @@
 """Assembles the client port of a member: its gRPC services, its HTTP endpoints and their listeners."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

@@ -3,8 +3,6 @@
 Metrics have no per-client labels, and log lines are rate-limited.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from enum import Enum

@@ -4,8 +4,6 @@ A connection is registered as soon as it is accepted, before its TLS handshake o
 connection limit therefore also covers clients that never send anything.
 """
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from functools import partial

@@ -13,8 +13,6 @@ A stream reset cannot carry the cause. All other clients therefore get the statu
 a retry.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.request_headers import percent_encode

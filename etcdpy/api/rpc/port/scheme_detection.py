@@ -4,8 +4,6 @@ etcd allows `http://` and `https://` listen URLs to share a port, and clients re
 only one scheme skip the detection.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import TYPE_CHECKING, Any
 

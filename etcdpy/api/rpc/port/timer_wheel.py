@@ -8,8 +8,6 @@ separate set, which is checked once per revolution. A call may expire up to one 
 The timer sleeps through empty slots, so a quiet member does not wake up for each slot.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, Protocol
 
 if TYPE_CHECKING:

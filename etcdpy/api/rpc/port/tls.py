@@ -1,7 +1,5 @@
 """Builds the TLS context of the client port, extracts user names from certificates, and logs rejections."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.port.connection import ServedProtocols

@@ -10,8 +10,6 @@ of that step, which takes no longer than running the step itself. So in a flood,
 other work, and get their share of a busy member.
 """
 
-from __future__ import annotations
-
 import queue
 import ssl
 import threading

@@ -10,8 +10,6 @@ clients that give up while queued. Once the server has answered the ClientHello,
 bypasses the queue, so that the work already done is not wasted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from itertools import cycle

@@ -24,8 +24,6 @@
 A method receives a call and the serialized request. It responds before it returns, or later from a callback.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

@@ -4,8 +4,6 @@ As in etcd, all requests go through Raft, including reads. Plaintext passwords n
 because they are hashed before the request is proposed.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

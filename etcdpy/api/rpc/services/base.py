@@ -1,7 +1,5 @@
 """Base class of the gRPC services: encodes response headers, proposes requests and sends their results."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from mypy_extensions import mypyc_attr

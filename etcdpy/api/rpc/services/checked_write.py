@@ -10,8 +10,6 @@ request. A member that has already found damage does the same.
     proposal    Raft                              (always)
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

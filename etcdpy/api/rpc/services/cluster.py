@@ -1,7 +1,5 @@
 """The Cluster service (etcdserverpb.Cluster): lists and changes members. Responses carry no revision."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING, Any
 

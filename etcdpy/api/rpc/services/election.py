@@ -5,8 +5,6 @@ oldest key is the leader, and the key holds the value that the leader proclaims.
 key and the key's create revision, so a former leader cannot use a key that was deleted and recreated.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

@@ -3,8 +3,6 @@
 There is a single status for the whole server, reported under the empty service name.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError

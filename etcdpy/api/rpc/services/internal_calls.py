@@ -8,8 +8,6 @@ Callbacks run while the member is applying an entry, so follow-up work after a w
 to the scheduler. This also spreads the load when one entry wakes thousands of waiters.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.call import Call

@@ -10,8 +10,6 @@ A request that may have to wait for more than that becomes an object, whose meth
     checked_write    a write on a member that has no peers, or has found damage
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

@@ -3,8 +3,6 @@
 Grants and revocations go through Raft. Only the leader knows the remaining TTL of a lease.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Holds a list that is too large to send in one piece, so that it need not be read a second time."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import TYPE_CHECKING, Final
 

@@ -5,8 +5,6 @@ lock. Waiters therefore acquire the lock in request order, and a holder that dis
 its lease expires.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

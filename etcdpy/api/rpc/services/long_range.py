@@ -1,7 +1,5 @@
 """Continues a Range RPC that is too large to finish in its first scheduler step."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.services.paged_reads import RESPONSE_BYTES_MAX, LargeResponse

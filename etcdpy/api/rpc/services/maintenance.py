@@ -1,7 +1,5 @@
 """The Maintenance service (etcdserverpb.Maintenance): status, alarms, defragmentation, hashes, snapshots."""
 
-from __future__ import annotations
-
 from functools import partial
 from hashlib import sha256
 from time import perf_counter

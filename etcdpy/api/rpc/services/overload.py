@@ -1,7 +1,5 @@
 """The Overload service (etcdpy.Overload), an etcdpy extension that lists throttled clients."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.permissions import check_admin

@@ -5,8 +5,6 @@ memory while it is read. If it does not fit into the memory budget, the first pa
 second pass then reads the keys again, only as fast as the client receives them.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Final

@@ -15,8 +15,6 @@ A *grant* is the result of that wait: the size of the response that the read may
 Each stage passes it on as an argument, and keeps nothing that it has read.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING, Final
 

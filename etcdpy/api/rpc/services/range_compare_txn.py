@@ -1,7 +1,5 @@
 """Evaluates a read-only Txn with range compares in several steps, all at the Txn's starting revision."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import TYPE_CHECKING, Final
 

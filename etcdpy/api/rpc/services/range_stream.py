@@ -1,7 +1,5 @@
 """Runs a RangeStream RPC: sends one message per chunk of keys, as fast as the client receives them."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING, Final
 

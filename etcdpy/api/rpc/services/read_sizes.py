@@ -1,7 +1,5 @@
 """Estimates the size of a read that has to wait, which selects its queue (`rpc.grpc.size_classes`)."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import TYPE_CHECKING, Final
 

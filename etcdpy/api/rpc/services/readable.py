@@ -6,8 +6,6 @@ before it waits again. An open reader stays at its revision, so it shows nothing
 check. It can still meet a damaged key, which `PagedRead` looks for before each step.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.permissions import check_read

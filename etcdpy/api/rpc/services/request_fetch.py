@@ -1,7 +1,5 @@
 """Lets an RPC wait for its pages in another thread, if the file is larger than memory."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

@@ -12,8 +12,6 @@ Every stage that follows a turn or an admission checks the request again (see `r
 anything that it has read.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

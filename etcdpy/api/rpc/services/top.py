@@ -1,7 +1,5 @@
 """The Top service (etcdpy.Top), an etcdpy extension that counts a member's traffic for a while."""
 
-from __future__ import annotations
-
 import asyncio
 from heapq import nlargest
 from itertools import islice

@@ -7,8 +7,6 @@ asynchronous stubs pass on a complete message before they see the status. In cas
 it on, each shortened list says that there are `more` keys.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """The Usage service (etcdpy.Usage), an etcdpy extension that reports what takes up database space."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error

@@ -16,8 +16,6 @@ once. If a stream took only the first responses of each pass, the same revisions
 again. So a stream that has accepted one response of a pass also accepts the others, as far as memory allows.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.backpressure import SMALL_BYTES, Need

@@ -4,8 +4,6 @@ Unsent bytes do not prove that. A few large values have many bytes, and concurre
 a stream several responses at the same moment, however fast its client reads. So the responses are counted.
 """
 
-from __future__ import annotations
-
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
 from etcdpy.state.mvcc.watch.backlog import BACKLOG_RESPONSES, BURST_REVISIONS
 

@@ -9,8 +9,6 @@ watch only if they are the same user, and the proxy cannot read their tokens. So
 the proxy has a *user label* in another such field. It is empty while authentication is off.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from google.protobuf.unknown_fields import UnknownFieldSet

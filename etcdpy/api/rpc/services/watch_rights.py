@@ -10,8 +10,6 @@ withdrawal only increments a counter. `RightsChecks` then visits the streams in 
 stream, that stream checks each watcher before it sends it an event.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error

@@ -9,8 +9,6 @@ Nothing tells a watch that is only a little ahead from one that waits on purpose
 first minutes after a start that has given up writes without raising the revision.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import TYPE_CHECKING, Final

@@ -5,8 +5,6 @@ root. A v2 client has no token: it sends its password with every request. Checki
 a thread, so a password that has passed is remembered for as long as the user's stored hash stays the same.
 """
 
-from __future__ import annotations
-
 import hmac
 import os
 from base64 import b64decode

@@ -4,8 +4,6 @@ A field may be in the query or in the form; the form takes precedence. The check
 etcd, because only the first error is reported.
 """
 
-from __future__ import annotations
-
 import posixpath
 import re
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Writes and quorum reads go through Raft; other reads use the local store. For a 
 headers are sent immediately, and the event follows when it happens.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """The `/v2/members` and `/v2/machines` endpoints: list and change the members of the cluster."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 from typing import TYPE_CHECKING

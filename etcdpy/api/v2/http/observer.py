@@ -1,7 +1,5 @@
 """The hooks through which the audit log follows requests of the v2 API."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Protocol
 
 from etcdpy.api.callbacks import result_of

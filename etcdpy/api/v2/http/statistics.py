@@ -1,7 +1,5 @@
 """The `/v2/stats` endpoints: statistics for this member, its store and (on the leader) its followers."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.api.v2.extension import store_of

@@ -5,8 +5,6 @@ Directories may be nested deeper than Python's JSON encoder supports, so the tre
 recursion.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Errors of the v2 API, with etcd's error codes and texts."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 

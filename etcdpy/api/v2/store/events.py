@@ -1,7 +1,5 @@
 """Events of the v2 store, and their JSON format for clients, the history and dumps."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum

@@ -3,8 +3,6 @@
 There is exactly one event per store index, so an event's position in the history follows from its index.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from itertools import islice
 from typing import TYPE_CHECKING

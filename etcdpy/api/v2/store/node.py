@@ -1,7 +1,5 @@
 """A node of the v2 store's tree: a directory with children, or a key with a value."""
 
-from __future__ import annotations
-
 from etcdpy.api.v2.store.events import NodeView, seconds_left
 
 

@@ -1,7 +1,5 @@
 """Applies v2 requests from the raft log to the v2 store."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

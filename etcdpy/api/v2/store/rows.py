@@ -4,8 +4,6 @@ Node rows are keyed by a sequence number in creation order. As a result, a direc
 children, and the path length is not limited by the maximum database key size.
 """
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING
 

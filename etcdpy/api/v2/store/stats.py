@@ -4,8 +4,6 @@ They match etcd's, including its quirks: a failed compare-and-delete and most at
 count as successes. Each member has its own counters.
 """
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 

@@ -5,8 +5,6 @@ TTL in events. Expired keys are deleted by a request in the Raft log, so that al
 same index.
 """
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import posixpath

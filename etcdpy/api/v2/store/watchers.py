@@ -5,8 +5,6 @@ path component that starts with `_` is hidden: watchers above it do not receive 
 deleted, the watchers of all keys in it are notified.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING

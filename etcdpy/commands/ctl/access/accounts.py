@@ -1,7 +1,5 @@
 """The users and roles of a cluster or a file, and the changes that lead from one to the other."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 

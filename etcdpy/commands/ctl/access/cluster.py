@@ -1,7 +1,5 @@
 """Reads the accounts of a cluster, and turns changes into requests."""
 
-from __future__ import annotations
-
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Runs `auth dump` and `auth apply`."""
 
-from __future__ import annotations
-
 import io
 import time
 from contextlib import ExitStack, closing

@@ -1,7 +1,5 @@
 """Formats accounts as YAML or JSON. Equal accounts give equal text."""
 
-from __future__ import annotations
-
 import json
 from typing import TYPE_CHECKING, Final
 

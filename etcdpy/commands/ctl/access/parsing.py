@@ -1,7 +1,5 @@
 """Reads and validates the file of `auth apply`, and the passwords that it names."""
 
-from __future__ import annotations
-
 import os
 from typing import TYPE_CHECKING, Final
 

@@ -5,8 +5,6 @@ lacks there. Granting before revoking achieves the first. For the second, a gran
 user that leaves a role must not get the role's new permission, nor one that joins it the old.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from typing import TYPE_CHECKING
 

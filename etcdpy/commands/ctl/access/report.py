@@ -1,7 +1,5 @@
 """Prints the preview and the result of `auth apply`."""
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """Shows a value, or the difference between two, in lines that are safe to print."""
 
-from __future__ import annotations
-
 import re
 from difflib import unified_diff
 from itertools import islice

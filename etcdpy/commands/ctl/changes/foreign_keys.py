@@ -4,8 +4,6 @@ A prefix is compared byte by byte, so `/app` also selects `/apple/price`. A shel
 the variable is unset, and `/app/$NAME` into `/app/`. With `--yes`, nobody reads the preview that shows this.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from functools import cached_property

@@ -1,7 +1,5 @@
 """Reads the selected keys from the cluster at a given revision."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from dataclasses import dataclass
 from itertools import chain

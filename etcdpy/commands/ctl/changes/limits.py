@@ -4,8 +4,6 @@ No RPC reports the server's `--max-txn-ops` or `--max-request-bytes`, so these f
 whose condition is never true. The server still checks their size and permissions.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from dataclasses import dataclass
 from itertools import islice

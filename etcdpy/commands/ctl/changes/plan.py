@@ -4,8 +4,6 @@ The changes are stored in a temporary SQLite database, so that memory use stays 
 compaction cannot remove the old values. The database file is private and is deleted when the process exits.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from enum import IntEnum
 from typing import TYPE_CHECKING, Final, NamedTuple

@@ -9,8 +9,6 @@ looks as if it never existed. Only a watch detects that case. The watch also rev
 wrote, and the outcome of a transaction whose response was lost.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import threading
 import time

@@ -1,7 +1,5 @@
 """Finds what would stop a plan halfway: a missing permission, or a lack of space."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 

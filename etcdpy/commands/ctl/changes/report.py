@@ -1,7 +1,5 @@
 """Prints the preview and the result of a plan. Lists of keys are streamed, because they can be long."""
 
-from __future__ import annotations
-
 import base64
 import sys
 from abc import ABC, abstractmethod

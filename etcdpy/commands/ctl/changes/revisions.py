@@ -3,8 +3,6 @@
 A span can include writes to other keys, but ends before each write of another client to the watched keys.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_left
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Defers signals while a command writes, so that it can still say what it has changed."""
 
-from __future__ import annotations
-
 import os
 import signal
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """The steps that follow the comparison of target and baseline: preview, confirm and write."""
 
-from __future__ import annotations
-
 import sqlite3
 import sys
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Chooses the words of the suggested commands that work on selected keys."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.parser import value_text

@@ -6,8 +6,6 @@ transaction that only creates keys therefore succeeds again if other clients hav
 the meantime.
 """
 
-from __future__ import annotations
-
 import time
 from itertools import islice, tee
 from typing import TYPE_CHECKING, Final

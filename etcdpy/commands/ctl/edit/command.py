@@ -1,7 +1,5 @@
 """Runs `edit`: reads a key, opens the editor, and writes the value unless the key has changed meanwhile."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import closing
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The file in which a value is edited."""
 
-from __future__ import annotations
-
 import codecs
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Finds and runs the user's editor."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

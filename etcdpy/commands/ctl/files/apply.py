@@ -1,7 +1,5 @@
 """Runs `apply`: reads the file, compares, previews, confirms, writes and reports."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from functools import partial

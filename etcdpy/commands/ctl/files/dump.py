@@ -1,7 +1,5 @@
 """Runs `dump`: reads a prefix at one revision, and prints or saves it only when all of it has been read."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sys

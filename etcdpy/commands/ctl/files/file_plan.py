@@ -1,7 +1,5 @@
 """The plan of `apply`: the differences between a file and the cluster."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 

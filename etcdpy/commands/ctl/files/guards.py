@@ -4,8 +4,6 @@ With `--unchanged-since`, the file is compared with that revision, so the plan i
 Each later write that contradicts the file marks its key as modified.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 

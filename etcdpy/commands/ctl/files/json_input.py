@@ -4,8 +4,6 @@
 some JSON strings, such as those with U+0085 or a surrogate pair.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """Formats a dump as `json.dumps(indent=2, ensure_ascii=False)` would, but entry by entry."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import TYPE_CHECKING, Final

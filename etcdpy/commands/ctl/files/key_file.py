@@ -4,8 +4,6 @@ The *format* says how a file's content becomes keys. The *syntax* is YAML, JSON 
 exist in several. Many broken JSON and TOML files are valid YAML, so no second parser is ever tried.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import PurePath
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """What the YAML and JSON forms of a dump share."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Iterable
 

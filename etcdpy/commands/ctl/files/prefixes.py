@@ -1,7 +1,5 @@
 """Refuses prefixes that look mistyped, and warns about names that make unusual keys."""
 
-from __future__ import annotations
-
 import sys
 from itertools import chain
 from typing import TYPE_CHECKING, Final

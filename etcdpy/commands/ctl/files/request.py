@@ -1,7 +1,5 @@
 """Validates the `apply` command line together with its file."""
 
-from __future__ import annotations
-
 import os
 from typing import TYPE_CHECKING, Final
 

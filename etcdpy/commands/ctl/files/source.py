@@ -1,7 +1,5 @@
 """Reads the text of a file or of standard input, for `apply`, `auth apply` and `--context`."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import contextmanager, nullcontext
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """The tokens that the YAML, JSON and TOML parsers produce, and the error for an unusable file."""
 
-from __future__ import annotations
-
 import base64
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final, NamedTuple

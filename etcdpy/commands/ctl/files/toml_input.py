@@ -1,7 +1,5 @@
 """Splits TOML 1.1 into tokens. `tomllib` reports no positions in a valid text, so tokens have the line 0."""
 
-from __future__ import annotations
-
 import re
 import tomllib
 from typing import TYPE_CHECKING, Final

@@ -3,8 +3,6 @@
 PyYAML's composer is not used, because it holds the whole document in memory, and its merging has no limit.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.ctl.files.tokens import (

@@ -1,7 +1,5 @@
 """Splits YAML into tokens. It uses only the parser's events, so no scalar is converted to another type."""
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING, Any, Final
 

@@ -4,8 +4,6 @@ PyYAML's emitter does not do that: it puts a value with a tab or a trailing spac
 string. Other programs that read a dump get strings too, because text such as `no` or `010` is quoted.
 """
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING, Final
 

@@ -6,8 +6,6 @@ enough rows. It continues in the timeline's ancestors, from each fork. Revisions
 read from the cluster if possible, without their authors.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from functools import partial

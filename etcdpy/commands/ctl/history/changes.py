@@ -1,7 +1,5 @@
 """The rows of a history, and a collector whose memory depends only on the number of rows that it keeps."""
 
-from __future__ import annotations
-
 from bisect import insort
 from collections import deque
 from dataclasses import dataclass, field

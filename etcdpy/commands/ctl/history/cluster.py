@@ -8,8 +8,6 @@ separately. The puts and two key counts give the number of deletions. If that is
 among many watches, each of which gets a small response.
 """
 
-from __future__ import annotations
-
 import time
 from contextlib import closing
 from dataclasses import replace

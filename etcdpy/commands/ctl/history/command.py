@@ -1,7 +1,5 @@
 """Runs `history`: validates the command line, reads the changes, and builds the command that undoes one."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING

@@ -4,8 +4,6 @@ A watch has no last revision. A progress notification shows that it has caught u
 gRPC proxy sends none, and before etcd 3.5.13 it can overtake events. Only silence ends the watch there.
 """
 
-from __future__ import annotations
-
 import queue
 import threading
 import time

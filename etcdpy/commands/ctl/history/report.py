@@ -1,7 +1,5 @@
 """Prints a history as a table or as JSON. Text from the cluster or the archive is escaped."""
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Reads deletions and old objects from a backup archive."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Final

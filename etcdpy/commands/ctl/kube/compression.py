@@ -4,8 +4,6 @@ A frame has the magic, a byte for the algorithm, a little-endian CRC32C of all o
 The body is either the value itself, or its length as a varint and a raw DEFLATE stream.
 """
 
-from __future__ import annotations
-
 import zlib
 from typing import Final
 

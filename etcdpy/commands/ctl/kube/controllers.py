@@ -3,8 +3,6 @@
 The times in the Lease come from another machine's clock, so only a write that we see counts as a renewal.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from typing import TYPE_CHECKING, Final

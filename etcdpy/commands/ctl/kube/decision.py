@@ -1,7 +1,5 @@
 """A pure function that decides which old objects are created, and says why the others are not."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Runs `kube deleted`, which lists deletions with all that went with them."""
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from contextlib import closing

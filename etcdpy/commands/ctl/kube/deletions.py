@@ -4,8 +4,6 @@ Kubernetes deletes an object with finalizers in two steps: a put sets the deleti
 deleted when the contents or dependents are gone. A deletion *begins* with its first step.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from copy import copy
 from dataclasses import dataclass, field, replace

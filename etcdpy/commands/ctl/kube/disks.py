@@ -1,7 +1,5 @@
 """Warns about the disks that an unfinished deletion is about to erase."""
 
-from __future__ import annotations
-
 import sys
 from functools import cached_property
 from typing import TYPE_CHECKING, Final

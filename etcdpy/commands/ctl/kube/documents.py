@@ -1,7 +1,5 @@
 """Decodes the API server's storage formats without a schema: protobuf, JSON and CBOR."""
 
-from __future__ import annotations
-
 import json
 from typing import Any, Final
 

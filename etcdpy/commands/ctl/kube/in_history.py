@@ -1,7 +1,5 @@
 """What `history` adds for Kubernetes' keys: an object's metadata, and the command that brings it back."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """Keeps `rollback` from silently restoring objects that Kubernetes deletes again."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import suppress
 from typing import TYPE_CHECKING

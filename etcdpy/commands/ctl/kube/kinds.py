@@ -3,8 +3,6 @@
 A *resource* is here the part of a key between the prefix and the namespace, such as `services/specs`.
 """
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 

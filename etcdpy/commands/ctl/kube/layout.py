@@ -4,8 +4,6 @@ A key is `PREFIX/RESOURCE/NAME` or `PREFIX/RESOURCE/NAMESPACE/NAME`. The resourc
 first is `services`, or an API group. Only the latter contains a dot.
 """
 
-from __future__ import annotations
-
 import sys
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple

@@ -1,7 +1,5 @@
 """Reads the objects that the cluster has now."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 

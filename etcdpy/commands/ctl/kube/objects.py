@@ -3,8 +3,6 @@
 No output may contain a Secret's data. So nothing here returns data, or labels and annotations except Helm's.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import sys

@@ -3,8 +3,6 @@
 The values go into a private temporary database, so that no later compaction can remove them.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from contextlib import closing
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """What the user has to do besides an undelete, and a pure function that finds this for Helm's releases."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 

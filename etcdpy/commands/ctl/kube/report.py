@@ -1,7 +1,5 @@
 """The wording of the preview and the result of `kube undelete`."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Validates the command lines of `kube`, and builds those that the output suggests."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from typing import TYPE_CHECKING

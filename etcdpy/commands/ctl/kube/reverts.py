@@ -3,8 +3,6 @@
 All functions raise EtcdError.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 

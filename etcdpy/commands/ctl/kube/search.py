@@ -1,7 +1,5 @@
 """Finds the deletions of Kubernetes objects, with the searches of `history`."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING

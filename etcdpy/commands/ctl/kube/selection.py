@@ -1,7 +1,5 @@
 """Pure functions that say what belongs to an object, and in which order it is written."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from typing import TYPE_CHECKING, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Reads the file of `--from-snapshot`, which has the history since its last compaction."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing, contextmanager
 from functools import partial

@@ -4,8 +4,6 @@ One scan reads the state before the oldest row, and the search for deletions sup
 The deletions alone would not be enough, because the garbage collector may go on after the source ends.
 """
 
-from __future__ import annotations
-
 import sys
 from bisect import bisect_left
 from itertools import chain, pairwise

@@ -1,7 +1,5 @@
 """Runs the steps of `kube undelete`: read, decide, preview, confirm, wait for the stop, and write."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING, Final

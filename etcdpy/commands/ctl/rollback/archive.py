@@ -1,7 +1,5 @@
 """Reads the rollback target from a backup archive, after verifying that it belongs to this cluster."""
 
-from __future__ import annotations
-
 import sqlite3
 import sys
 import time

@@ -1,7 +1,5 @@
 """Runs the steps of `rollback`: compare, preview, confirm, write and report."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from itertools import chain

@@ -1,7 +1,5 @@
 """Fills the plan of a rollback, from the cluster's history and from the archive."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import contextmanager
 from typing import TYPE_CHECKING

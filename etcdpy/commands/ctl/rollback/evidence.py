@@ -7,8 +7,6 @@ That includes keys outside the selection. If the user may not read those, the au
 command continues.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from itertools import islice
 from typing import TYPE_CHECKING, Final

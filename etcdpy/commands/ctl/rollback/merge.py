@@ -5,8 +5,6 @@ if it still has the value that those revisions left. The merge compares values a
 earlier undo gives a key a new revision, and would look like another client's write.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.commands.ctl.changes.history import Cursor, side_by_side

@@ -6,8 +6,6 @@ restore a source outside its selection, or one that it leaves alone because of a
 A compacted revision is not examined. Its rollback needs the archive, which has the value.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING

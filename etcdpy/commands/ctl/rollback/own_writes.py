@@ -4,8 +4,6 @@ Comparing all keys before and after each span would read the prefix twice for ea
 gives a large run hundreds of spans. So one watch lists the revisions at which each key was written.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from itertools import groupby

@@ -1,7 +1,5 @@
 """The wording of the preview and the result of a rollback."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, ClassVar
 
 from etcdpy.commands.commandline.errors import CommandError

@@ -1,7 +1,5 @@
 """Validates the `rollback` command line, and builds the command that resumes an interrupted run."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 

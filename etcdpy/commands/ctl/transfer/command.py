@@ -1,7 +1,5 @@
 """Runs `cp` and `mv`: compares, previews, confirms, writes and reports."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Fills the plan of `cp` or `mv`, or of their undo. A *name* is what follows the prefix in a key."""
 
-from __future__ import annotations
-
 import heapq
 from contextlib import suppress
 from functools import cache, partial

@@ -1,7 +1,5 @@
 """The plan of `cp` and `mv`. Unlike other plans, it writes leases, and can pair each write with a partner."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """The wording of the preview and the result of `cp` and `mv`."""
 
-from __future__ import annotations
-
 from itertools import chain
 from typing import TYPE_CHECKING, ClassVar, Final
 

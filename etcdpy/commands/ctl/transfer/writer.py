@@ -1,7 +1,5 @@
 """Writes the plan of `cp` or `mv`, whose transactions also depend on keys and leases that are not watched."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.client import rpcs

@@ -7,8 +7,6 @@ After a change, the proxy briefly creates each client's watch a second time, wit
 gives the same answer for an expired token as for a deleted user, so both clients have to log in again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """The proxy's Watch service, which manages the watches on each client stream."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys

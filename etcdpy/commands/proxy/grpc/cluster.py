@@ -1,7 +1,5 @@
 """The proxy's connection to the cluster. Each forwarded RPC carries the original client's token."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import fields
 from typing import TYPE_CHECKING, Any, Final

@@ -1,7 +1,5 @@
 """A watch stream to the cluster, which carries the watches of all clients with the same token."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import sys

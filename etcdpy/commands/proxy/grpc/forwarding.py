@@ -4,8 +4,6 @@ Retries follow the rules of `etcdpy.client`: an RPC is retried on another member
 cannot have taken effect. Errors keep their status code and message.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final

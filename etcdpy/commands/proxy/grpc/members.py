@@ -4,8 +4,6 @@ With `--resolver-prefix`, each proxy registers its address under that prefix wit
 registered addresses. The keys and values have the format used by etcd's proxy and etcd's gRPC name resolver.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -4,8 +4,6 @@ Clients of the proxy see only the keys under the prefix. This also applies to lo
 permissions and snapshots are not namespaced.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.request_decoding import discard_unknown_fields

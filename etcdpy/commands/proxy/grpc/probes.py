@@ -1,7 +1,5 @@
 """The proxy's HTTP endpoints for health and metrics, covering both the proxy and the cluster."""
 
-from __future__ import annotations
-
 import random
 from typing import TYPE_CHECKING, Final
 

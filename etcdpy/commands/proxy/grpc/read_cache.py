@@ -6,8 +6,6 @@ proxy invalidates it, so its clients may never see other writes. It also serves 
 the client's permissions.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:

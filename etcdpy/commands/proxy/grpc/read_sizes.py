@@ -10,8 +10,6 @@ flight, the proxy first finds out the size of the next one:
   number of keys and the size of one. The others can be far larger, so each counts as a key of unknown size.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager, contextmanager
 from typing import TYPE_CHECKING, Final, NamedTuple

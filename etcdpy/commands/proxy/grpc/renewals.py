@@ -5,8 +5,6 @@ breaks, its unanswered renewals are repeated at the next member. This is safe, b
 TTL from when it sent its request.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from dataclasses import dataclass

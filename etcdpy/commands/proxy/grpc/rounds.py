@@ -6,8 +6,6 @@ round is followed by a pause as long as the round itself, in which the proxy onl
 time reach each client in one write.
 """
 
-from __future__ import annotations
-
 import asyncio
 from time import thread_time
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """Assembles a running gRPC proxy: the methods, the HTTP endpoints and the listeners."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, replace
 from functools import partial

@@ -4,8 +4,6 @@ The cluster's responses do not show how the events should be divided for a clien
 if the proxy lags, and a shared watch may be another client's replay. So the proxy divides them itself.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from typing import TYPE_CHECKING, Final, NamedTuple
 

@@ -15,8 +15,6 @@ A client leaves a shared watch if it reads too slowly or if the shared watch end
 its own cluster watch, from the first revision that it has not received.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from etcdpy.client.errors import Closed, CompactedError, EtcdError

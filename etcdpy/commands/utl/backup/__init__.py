@@ -7,8 +7,6 @@ outcome         the contents and the report of a replay, for `restore` and `expo
 flags           the archive, the recovery target and the output format
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CommandError

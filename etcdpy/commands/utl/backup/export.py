@@ -1,7 +1,5 @@
 """The command `backup export`, which writes a point-in-time snapshot that `etcdutl` can restore."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Flags shared by the `etcdpyutl backup` commands: the archive, the recovery target and the output format."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

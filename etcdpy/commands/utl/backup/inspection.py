@@ -1,7 +1,5 @@
 """The commands `backup list` and `backup verify`."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import CommandError

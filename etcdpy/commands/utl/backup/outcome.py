@@ -1,7 +1,5 @@
 """Turns a replayed archive into snapshot contents and a report, for `backup restore` and `backup export`."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

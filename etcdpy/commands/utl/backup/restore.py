@@ -6,8 +6,6 @@ would depend on when the command reads the archive. Second, the ids are derived 
 that were restored to different states reject each other.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The archive of a continuous backup as the source of a recovery."""
 
-from __future__ import annotations
-
 import json
 from contextlib import contextmanager, suppress
 from dataclasses import replace

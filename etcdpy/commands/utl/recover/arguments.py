@@ -1,7 +1,5 @@
 """Reads the sources and the new member of a recovery from the command line."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 from pathlib import Path

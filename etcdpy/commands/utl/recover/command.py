@@ -1,7 +1,5 @@
 """The forms of `recover`: a dry run, a new directory, `--in-place`, `--set-aside` and `--go-back`."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import shutil

@@ -1,7 +1,5 @@
 """Applies the log of one source to the intact state of another, or of the same one."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing, contextmanager
 from dataclasses import replace

@@ -12,8 +12,6 @@ A *forced* member is one that was started with `--force-new-cluster`. It has rem
 entries without a quorum, so Raft's guarantees do not hold between its log and theirs.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from itertools import permutations

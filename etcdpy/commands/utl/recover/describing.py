@@ -1,7 +1,5 @@
 """`recover --data-dir=DIR --dry-run`, which describes a member whatever its data is like."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any

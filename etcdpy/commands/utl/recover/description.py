@@ -5,8 +5,6 @@ of the earlier entries, and no keys or values. So it can show that another sourc
 it is the newest. Nothing can be built from it.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from bisect import bisect_right

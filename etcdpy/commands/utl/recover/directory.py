@@ -1,7 +1,5 @@
 """A stopped member's data directory, intact or damaged, as the source of a recovery."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 import struct

@@ -13,8 +13,6 @@ member refuses to start, and the next run finishes the exchange:
 The phase is a part of the journal's name, because a rename needs no free space.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -1,7 +1,5 @@
 """What is known about a source of a recovery. Nothing here reads a file."""
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import dataclass, field
 from enum import StrEnum

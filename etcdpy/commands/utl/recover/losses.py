@@ -1,7 +1,5 @@
 """Counts and describes the writes that are lost if a given source is chosen. All functions are pure."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, NamedTuple
 
 from etcdpy.commands.utl.recover.decision import Code, belong_together, covers, is_superseded, shared_index

@@ -1,7 +1,5 @@
 """Reads the parts of a stopped member's log that a recovery compares."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final

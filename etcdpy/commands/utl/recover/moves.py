@@ -1,7 +1,5 @@
 """`--set-aside` and `--go-back`, which move the data of stopped members without building any."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, NamedTuple
 

@@ -3,8 +3,6 @@
 Nothing stops a member that is running during the recovery, and the result would lack its next writes.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING

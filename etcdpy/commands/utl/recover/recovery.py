@@ -9,8 +9,6 @@ A *description* is a file that stands in for a data directory on another machine
 member replaces an old one, whose data is *set aside*. `--go-back` undoes that.
 """
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import sys

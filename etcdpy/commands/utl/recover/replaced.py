@@ -3,8 +3,6 @@
 Clients have seen their revisions, so both count even if the operator takes no key from them.
 """
 
-from __future__ import annotations
-
 import sys
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace

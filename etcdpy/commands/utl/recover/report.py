@@ -1,7 +1,5 @@
 """The output of `recover`: what each source has, the choice, and the next steps."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

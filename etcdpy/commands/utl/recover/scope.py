@@ -7,8 +7,6 @@ A host also keeps data of clusters that it has left long ago, and that may live 
 those would let it fence the new member. So earlier copies are not named, unless they are sources.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """A snapshot as the source of a recovery."""
 
-from __future__ import annotations
-
 import json
 from collections import deque
 from contextlib import ExitStack, contextmanager, suppress

@@ -1,7 +1,5 @@
 """The base class of a recovery's sources, and the data that they load."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from dataclasses import dataclass
 from typing import IO, TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Reads from an archive what the choice in `timelines` needs, and the members of a timeline."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING

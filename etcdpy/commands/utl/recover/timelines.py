@@ -1,7 +1,5 @@
 """Chooses among the timelines of an archive. All functions are pure, and timelines are given oldest first."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 

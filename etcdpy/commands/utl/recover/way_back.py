@@ -1,7 +1,5 @@
 """Chooses what `--go-back` restores, on one member or on several. All functions are pure."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.commands.commandline.errors import CommandError

@@ -5,8 +5,6 @@ the members' environment and the operator's flags into the sources of `recover`.
 remedy for that failure, as a command of the script.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

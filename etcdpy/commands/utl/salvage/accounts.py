@@ -1,7 +1,5 @@
 """Rebuilds damaged tables of users, roles and the authentication switch. In doubt, access is denied."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from itertools import chain
 from typing import TYPE_CHECKING, Final

@@ -5,8 +5,6 @@ ones stay in the file until their pages are reused. An older state is as good as
 continues it.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from struct import Struct
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """The command `salvage`: checks its arguments, and writes the salvaged state as a restore would."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 import sys

@@ -5,8 +5,6 @@ has the key and the revisions, `sums` has the checksum, and `links` has the reco
 from the log or from a spare page that gives this checksum is the lost one.
 """
 
-from __future__ import annotations
-
 from itertools import chain, groupby
 from typing import TYPE_CHECKING, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Rebuilds a damaged table of leases from the log and from the keys that name a lease."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.utl.salvage.report import Fate

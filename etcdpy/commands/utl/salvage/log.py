@@ -4,8 +4,6 @@ Each record stores the running CRC, so the chain can be picked up again after da
 a hole cannot be checked, because the CRC before it is lost.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple

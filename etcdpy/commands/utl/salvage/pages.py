@@ -3,8 +3,6 @@
 Unlike `storage.backend.structure`, nothing here stops at damage: each function returns what it can read.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from bisect import bisect_right

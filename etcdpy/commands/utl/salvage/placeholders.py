@@ -4,8 +4,6 @@ Such a key is loaded with its real revisions and a substitute for its value, so 
 deletions have their original outcome. The table `placeholders`, which `keys` fills, lists them.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.utl.salvage.report import Fate

@@ -4,8 +4,6 @@ The intact parts of the old database are the base, and the later log entries are
 has any doubt and the log still begins with the cluster's first entry, the whole log is replayed instead.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ role, so a replay can decide differently than the member did. `Doubts` says what
 The commit index is saved late, so entries beyond it may have been acknowledged. They are applied too.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 

@@ -1,7 +1,5 @@
 """What a salvage has lost or could not verify, and its output as text or JSON."""
 
-from __future__ import annotations
-
 import base64
 import json
 from enum import StrEnum

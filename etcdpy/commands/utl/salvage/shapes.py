@@ -1,7 +1,5 @@
 """Recognises the rows of each table. LMDB's pages do not say which table they belong to."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from google.protobuf.message import DecodeError, Message

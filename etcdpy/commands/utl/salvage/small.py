@@ -1,7 +1,5 @@
 """Reads the tables that have one digest instead of a checksum for each row, and corrects a flipped bit."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from itertools import chain
 from typing import TYPE_CHECKING, Final

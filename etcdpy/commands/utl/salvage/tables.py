@@ -4,8 +4,6 @@ A leaf below a damaged branch page is intact, but unreachable. If the free list 
 it is in use. The other unreachable leaves are *spare*: they may be older versions, whose rows were removed.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections import defaultdict
 from hashlib import blake2b

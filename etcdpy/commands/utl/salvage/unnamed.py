@@ -3,8 +3,6 @@
 Nothing can confirm that such a write succeeded, so each of these keys is listed.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.commands.utl.salvage.log import operations_of

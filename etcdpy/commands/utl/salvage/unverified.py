@@ -4,8 +4,6 @@ A put in the log may have been refused, or be in the branch that was not taken. 
 only if that is the same but for zeroed sectors.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any, Final
 
 from google_crc32c import value as crc_of

@@ -1,7 +1,5 @@
 """Rebuilds damaged tables of v2 keys and members from a raft snapshot, which contains both."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final

@@ -11,8 +11,6 @@ uploader crashes, lags or cannot reach the store. Segments are created condition
 once, the loser continues after the winner's segment. `lifecycle` has the table of the archiver's states.
 """
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """Schedules a member's checks of the archive, and tracks damage until a new base replaces the file."""
 
-from __future__ import annotations
-
 import math
 from typing import TYPE_CHECKING
 

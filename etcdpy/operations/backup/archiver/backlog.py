@@ -5,8 +5,6 @@ that purpose. A *mark* records the index, revision and time after a batch of ent
 stores only the index, so some marks are saved in `Notes`.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import deque
 from operator import attrgetter

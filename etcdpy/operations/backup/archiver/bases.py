@@ -1,7 +1,5 @@
 """Makes bases from the member's snapshots. The event loop reads in small steps, and a thread uploads."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import threading

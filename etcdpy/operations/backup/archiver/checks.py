@@ -1,7 +1,5 @@
 """Checks the files needed to restore the newest state. The methods block, and need no private key."""
 
-from __future__ import annotations
-
 import hashlib
 from collections import deque
 from typing import TYPE_CHECKING

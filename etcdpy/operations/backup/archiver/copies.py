@@ -7,8 +7,6 @@ the old cluster's place. Any other member is a copy if an old peer URL accepts c
 timeline has grown since the restore.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.api.peer.addresses import find_listening, share_address

@@ -1,7 +1,5 @@
 """Classifies raft entries for the archiver: logins, account changes, and entries that have no effect."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError

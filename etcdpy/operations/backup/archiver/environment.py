@@ -1,7 +1,5 @@
 """The dependencies and limits that all parts of the archiver share."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from functools import partial

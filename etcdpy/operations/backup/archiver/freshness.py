@@ -1,7 +1,5 @@
 """Tracks whether a member applies entries soon after they are committed. Only then are its marks exact."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The archiver's states and transitions, and the asyncio tasks that are cancelled when it stops."""
 
-from __future__ import annotations
-
 import asyncio
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, Literal

@@ -4,8 +4,6 @@ The write-ahead log has these entries, but not their revisions or times. The not
 `identity`, which is excluded from snapshots and hashes and is flushed together with the applied index.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from struct import Struct

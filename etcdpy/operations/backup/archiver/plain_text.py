@@ -5,8 +5,6 @@ recipient mark the archive before they upload, and the others upload nothing onc
 `--backup-recipient=none` overrides that.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup.archiver.survey import has_encrypted_base

@@ -1,7 +1,5 @@
 """The log lines and metrics of the archiver."""
 
-from __future__ import annotations
-
 import math
 from typing import TYPE_CHECKING
 

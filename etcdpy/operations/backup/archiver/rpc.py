@@ -1,7 +1,5 @@
 """The gRPC service etcdpy.Backup, which makes a base snapshot on request. etcd has no such service."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING
 

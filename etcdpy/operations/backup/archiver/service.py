@@ -1,7 +1,5 @@
 """Connects the archiver to a real member: its settings, threads, free disk space and shutdown."""
 
-from __future__ import annotations
-
 import asyncio
 import operator
 import threading

@@ -1,7 +1,5 @@
 """Finds the timelines of an archive and the ends of their logs. These functions block."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import count

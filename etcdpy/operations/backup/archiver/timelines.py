@@ -7,8 +7,6 @@ A new timeline has a random id. To ensure that a cluster creates only one timeli
 *claim*: an empty timeline under an id that all members derive from the listing.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import TYPE_CHECKING
 

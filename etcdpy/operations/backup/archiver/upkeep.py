@@ -1,7 +1,5 @@
 """Decides when the uploader makes a base and when it prunes. Both run concurrently with segment uploads."""
 
-from __future__ import annotations
-
 import math
 from typing import TYPE_CHECKING
 

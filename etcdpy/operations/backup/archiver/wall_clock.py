@@ -1,7 +1,5 @@
 """Detects when the wall clock is set back, so that the archive can record which timestamps are unreliable."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup.archive import CLOCK_SKEW_NS_MAX, merge_periods

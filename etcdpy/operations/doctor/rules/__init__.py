@@ -6,8 +6,6 @@ yield `Unchecked`, because silence would read as a passed check.
 To add a rule, list it in `RULES`, add its finding code to `doctor/pages.py`, and add a row to the manual.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.operations.doctor.report import DoctorReport, Finding, MemberRow, Severity, Unchecked

@@ -1,7 +1,5 @@
 """The rule about the audit log: requests that it has missed, or will miss."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.operations.doctor.report import Finding, Severity

@@ -1,7 +1,5 @@
 """Rules about the endpoints, the quorum and the versions."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Rules about continuous backup, including a learner that runs the backup on behalf of the voters."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Rules about damaged databases, their repairs and the scrubber. Only etcdpy members report these."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.durations import duration_text

@@ -1,7 +1,5 @@
 """Rules about the databases: alarms, hashes, quota, fragmentation and history."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from typing import TYPE_CHECKING, Final

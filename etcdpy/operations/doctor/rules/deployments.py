@@ -1,7 +1,5 @@
 """Adapts the remedies, which the rules write for hosts, to members in Compose or in a StatefulSet."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import asdict, replace
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """Rules about the differences that the members have found between each other. Only etcdpy reports these."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.operations.doctor.report import Finding, Severity

@@ -1,7 +1,5 @@
 """Rules that detect a split cluster: differing cluster ids, histories, leaders or member lists."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from itertools import combinations
 from typing import TYPE_CHECKING, Final

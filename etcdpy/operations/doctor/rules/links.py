@@ -4,8 +4,6 @@ Two members exchange raft messages if either can dial the other. Snapshots and l
 connections that their sender has dialled.
 """
 
-from __future__ import annotations
-
 from itertools import combinations
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Rules about individual members that are down, waiting, cut off or lagging, and about learners."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.operations.doctor.causes import Cause

@@ -1,7 +1,5 @@
 """The rules about missing connections between members that respond, and about their peer URLs."""
 
-from __future__ import annotations
-
 import shlex
 from itertools import combinations
 from typing import TYPE_CHECKING

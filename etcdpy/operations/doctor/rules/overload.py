@@ -1,7 +1,5 @@
 """The rules about busy members, and about clients that a member throttles. Only etcdpy reports these."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.operations.doctor.report import Finding, Severity

@@ -1,7 +1,5 @@
 """Derives the state of each member and of the quorum, which several rules and the summary need."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from dataclasses import dataclass

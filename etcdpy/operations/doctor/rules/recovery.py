@@ -1,7 +1,5 @@
 """Rules about a recovered cluster and the one that it has replaced."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.foundation.advice import SET_ASIDE

@@ -1,7 +1,5 @@
 """The steps that several remedies share. A remedy must be complete, because the manual is not installed."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from etcdpy.foundation.advice import SET_ASIDE

@@ -1,7 +1,5 @@
 """Rules about expiring certificates, and about ports that are open to the network without authentication."""
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING, Final
 

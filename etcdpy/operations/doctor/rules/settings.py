@@ -1,7 +1,5 @@
 """The rule about flags that should be equal on all members. `config.shared_flags` has their table."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from typing import TYPE_CHECKING, Final
 

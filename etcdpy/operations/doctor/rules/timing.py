@@ -1,7 +1,5 @@
 """Rules about time: disks, round trips, elections and clocks."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked

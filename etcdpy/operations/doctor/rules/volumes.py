@@ -1,7 +1,5 @@
 """The rule about free space on the members' volumes. Only etcdpy members report their free space."""
 
-from __future__ import annotations
-
 import math
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Rules about writes that do not commit although reads succeed."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.operations.doctor.report import Finding, Severity

@@ -7,8 +7,6 @@ That number alone proves no backlog here. etcd sends while it applies, whereas w
 first. So a stream with many watches has more responses at that moment, however fast its client reads.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:

@@ -4,8 +4,6 @@ A pass sends past events straight to the sinks. The outbox may still have earlie
 has been deferred since they were collected, so no step may run while `Outbox.blocks_catch_up` is true.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from itertools import islice
 from typing import TYPE_CHECKING, Final

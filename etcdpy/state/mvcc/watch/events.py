@@ -5,8 +5,6 @@ previous value, and each is encoded on first use. Encoding is done by hand becau
 already serialized: parsing and reserializing it would cost more than the rest of the delivery.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from typing import TYPE_CHECKING, Final
 

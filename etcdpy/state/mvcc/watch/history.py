@@ -11,8 +11,6 @@ A watcher that lags through no fault of its client gets one response for each re
 For the others, revisions share a response up to a size that clients accept.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from itertools import islice
 from typing import TYPE_CHECKING, Final

@@ -11,8 +11,6 @@ argument, and the owner calls `catch_up` while `has_unsynced` is true. `watch` n
 watcher's sink, so the sink can confirm the watch before its first event.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import TYPE_CHECKING, Final
 

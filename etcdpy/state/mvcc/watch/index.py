@@ -8,8 +8,6 @@ Changing the tree is much slower than any other operation on a watcher. Empty gr
 until `sweep` is called, which makes it cheap to remove thousands of watchers at once.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter
 from typing import TYPE_CHECKING, Final

@@ -10,8 +10,6 @@ An end is stored with a leading zero byte, and an open end as the single byte 1,
 handles both.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 OPEN_END: Final = b"\0"

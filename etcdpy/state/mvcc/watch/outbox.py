@@ -14,8 +14,6 @@ A progress response tells a client that it has all events up to a revision. It m
 progress requests wait in the same queue.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """The hub's bookkeeping: its watchers by state, their holds on compaction, and their progress timers."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.state.mvcc.watch.index import WatcherIndex

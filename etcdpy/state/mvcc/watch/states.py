@@ -6,8 +6,6 @@ the hub itself makes watchers lag, when a revision is too large or the server is
 watchers get a *hold*, which delays compactions until they have caught up.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from etcdpy.state.mvcc.watch.sets import ProgressTimers, WatcherSets

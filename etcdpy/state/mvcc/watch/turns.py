@@ -5,8 +5,6 @@ that replays a long history would use up both, and the others would wait until i
 turns.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """`Watcher`, its states and transitions, and the hub's interfaces to event sinks and to the store."""
 
-from __future__ import annotations
-
 from enum import IntEnum, auto
 from typing import TYPE_CHECKING, Final, Protocol
 

@@ -1,7 +1,5 @@
 """What all formats share: the content of a file, and the limits of size and nesting."""
 
-from __future__ import annotations
-
 import io
 import os
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Reads the format that `dump` writes."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.ctl.files.formats.content import KeyFile

@@ -3,8 +3,6 @@
 The library's `dotenv_values` is not used, because it skips invalid lines and hides duplicates.
 """
 
-from __future__ import annotations
-
 import io
 import re
 from typing import TYPE_CHECKING, Final

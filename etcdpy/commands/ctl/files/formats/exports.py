@@ -1,7 +1,5 @@
 """Reads the output of `etcdctl get -w json` and of `consul kv export`. Their names are whole keys."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.ctl.changes.report import count_text

@@ -4,8 +4,6 @@ In a mounted ConfigMap, each visible name is a link into `..data`, which is a li
 kubelet publishes a new version by replacing `..data`.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections import Counter

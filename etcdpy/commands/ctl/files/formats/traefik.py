@@ -5,8 +5,6 @@ list item, joins the items with commas and splits them again, and ignores the ca
 cannot place makes it ignore all keys. So this module refuses what has no equivalent.
 """
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Reads nested YAML, JSON or TOML. The names of the levels are joined with `/`, and items are numbered."""
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
