@@ -12,15 +12,13 @@ import signal
 import sys
 import tempfile
 import time
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
-
-if not __debug__:
-    raise RuntimeError("etcdpy checks its invariants with assertions; do not run it with -O")
 
 from etcdpy.api.callbacks import result_of
 from etcdpy.api.peer.initial_cluster import find_cluster
@@ -82,23 +80,29 @@ from etcdpy.state.cluster.urls import parse_urls
 from etcdpy.storage import wal
 from etcdpy.storage.backend import BackendCorrupt, BackendError, BackendFull, explained
 from etcdpy.storage.wal import WalError
+lazy from etcdpy.api.peer.tls import PeerTls
+lazy from etcdpy.api.rpc.port.listeners import Listeners
+lazy from etcdpy.api.rpc.port.tls import ServerTls
+lazy from etcdpy.foundation.metrics import Family
+lazy from etcdpy.net.http1.messages import Handler
+lazy from etcdpy.net.srv_records import SrvResolver
+lazy from etcdpy.net.tls.member_files import check_own_chains
+lazy from etcdpy.net.tls.verifier import now
+lazy from etcdpy.operations.audit.audit import Audit
+lazy from etcdpy.operations.backup.archiver.service import Backup
+lazy from etcdpy.operations.doctor.member_certificates import MemberCertificates
+lazy from etcdpy.operations.join.archive_check import FindData, check_bootstrap
+lazy from etcdpy.operations.join.decision import Found
+lazy from etcdpy.operations.join.force_check import check_force
+lazy from etcdpy.operations.join.joiner import find_place, promote
+lazy from etcdpy.operations.tracing.tracing import Tracing
+lazy from etcdpy.server.base.proposals import Result
+lazy from etcdpy.state.cluster.bootstrap import Cluster
+
+if not __debug__:
+    raise RuntimeError("etcdpy checks its invariants with assertions; do not run it with -O")
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-
-    from etcdpy.api.peer.tls import PeerTls
-    from etcdpy.api.rpc.port.listeners import Listeners
-    from etcdpy.foundation.metrics import Family
-    from etcdpy.net.http1.messages import Handler
-    from etcdpy.net.srv_records import SrvResolver
-    from etcdpy.operations.audit.audit import Audit
-    from etcdpy.operations.backup.archiver.service import Backup
-    from etcdpy.operations.doctor.member_certificates import MemberCertificates
-    from etcdpy.operations.join.archive_check import FindData
-    from etcdpy.operations.tracing.tracing import Tracing
-    from etcdpy.server.base.proposals import Result
-    from etcdpy.state.cluster.bootstrap import Cluster
-
     _OnReady = Callable[["Server"], None] | None
 
 SWITCH_INTERVAL_S = 0.000_5
@@ -319,8 +323,6 @@ class Server:
 
     async def _become_voter(self) -> None:
         """Wait for promotion to voter. Clients are answered afterwards, so only voters appear healthy."""
-        from etcdpy.operations.join.joiner import promote
-
         await self._unless_failed(promote(self.member, self.log, self.root_password))
 
     async def _unless_failed(self, step: Coroutine[Any, Any, None]) -> None:
@@ -524,16 +526,12 @@ async def _check_first_start(config: Config, log: Logger) -> None:
     await check_listen_urls(config)
     urls = (*config.listen_client_urls, *config.listen_client_http_urls, *config.listen_metrics_urls)
     if any(url.is_secure for url in urls):
-        from etcdpy.api.rpc.port.tls import ServerTls  # imports `cryptography`
-
         ServerTls(config, Logger.silent())  # the listeners log the warnings
 
 
 def _audit(config: Config, log: Logger) -> Audit | None:
     if not config.audit_log_path:
         return None
-    from etcdpy.operations.audit.audit import Audit
-
     return Audit(config, log)
 
 
@@ -542,8 +540,6 @@ async def _check_force(config: Config, log: Logger, tls: PeerTls | None) -> bool
 
     Raises BootstrapError if a leftover flag would remove a running voter.
     """
-    from etcdpy.operations.join.force_check import check_force
-
     where = bootstrap.layout(config)
     files = wal.RealFiles(unsafe_no_fsync=config.unsafe_no_fsync)
     Fence(config, files, where.wal_dir).check()  # before the wait for the other voters
@@ -565,8 +561,6 @@ async def _find_cluster(
 ) -> Cluster:
     cluster = await find_cluster(config, log, tls, srv)
     if find_data is not None and not config.is_joining:
-        from etcdpy.operations.join.archive_check import check_bootstrap
-
         await check_bootstrap(config, log, tls, cluster, find_data)
     return cluster
 
@@ -577,10 +571,6 @@ async def _join(
     """Create the server for `--join`. Without data, first wait until a cluster can be joined or created."""
     if bootstrap.has_data(config):
         return Server(config, log, None, tls)
-    # Imported here because it needs the gRPC library, which the server does not otherwise load.
-    from etcdpy.operations.join.decision import Found
-    from etcdpy.operations.join.joiner import find_place
-
     place = await find_place(config, log, tls, root_password, find_data)
     if isinstance(place, Found):
         judge_start(config, has_data=False, has_password=bool(root_password), has_login=False)
@@ -710,9 +700,6 @@ async def _close(server: Server) -> bool:
 
 def _check_own_chains(config: Config) -> None:
     if config.cert_file or config.client_cert_file or config.has_peer_tls:
-        from etcdpy.net.tls.member_files import check_own_chains  # imports `cryptography`
-        from etcdpy.net.tls.verifier import now
-
         check_own_chains(config, now())
 
 
@@ -720,17 +707,12 @@ def _peer_tls(config: Config, log: Logger) -> PeerTls | None:
     """Return the TLS settings for peer connections, or None if peer TLS is not configured."""
     if not config.has_peer_tls:
         return None
-    # Imported here because `cryptography` is slow to import and most members in tests use no TLS.
-    from etcdpy.api.peer.tls import PeerTls
-
     return PeerTls(config, log)
 
 
 def _member_certificates(config: Config) -> MemberCertificates | None:
     if not (config.cert_file or config.auto_tls or config.has_peer_tls):
         return None
-    from etcdpy.operations.doctor.member_certificates import MemberCertificates  # imports `cryptography`
-
     return MemberCertificates(config)
 
 
@@ -738,19 +720,15 @@ def _backup(config: Config, log: Logger) -> Backup | None:
     """Return the continuous backup, or None if `--backup-url` is not set. Raises ConfigError."""
     if not config.backup_url:
         return None
-    from etcdpy.operations.backup.archiver.service import Backup
-
     return Backup(config, log)
 
 
 def _open_tracing(config: Config) -> Tracing:
     """Set up the export of spans. Raises StartFailed if a package is missing or a setting is wrong."""
     try:
-        from etcdpy.operations.tracing.tracing import Tracing
+        return Tracing(config)
     except ModuleNotFoundError as error:
         raise StartFailed(missing_tracing_error()) from error
-    try:
-        return Tracing(config)
     except Exception as error:  # OpenTelemetry's errors about its variables have no common type
         raise StartFailed(f"cannot set up distributed tracing: {error}") from error
 

@@ -1,10 +1,7 @@
 """Lets a coroutine await an operation of the member, which reports its result to a callback."""
 
 import asyncio
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from collections.abc import Callable
 
 
 async def result_of[T](start: Callable[[Callable[[T], None]], None]) -> T:

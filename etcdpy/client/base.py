@@ -4,7 +4,11 @@ import copy
 import functools
 import inspect
 import math
-from typing import TYPE_CHECKING
+from annotationlib import Format
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import Self
+
+lazy from google.protobuf.message import Message
 
 from etcdpy.client.arguments import checked_timeout
 from etcdpy.client.errors import EtcdError
@@ -12,15 +16,8 @@ from etcdpy.client.keys import Key, as_bytes
 from etcdpy.client.settings import check_not_plain
 from etcdpy.client.sync_async import sync_or_async, sync_or_async_iterator
 from etcdpy.client.transport.caller import DEFAULT, Caller, Timeout
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable
-    from typing import Self
-
-    from google.protobuf.message import Message
-
-    from etcdpy.client.op import Operation
-    from etcdpy.client.rpcs import ServerStreamRpc, UnaryRpc
+lazy from etcdpy.client.op import Operation
+lazy from etcdpy.client.rpcs import ServerStreamRpc, UnaryRpc
 
 
 class Calls:
@@ -192,7 +189,7 @@ def operation_method[**P, T](build: Callable[P, Operation[T]]) -> sync_or_async[
     functools.update_wrapper(run, build)
     # Otherwise newer versions of `unittest.mock` would look at `build`, which is not a coroutine function.
     del vars(run)["__wrapped__"]
-    signature = inspect.signature(build)
+    signature = inspect.signature(build, annotation_format=Format.STRING)
     receiver = inspect.Parameter("self", inspect.Parameter.POSITIONAL_ONLY)
     vars(run)["__signature__"] = signature.replace(parameters=[receiver, *signature.parameters.values()])
     return sync_or_async(run)

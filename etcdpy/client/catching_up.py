@@ -1,14 +1,12 @@
 """Confirms that a member has all acknowledged writes. The Snapshot RPC does not check that."""
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import FailedPrecondition, Unimplemented
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from etcdpy.client.transport.caller import Caller, Timeout
+lazy from etcdpy.client.transport.caller import Caller, Timeout
 
 # A learner refuses all linearizable reads of etcd's API. The gRPC proxy must not forward this RPC, so it is
 # not in `rpcs`.

@@ -1,7 +1,8 @@
 """The two clients: `Client`, whose methods block, and `AsyncClient`, whose methods are awaited."""
 
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Self, Unpack
 
 from etcdpy.client.auth import AuthCalls
 from etcdpy.client.cluster import ClusterCalls
@@ -16,16 +17,13 @@ from etcdpy.client.transport.async_transport import AsyncTransport
 from etcdpy.client.transport.caller import Caller
 from etcdpy.client.transport.sync_transport import SyncTransport
 from etcdpy.client.view_calls import AsyncViewCalls, SyncViewCalls
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable
-    from typing import Self, Unpack
-
-    from etcdpy.client.keys import Key
-    from etcdpy.client.lease import AsyncLease, Lease
-    from etcdpy.client.recipes.semaphore import AsyncSemaphore, Semaphore
-    from etcdpy.client.recipes.work_queue import AsyncWorkQueue, WorkQueue
-    from etcdpy.client.settings import SettingsArguments
+lazy from etcdpy.client.environment import read_settings
+lazy from etcdpy.client.keys import Key
+lazy from etcdpy.client.lease import AsyncLease, Lease
+lazy from etcdpy.client.recipes.semaphore import AsyncSemaphore, Semaphore
+lazy from etcdpy.client.recipes.work_queue import AsyncWorkQueue, WorkQueue
+lazy from etcdpy.client.settings import SettingsArguments
+lazy from etcdpy.client.transport.member_follower import MemberFollower
 
 LOCK_TTL_S: Final = 15
 RETRY_DELAY_S: Final = 1.0
@@ -54,8 +52,6 @@ class AllCalls(KvCalls, LineCalls, AuthCalls, ClusterCalls):
         self._transport = (AsyncTransport if isinstance(self, AsyncMixin) else SyncTransport)(settings)
         self._bind(Caller(settings, self._transport))
         if settings.follow_members is not None:
-            from etcdpy.client.transport.member_follower import MemberFollower
-
             self._transport.on_channel = MemberFollower(self._caller, settings.follow_members).start
 
     def _check_endpoints(self, settings: Settings) -> None:
@@ -76,8 +72,6 @@ class AllCalls(KvCalls, LineCalls, AuthCalls, ClusterCalls):
             OSError: a TLS file cannot be used.
             Unavailable: DNS has no SRV records for the domain.
         """
-        from etcdpy.client.environment import read_settings
-
         create: Callable[..., Self] = cls
         return create(settings=read_settings(settings))
 
@@ -126,8 +120,6 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
             ttl: seconds after which others can acquire the permit if this client has died.
             lease: attach the permit to this existing lease. Several permits can share a lease.
         """
-        from etcdpy.client.recipes.semaphore import Semaphore
-
         return Semaphore(self, name, limit, ttl, lease)
 
     def queue(
@@ -150,8 +142,6 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
             max_deliveries: an item that is not done after this many deliveries becomes a dead letter. Only
                 deliveries to workers that have a `retry_delay` or `max_deliveries` are counted.
         """
-        from etcdpy.client.recipes.work_queue import WorkQueue
-
         return WorkQueue(self, name, ttl, lease, retry_delay, max_deliveries)
 
     def transact[T](self, body: Callable[[Transaction], T]) -> T:
@@ -225,8 +215,6 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
             ttl: seconds after which others can acquire the permit if this client has died.
             lease: attach the permit to this existing lease. Several permits can share a lease.
         """
-        from etcdpy.client.recipes.semaphore import AsyncSemaphore
-
         return AsyncSemaphore(self, name, limit, ttl, lease)
 
     def queue(
@@ -249,8 +237,6 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
             max_deliveries: an item that is not done after this many deliveries becomes a dead letter. Only
                 deliveries to workers that have a `retry_delay` or `max_deliveries` are counted.
         """
-        from etcdpy.client.recipes.work_queue import AsyncWorkQueue
-
         return AsyncWorkQueue(self, name, ttl, lease, retry_delay, max_deliveries)
 
     async def transact[T](self, body: Callable[[AsyncTransaction], Awaitable[T]]) -> T:

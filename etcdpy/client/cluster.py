@@ -5,9 +5,10 @@ Requests about one member (`status`, `hash_kv`, `defragment`, `snapshot`) go to 
 """
 
 import hashlib
+from collections.abc import AsyncIterator, Iterable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Literal
+from typing import BinaryIO, Final, Literal
 
 from etcdpy.client import rpcs
 from etcdpy.client.base import Calls
@@ -18,10 +19,7 @@ from etcdpy.client.sync_async import sync_or_async, sync_or_async_iterator
 from etcdpy.foundation.fsync import sync_file, sync_name
 from etcdpy.foundation.private_files import open_private
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterable
-    from typing import BinaryIO
+lazy from etcdpy.client.transport.member_follower import usable_endpoints
 
 AlarmKind = Literal["nospace", "corrupt"]
 _ALARMS: Final[dict[AlarmKind, pb.AlarmType]] = {"nospace": pb.NOSPACE, "corrupt": pb.CORRUPT}
@@ -139,8 +137,6 @@ class ClusterCalls(Calls):
         A client with TLS omits URLs without it, and a client of another machine omits those of localhost.
         If no URL is left, the endpoints do not change.
         """
-        from etcdpy.client.transport.member_follower import usable_endpoints
-
         response = await self._send(rpcs.MEMBER_LIST, pb.MemberListRequest(linearizable=True))
         in_use = [
             member

@@ -1,8 +1,9 @@
 """Reads the settings of a client from etcdctl's environment variables."""
 
 import os
+from collections.abc import Callable, Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from etcdpy.client.etcdctl_settings import (
     KEEPALIVE_TIME_S_MIN,
@@ -16,11 +17,8 @@ from etcdpy.client.settings import BadEndpoint, Endpoint, Settings
 from etcdpy.foundation.durations import parse_duration
 from etcdpy.foundation.redaction import hide_in_user
 from etcdpy.foundation.text_input import check_variable_names, parse_bool, split_list
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
-
-    from etcdpy.client.settings import Tls
+lazy from etcdpy.client.settings import Tls
+lazy from etcdpy.client.transport.srv import srv_endpoints
 
 
 def _parse_timeout(text: str) -> float:
@@ -107,8 +105,6 @@ def _read_endpoints() -> tuple[str, ...]:
     domain = _text("discovery-srv")
     if not domain:
         return _parse("endpoints", _parse_endpoints, ())
-    from etcdpy.client.transport.srv import srv_endpoints
-
     https_only = not _parse("insecure-discovery", parse_bool, True)
     return srv_endpoints(domain, name=_text("discovery-srv-name"), https_only=https_only)
 

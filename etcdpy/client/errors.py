@@ -4,12 +4,10 @@
 subclass if programs need to distinguish it from other errors with the same code.
 """
 
-from typing import TYPE_CHECKING, Final, cast
+from collections.abc import Mapping
+from typing import Final, cast
 
 import grpc
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 Code = grpc.StatusCode
 

@@ -4,12 +4,10 @@ This module avoids heavy imports, so that a command line can be parsed before th
 """
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.foundation.text_input import QUOTES, bare_value
-
-if TYPE_CHECKING:
-    from etcdpy.client.settings import Tls
+lazy from etcdpy.client.settings import Tls
 
 VARIABLE_PREFIX: Final = "ETCDCTL_"
 # The same minimum as in etcd's client, because servers close connections that ping too often.
@@ -29,8 +27,6 @@ class TlsOptions:
 
     def load(self) -> Tls | None:
         """Read the files and return the TLS settings, or None for plain TCP. Raises OSError, ValueError."""
-        from etcdpy.client.settings import Tls
-
         if bool(self.cert) != bool(self.key):
             raise ValueError(f"KeyFile and CertFile must both be present[key: {self.key}, cert: {self.cert}]")
         paths = (self.cert, self.key, self.cacert)

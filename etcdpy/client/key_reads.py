@@ -1,16 +1,13 @@
 """Reads many single keys at one revision, with one transaction for each batch of keys."""
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Sequence
+from typing import Final
 
 from etcdpy.client import op
 from etcdpy.client.errors import EtcdError
 from etcdpy.client.results import GetResult
 from etcdpy.client.transport.retry import exceeds_limit
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.client.base import Calls
+lazy from etcdpy.client.base import Calls
 
 # The default of a server's `--max-txn-ops`.
 BATCH_KEYS_MAX: Final = 128

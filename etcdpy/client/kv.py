@@ -2,8 +2,8 @@
 
 import contextlib
 import time
+from collections.abc import AsyncIterator
 from functools import partial
-from typing import TYPE_CHECKING
 
 import grpc
 
@@ -16,11 +16,7 @@ from etcdpy.client.results import KeyValue, PutResult, key_value
 from etcdpy.client.sync_async import sync_or_async, sync_or_async_iterator
 from etcdpy.client.transport.retry import is_stream_interrupted
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
-
-    from etcdpy.client.keys import Key, Keys
+lazy from etcdpy.client.keys import Key, Keys
 
 PAGE_KEYS = 1000
 

@@ -1,8 +1,9 @@
 """Leases that are renewed in the background, and the other RPCs of the Lease service."""
 
 import math
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import grpc
 
@@ -20,11 +21,7 @@ from etcdpy.client.sync_async import (
     sync_or_async_resource,
 )
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.client.renewal_stream import RenewalStream
+lazy from etcdpy.client.renewal_stream import RenewalStream
 
 # A receipt key records that a write was applied. It exists for at least 90 s after the write, which is long
 # enough to retry the write on five members.

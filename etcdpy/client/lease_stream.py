@@ -14,8 +14,9 @@ import math
 import os
 import time
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from weakref import WeakValueDictionary
 
 import grpc
@@ -25,12 +26,8 @@ from etcdpy.client.errors import DeadlineExceeded, EtcdError, ForkError, LeaseNo
 from etcdpy.client.transport.persistent_stream import PersistentStream
 from etcdpy.foundation.systems import BOOT_CLOCK
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.client.transport import Condition
-    from etcdpy.client.transport.caller import Caller
+lazy from etcdpy.client.transport import Condition
+lazy from etcdpy.client.transport.caller import Caller
 
 RENEWALS_PER_TTL: Final = 3
 # Longest sleep before `clock` is checked again, because timers stop while the machine is suspended.

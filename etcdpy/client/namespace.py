@@ -4,19 +4,16 @@ The translation works on protobuf messages, so it covers every RPC and recipe of
 uses it.
 """
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+lazy from google.protobuf.message import Message
 
 from etcdpy.client.keys import FIRST_KEY, UNBOUNDED, prefix_end
 from etcdpy.proto import election_pb2 as election
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import lock_pb2 as lock
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from google.protobuf.message import Message
-
 
 # Messages with `key` and `range_end`. Permissions also have these fields, but are never translated.
 _RANGES: Final = (pb.RangeRequest, pb.DeleteRangeRequest, pb.Compare)

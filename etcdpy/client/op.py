@@ -5,10 +5,10 @@
 True
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from enum import Enum
-from typing import TYPE_CHECKING, Any, Final, Generic, Literal, Protocol, SupportsIndex, TypeVar
+from typing import Any, Final, Generic, Literal, Protocol, SupportsIndex, TypeVar
 
 from etcdpy.client import rpcs
 from etcdpy.client.compare import Compare
@@ -26,9 +26,6 @@ from etcdpy.client.results import (
     txn_result,
 )
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 SortBy = Literal["key", "version", "create", "mod", "value"]
 

@@ -1,11 +1,8 @@
 """Reads a range of keys in pages, with one Range request per page."""
 
-from typing import TYPE_CHECKING
+from collections.abc import AsyncGenerator, Awaitable, Callable
 
-if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Awaitable, Callable
-
-    from etcdpy.proto.rpc_pb2 import RangeRequest, RangeResponse
+lazy from etcdpy.proto.rpc_pb2 import RangeRequest, RangeResponse
 
 
 async def read_pages(

@@ -7,7 +7,7 @@ The background renewals have another stream, because a server ends a stream if i
 import time
 from collections import deque
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import grpc
 
@@ -15,11 +15,9 @@ from etcdpy.client import rpcs
 from etcdpy.client.errors import DeadlineExceeded
 from etcdpy.client.transport.persistent_stream import PersistentStream
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from etcdpy.client.errors import EtcdError
-    from etcdpy.client.transport import Condition
-    from etcdpy.client.transport.caller import Caller, Timeout
+lazy from etcdpy.client.errors import EtcdError
+lazy from etcdpy.client.transport import Condition
+lazy from etcdpy.client.transport.caller import Caller, Timeout
 
 # Up to this many concurrent renewals get their own RPCs, which need no background thread or task.
 OWN_RPCS_MAX: Final = 16

@@ -9,15 +9,13 @@ in between. A second Authenticate only creates another token, which expires unus
 """
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+
+lazy from google.protobuf.message import Message
 
 from etcdpy.proto import election_pb2 as election
 from etcdpy.proto import health_pb2 as health
 from etcdpy.proto import lock_pb2 as lock
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from google.protobuf.message import Message
 
 
 @dataclass(frozen=True, slots=True, eq=False)

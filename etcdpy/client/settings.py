@@ -4,6 +4,7 @@ import json
 import os
 import re
 import ssl
+from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final, TypedDict
 from urllib.parse import quote, urlsplit
@@ -15,9 +16,12 @@ from etcdpy.client.errors import NotSent
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.foundation.text_input import QUOTES, split_list
 from etcdpy.net.web_proxy import WebProxy, has_proxy
+lazy from etcdpy.net.dialing import dial_blocking
+lazy from etcdpy.net.tls.certificates import BadCertificate
+lazy from etcdpy.net.tls.files import read_as_pem
+lazy from etcdpy.net.tls.identity import alternative_names, common_name
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
     from pathlib import Path
 
     Option = tuple[str, int | str]
@@ -69,8 +73,6 @@ class Tls:
 
     def load(self) -> Tls:
         """Return a copy with the files read into PEM bytes. Raises the same errors as `credentials`."""
-        from etcdpy.net.tls.files import read_as_pem  # `cryptography` is slow to import
-
         given = (self.ca if self.verify else None, self.cert, self.key)
         ca, cert, key = read_as_pem(*(None if file == b"" else file for file in given))
         return replace(self, ca=ca, cert=cert, key=key)
@@ -313,8 +315,6 @@ def proxy_for(settings: Settings, endpoint: Endpoint) -> WebProxy | None:
 
 def _fetch_certificate(settings: Settings, endpoint: Endpoint) -> str:
     """Return a server's certificate as PEM, without verifying it. Raises OSError."""
-    from etcdpy.net.dialing import dial_blocking  # imported here because it is rarely needed
-
     proxy = proxy_for(settings, endpoint)
     connect = dial_blocking if proxy is None else proxy.connect
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -356,9 +356,6 @@ def _split_scheme(text: str) -> tuple[str, str]:
 
 def _certificate_name(certificate: str) -> str:
     """Return a host name or address for which this certificate is valid."""
-    from etcdpy.net.tls.certificates import BadCertificate
-    from etcdpy.net.tls.identity import alternative_names, common_name
-
     shown = ssl.PEM_cert_to_DER_cert(certificate)
     try:
         hosts, addresses = alternative_names(shown)

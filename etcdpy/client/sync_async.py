@@ -13,14 +13,11 @@ type checkers.
 import functools
 import inspect
 import logging
-from collections.abc import Coroutine
-from typing import TYPE_CHECKING, Any, Concatenate, cast, overload
+from annotationlib import Format
+from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterator
+from typing import TYPE_CHECKING, Any, Concatenate, Self, cast, overload
 
 from etcdpy.client.errors import EtcdError
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Generator, Iterator
-    from typing import Self
 
 
 class _TwoFunctions:
@@ -44,7 +41,8 @@ def _wrap_result(function: Callable[..., Any], wrap: Callable[[Any], object]) ->
 
     # Newer versions of `unittest.mock` follow `__wrapped__`, and would mock a coroutine function.
     del vars(method)["__wrapped__"]
-    vars(method)["__signature__"] = inspect.signature(function)
+    # The annotations may name the class that is being defined, so they stay text.
+    vars(method)["__signature__"] = inspect.signature(function, annotation_format=Format.STRING)
     return method
 
 

@@ -1,16 +1,13 @@
 """The clients' `view`, `discover` and `register` methods, which import their modules on first use."""
 
-from typing import TYPE_CHECKING, Any, Final, Literal, overload
+from collections.abc import Callable
+from typing import Any, Final, Literal, overload
 
 from etcdpy.client.lease import LeaseCalls
 from etcdpy.client.sync_async import PendingResource, run_sync
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.client.keys import Key, Keys
-    from etcdpy.client.recipes.discovery import AsyncRegistration, AsyncService, Registration, Service
-    from etcdpy.client.view import AsyncView, View
+lazy from etcdpy.client.keys import Key, Keys
+lazy from etcdpy.client.recipes.discovery import AsyncRegistration, AsyncService, Registration, Service
+lazy from etcdpy.client.view import AsyncView, View
 
 REGISTRATION_TTL_S: Final = 15
 
@@ -71,8 +68,6 @@ class SyncViewCalls(LeaseCalls):
             PermissionDenied: the user lacks read permission for all or part of the range.
             EtcdError: the keys could not be read within the client's timeout.
         """
-        from etcdpy.client.view import View
-
         return run_sync(View(self, keys, decode, keep_last_good, text_keys)._open())
 
     def discover(self, service: Key) -> Service:
@@ -81,8 +76,6 @@ class SyncViewCalls(LeaseCalls):
         Raises:
             EtcdError: as for `view`.
         """
-        from etcdpy.client.recipes.discovery import Service
-
         return run_sync(Service(self, service)._open())
 
     def register(
@@ -107,8 +100,6 @@ class SyncViewCalls(LeaseCalls):
             PermissionDenied: the user lacks read or write permission for the key.
             EtcdError: the key could not be written within the client's timeout.
         """
-        from etcdpy.client.recipes.discovery import Registration
-
         return run_sync(Registration(self, service, address, metadata, name, ttl)._open())
 
 
@@ -155,14 +146,10 @@ class AsyncViewCalls(LeaseCalls):
         text_keys: bool = False,
     ) -> PendingResource[AsyncView[Any, Any]]:
         """Load a range of keys into a mapping that stays in sync with the cluster; see `Client.view`."""
-        from etcdpy.client.view import AsyncView
-
         return PendingResource(AsyncView(self, keys, decode, keep_last_good, text_keys)._open())
 
     def discover(self, service: Key) -> PendingResource[AsyncService]:
         """Return a view of the instances of a service; see `Client.discover`."""
-        from etcdpy.client.recipes.discovery import AsyncService
-
         return PendingResource(AsyncService(self, service)._open())
 
     def register(
@@ -175,6 +162,4 @@ class AsyncViewCalls(LeaseCalls):
         ttl: int = REGISTRATION_TTL_S,
     ) -> PendingResource[AsyncRegistration]:
         """Register an address for a service, and keep it registered; see `Client.register`."""
-        from etcdpy.client.recipes.discovery import AsyncRegistration
-
         return PendingResource(AsyncRegistration(self, service, address, metadata, name, ttl)._open())

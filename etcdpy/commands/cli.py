@@ -10,9 +10,9 @@ import os
 import socket
 import sys
 import threading
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING
 
 from etcdpy.commands import failed_start, quiet_log
 from etcdpy.commands.commandline.programs import find_program
@@ -39,11 +39,15 @@ from etcdpy.config.sources import (
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.systems.signals import hangups_ignored
 from etcdpy.foundation.text_input import find_wrapping
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
-
-    from etcdpy.config.settings import Config
+lazy from etcdpy import embed
+lazy from etcdpy.commands import greeting
+lazy from etcdpy.commands.config_check import report
+lazy from etcdpy.commands.proxy import gateway, grpc_proxy
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.foundation.memory import save_address_space
+lazy from etcdpy.server.process.exception_handler import capture_python_logs
+lazy from etcdpy.server.startup.bootstrap import has_data
+lazy from etcdpy.server.startup.restored_log import has_restored_log
 
 EXIT_OK = 0
 EXIT_BAD_SETTINGS = 1
@@ -118,9 +122,6 @@ def run_member(arguments: list[str], check: Callable[[Config], None] | None) -> 
         if is_check:
             return check_config(error, messages)
         return reject_settings(open_logger(), arguments, messages, error)
-    # Imported here because `logging` is slow to import.
-    from etcdpy.server.process.exception_handler import capture_python_logs
-
     capture_python_logs(log)
     gc.disable()  # GC slows imports by 10 % and frees nothing; `embed.run` re-enables it
     try:
@@ -133,18 +134,12 @@ def run_member(arguments: list[str], check: Callable[[Config], None] | None) -> 
         write = log.info if config_rules.is_harmless(message, config) else log.warn
         write(message, **fields)
     silence_grpc()
-    from etcdpy import embed
-    from etcdpy.commands import greeting
-
     on_ready = greeting.greet if greeting.is_wanted(config) else None
     return embed.run(config, log, root_password, on_ready, partial(failed_start.explain_failure, config))
 
 
 def judge_early(config: Config, root_password: str) -> None:
     """Refuse a harmful start before the data directory is created. `embed.start` judges it again."""
-    from etcdpy.server.startup.bootstrap import has_data  # slow to import
-    from etcdpy.server.startup.restored_log import has_restored_log
-
     with suppress(OSError):  # the start reports a directory that it cannot read
         is_new = not (has_data(config) or has_restored_log(config))
         judge_start(config, has_data=not is_new, has_password=bool(root_password))
@@ -171,12 +166,8 @@ def load_settings(arguments: Sequence[str], messages: list[DeferredLog]) -> tupl
 def run_proxy(name: str, arguments: Sequence[str]) -> int:
     """Run one of the `SUBCOMMANDS` and return its exit code."""
     if name == "gateway":
-        from etcdpy.commands.proxy import gateway
-
         return gateway.main(arguments)
     silence_grpc()
-    from etcdpy.commands.proxy import grpc_proxy
-
     return grpc_proxy.main(arguments)
 
 
@@ -192,8 +183,6 @@ def check_config(
     settings: Config | ConfigError, messages: Sequence[DeferredLog], root_password: str = ""
 ) -> int:
     """Run `--check-config` and return its exit code."""
-    from etcdpy.commands.config_check import report
-
     return EXIT_OK if report(settings, messages, root_password) else EXIT_BAD_SETTINGS
 
 
@@ -203,8 +192,6 @@ def exit_with_message(text: str, code: int) -> int:
 
 
 def open_log(config: Config, *, is_quiet: bool = False) -> Logger:
-    from etcdpy.foundation.memory import save_address_space  # slow to import
-
     save_address_space()  # must run before the first thread (the log writer) starts
     try:
         return quiet_log.open_quiet_log() if is_quiet else Logger.from_config(config)

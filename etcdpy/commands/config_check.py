@@ -3,12 +3,12 @@
 import datetime
 import os
 import sys
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from importlib.util import find_spec
 from itertools import combinations
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from etcdpy.config import validation
 from etcdpy.config.flags import AUDIT_STREAMS
@@ -42,13 +42,14 @@ from etcdpy.state.cluster.bootstrap import (
 )
 from etcdpy.state.cluster.urls import is_ip, valid_urls
 from etcdpy.storage import wal
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from etcdpy.config.settings import Config
-    from etcdpy.config.sources import DeferredLog
-    from etcdpy.state.cluster.urls import Url
+lazy from etcdpy.commands.utl.recover.member_log import read_own_record
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.config.sources import DeferredLog
+lazy from etcdpy.operations import root_user
+lazy from etcdpy.operations.backup.archiver import service
+lazy from etcdpy.operations.join.cluster_api import ClusterApi
+lazy from etcdpy.operations.join.founding import founding_cluster
+lazy from etcdpy.state.cluster.urls import Url
 
 # Parent packages come first, because `find_spec` imports the parents of a module.
 TRACING_PACKAGES = ("opentelemetry", "opentelemetry.sdk", "opentelemetry.exporter")
@@ -148,8 +149,6 @@ def _check_backup(config: Config, found: Findings) -> None:
     )
     if not config.backup_url:
         return
-    from etcdpy.operations.backup.archiver import service
-
     found.warnings += service.find_warnings(config, service.open_archive(config))
     if (directory := service.directory_of(config)) is not None:
         _check_writable("--backup-url", directory, found)
@@ -184,9 +183,6 @@ def _check_cluster(config: Config, found: Findings) -> None:
     if config.discovery_srv or config.discovery_endpoints:
         return
     if config.join:
-        from etcdpy.operations.join.cluster_api import ClusterApi  # the gRPC library is slow to import
-        from etcdpy.operations.join.founding import founding_cluster
-
         ClusterApi(config)  # reads the credentials
         if founding_cluster(config) is None:
             return
@@ -218,8 +214,6 @@ def _check_peer_url(config: Config, found: Findings) -> None:
     """Warn if the member's data has other peer URLs than its settings."""
     if not peer_url.is_flag_set(config):
         return
-    from etcdpy.commands.utl.recover.member_log import read_own_record  # slow to import
-
     record = read_own_record(bootstrap.layout(config))
     if record is None or not peer_url.is_flag_ignored(config, record):
         return
@@ -236,8 +230,6 @@ def _has_data(config: Config) -> bool:
 
 def _check_effect(password: str, config: Config, found: Findings) -> None:
     """Judge the start. Warn if the password would lock out existing clients, or would have no effect."""
-    from etcdpy.operations import root_user  # slow to import
-
     has_data = _has_data(config) or has_restored_log(config)
     has_login_setting = password or config.requests(ROOT_PASSWORD)
     database = bootstrap.layout(config).backend
@@ -256,8 +248,6 @@ def _check_v2(config: Config, found: Findings) -> None:
     """Warn if the data has authentication, which locks out v2 clients that have no login."""
     if not config.enable_v2 or config.v2_allow_anonymous or not _has_data(config):
         return
-    from etcdpy.operations import root_user  # slow to import
-
     if root_user.read_switch(bootstrap.layout(config).backend):
         found.warnings.append(
             "authentication is on, so v2 clients need the login of a user with the role root, "

@@ -11,20 +11,16 @@ argument names another program, that program runs instead.
 import os
 import shutil
 import sys
+from collections.abc import Container, Mapping, MutableMapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from etcdpy.commands import cli, container_volume
 from etcdpy.commands.commandline.utf8_mode import restart_in_utf8_mode
 from etcdpy.commands.container_compose import MEMBERS, ComposeMember, take_shell_password
 from etcdpy.config.flags import variable_of
 from etcdpy.config.value_types import ConfigError
-
-if TYPE_CHECKING:
-    from collections.abc import Container, Mapping, MutableMapping, Sequence
-
-    from etcdpy.config.settings import Config
+lazy from etcdpy.config.settings import Config
 
 # These defaults are not set with ENV in the image, because setting both a variable and its flag is an error.
 DEFAULTS = {

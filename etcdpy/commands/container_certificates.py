@@ -16,9 +16,10 @@ import ipaddress
 import os
 import re
 import sys
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
@@ -33,9 +34,6 @@ from etcdpy.foundation.fsync import sync_file, sync_name
 from etcdpy.foundation.paths import is_present, is_taken, list_directory
 from etcdpy.foundation.systems import locks
 from etcdpy.foundation.text_input import split_list
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 CA_KEY_FILE = "ca-key.pem"
 CA_LIFETIME: Final = datetime.timedelta(days=3650)

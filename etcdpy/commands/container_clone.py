@@ -12,17 +12,15 @@ Each volume has the id in its file `.clone`. As a program, this checks and marks
 
 import os
 import sys
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands.container_volume import OWN
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.fsync import sync_name, sync_path
 from etcdpy.foundation.paths import is_directory, is_present, list_directory, size_of
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
 
 VOLUMES_OF: Final = "ETCDPY_VOLUMES_OF"
 MEMORY: Final = Path("/clone")

@@ -10,10 +10,11 @@ The results are only defaults, so every `ETCD_*` variable of the user wins.
 
 import os
 import sys
+from collections.abc import Iterator, Mapping, MutableMapping
 from contextlib import suppress
 from ipaddress import ip_address
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands import container_clone, container_legacy
 from etcdpy.commands.container_files import CA, MEMBER_USER, PEER_NAME, PEER_PAIR, SERVER_PAIR
@@ -23,11 +24,12 @@ from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.paths import is_directory, list_tree
 from etcdpy.foundation.systems import c_library
 from etcdpy.foundation.text_input import split_list
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, MutableMapping
-
-    from etcdpy.config.settings import Config
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.operations.backup.archiver.service import directory_of
+lazy from etcdpy.operations.backup.names import ENCRYPTED, TIMELINE_ID
+lazy from etcdpy.operations.backup.store import PROBE_NAME
+lazy from etcdpy.operations.root_user import read_switch
+lazy from etcdpy.server.startup.bootstrap import has_data, layout
 
 MEMBERS: Final = "ETCDPY_MEMBERS"
 PROJECT: Final = "ETCDPY_PROJECT"
@@ -156,9 +158,6 @@ def _client_schemes(setting: str) -> tuple[str, ...]:
 
 def _check_protected(config: Config, address: str) -> None:
     """Raise ConfigError if other machines could use a member that has no root password."""
-    from etcdpy.operations.root_user import read_switch  # slow to import
-    from etcdpy.server.startup.bootstrap import has_data, layout
-
     with suppress(ValueError):
         if ip_address(address.strip("[]")).is_loopback:
             return
@@ -197,10 +196,6 @@ def _become_member_user(config: Config) -> None:
 
 def _own_files(config: Config) -> Iterator[Path]:
     """Yield the data and the archive. The archive's directory may also have other files of the host."""
-    from etcdpy.operations.backup.archiver.service import directory_of  # slow to import
-    from etcdpy.operations.backup.names import ENCRYPTED, TIMELINE_ID
-    from etcdpy.operations.backup.store import PROBE_NAME
-
     trees = [config.data_dir, *filter(None, [config.wal_dir])]
     if config.backup_url and (archive := directory_of(config)) is not None:
         if is_directory(archive):

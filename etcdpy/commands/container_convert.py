@@ -11,8 +11,11 @@ import io
 import os
 import re
 import sys
+from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy from dotenv.parser import parse_stream
 
 from etcdpy.commands import cli, container
 from etcdpy.commands.container_compose import JOIN_PASSWORDS, MEMBERS, TLS, ComposeMember, take_shell_password
@@ -21,13 +24,10 @@ from etcdpy.config.image_variables import PASSWORD, PASSWORD_FILE
 from etcdpy.config.unmet import ROOT_PASSWORD
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.text_input import decode_text
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.config.settings import Config
-    from etcdpy.operations.join.cluster_api import ClusterApi, Listing
-    from etcdpy.state.cluster.urls import Url
+lazy from etcdpy.client.errors import EtcdError
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.operations.join.cluster_api import ClusterApi, Listing, describe_failures, is_denial
+lazy from etcdpy.state.cluster.urls import Url
 
 FILES: Final = "COMPOSE_FILE"
 SECURE_FILE: Final = "deploy/compose/secure.yml"
@@ -66,8 +66,6 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 def convert_settings(text: str, password: str) -> str:
     """Return a `.env` that has the settings of `secure.yml` instead of its name. Raises ConfigError."""
-    from dotenv.parser import parse_stream
-
     bindings = list(parse_stream(io.StringIO(text)))
     listed = {binding.key: binding.value or "" for binding in bindings}.get(FILES, "").split(":")
     files = [file for file in listed if not file.endswith(SECURE_FILE)]
@@ -93,8 +91,6 @@ def _quoted(value: str) -> str:
 
 async def check_password(config: Config, password: str) -> None:
     """Raise ConfigError unless root has this password. In `.env`, an outdated one would become root's."""
-    from etcdpy.operations.join.cluster_api import ClusterApi
-
     # With a password of its own, --join does not fall back to a certificate.
     api = ClusterApi(replace(config, join_user="root", join_password=password, join_password_file=""))
     try:
@@ -105,9 +101,6 @@ async def check_password(config: Config, password: str) -> None:
 
 async def store_peer_url(config: Config, password: str, members: Sequence[str]) -> None:
     """Store this member's `https` peer URL. Raises ConfigError."""
-    from etcdpy.client.errors import EtcdError
-    from etcdpy.operations.join.cluster_api import ClusterApi
-
     api = ClusterApi(config, password)
     try:
         # The member reads the URL from its own log, and has the entry there when it responds.
@@ -129,8 +122,6 @@ async def store_peer_url(config: Config, password: str, members: Sequence[str]) 
 
 async def _ask(api: ClusterApi, urls: Sequence[Url], place: str) -> Listing:
     """Return the member list from one of the URLs. `place` is where the user keeps the password."""
-    from etcdpy.operations.join.cluster_api import describe_failures, is_denial
-
     listings = await api.list_members(urls)
     if any(is_denial(listing.error) for listing in listings):
         raise ConfigError(f"the cluster refuses the login. Put the current password of root into {place}")

@@ -10,8 +10,9 @@ import asyncio
 import os
 import ssl
 import sys
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands.container_files import CA, MOUNT, PEER_PAIR, SERVER_FILE
 from etcdpy.commands.container_volume import OWN
@@ -20,12 +21,13 @@ from etcdpy.foundation.paths import is_directory, is_present, list_directory
 from etcdpy.net.tls.settings import BadTls, Setup
 from etcdpy.state.cluster.member import decode_members
 from etcdpy.state.cluster.urls import valid_urls
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from etcdpy.config.settings import Config
-    from etcdpy.state.cluster.member import MemberRecord
+lazy from etcdpy.commands.utl.recover.member_log import read_own_record
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.net.http1.client import HttpClient
+lazy from etcdpy.net.tls.contexts import ReloadingContext
+lazy from etcdpy.operations import root_user
+lazy from etcdpy.server.startup.bootstrap import Layout, layout
+lazy from etcdpy.state.cluster.member import MemberRecord
 
 # Set by deploy/compose/secure.yml.
 UNCONVERTED: Final = "ETCDPY_UNCONVERTED"
@@ -41,9 +43,6 @@ TIMEOUT_S: Final = 2.0
 
 def find_peer_scheme(name: str, members: Sequence[str], environment: Mapping[str, str]) -> str:
     """Return the scheme at which the others dial this member. A member without data asks them."""
-    from etcdpy.commands.utl.recover.member_log import read_own_record  # slow to import
-    from etcdpy.server.startup.bootstrap import Layout
-
     data_dir = Path(environment.get("ETCD_DATA_DIR") or OWN)
     where = Layout(data_dir, Path(environment.get("ETCD_WAL_DIR") or data_dir / "member" / "wal"))
     own = read_own_record(where) if is_directory(where.wal_dir) else None
@@ -81,9 +80,6 @@ def fetch_members(host: str, *, is_secure: bool) -> Sequence[MemberRecord]:
 
 
 async def _get_members(url: str, *, is_secure: bool) -> bytes:
-    from etcdpy.net.http1.client import HttpClient  # slow to import
-    from etcdpy.net.tls.contexts import ReloadingContext
-
     setup = Setup(is_server=False, cert=PEER_PAIR, ca=CA)
     client = HttpClient(ReloadingContext(setup, may_block=True) if is_secure else None)
     try:
@@ -94,8 +90,6 @@ async def _get_members(url: str, *, is_secure: bool) -> bytes:
 
 def keep_stored_password(config: Config, password: str) -> None:
     """Stop the setting from replacing root's password. 0.9.0 ignored the setting, so it may be outdated."""
-    from etcdpy.operations import root_user  # slow to import
-
     if is_directory(root_user.record_path(config).parent) and not is_present(root_user.record_path(config)):
         root_user.write_record(config, password)
 
@@ -117,8 +111,6 @@ def check_volume(config: Config, environment: Mapping[str, str]) -> None:
 
     A plain cluster that has run after the secure one was chosen on purpose.
     """
-    from etcdpy.server.startup.bootstrap import layout  # slow to import
-
     mark = Path(MOUNT, SECURE_MARK)
     if environment.get(VOLUME_PREFIX) or not is_present(mark):
         return

@@ -6,6 +6,8 @@ from pathlib import Path
 
 from etcdpy.foundation.paths import is_directory
 from etcdpy.foundation.systems.shells import SHELL
+lazy from etcdpy.server.startup.bootstrap import HEAD_BYTES, STAGING_NAME, Layout
+lazy from etcdpy.storage import bolt
 
 OWN = Path("/var/lib/etcd")
 BITNAMI = Path("/bitnami/etcd")
@@ -48,8 +50,6 @@ def default_data_directory() -> tuple[Path, list[str]]:
 
 def _reason_to_keep_own() -> str:
     """Return why the image's own volume may have data, or "" if it has none."""
-    from etcdpy.server.startup.bootstrap import STAGING_NAME  # slow to import
-
     try:
         has_data = any(entry.name.startswith((STAGING_NAME, *DATA_PREFIXES)) for entry in OWN.iterdir())
     except FileNotFoundError:
@@ -67,9 +67,6 @@ def _is_mounted(directory: Path) -> bool:
 
 
 def _has_etcd_database(data: Path) -> bool:
-    from etcdpy.server.startup.bootstrap import HEAD_BYTES, Layout
-    from etcdpy.storage import bolt
-
     try:
         with Layout(data, data).backend.open("rb") as file:
             return bolt.is_database(file.read(HEAD_BYTES))

@@ -3,17 +3,15 @@
 import os
 import re
 import sys
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.config.logs.line_queue import flush_all
 from etcdpy.config.sources import ShadowedVariable
 from etcdpy.config.validation import UnsetAdvertiseClientUrls
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_message
-
-if TYPE_CHECKING:
-    from etcdpy.config.settings import Config
-    from etcdpy.config.value_types import ConfigError
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.config.value_types import ConfigError
 
 # The next step after an error of the system, by a part of its text. The first match counts.
 _SYSTEM_REMEDIES: Final = {

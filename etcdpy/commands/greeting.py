@@ -5,7 +5,7 @@ import shutil
 import sys
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.foundation.compilation import PURE, is_compiled, wants_sources
 from etcdpy.foundation.installation import install_command, source_directory
@@ -14,11 +14,9 @@ from etcdpy.foundation.systems.files import PROGRAM_SUFFIX
 from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.net.http1.listening import is_wildcard
 from etcdpy.proto.version import ETCD_VERSION, __version__
-
-if TYPE_CHECKING:
-    from etcdpy.config.settings import Config
-    from etcdpy.embed import Server
-    from etcdpy.state.cluster.urls import Url
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.embed import Server
+lazy from etcdpy.state.cluster.urls import Url
 
 # Programs that read the log set one of these. etcd's own tests do, and they use a terminal.
 _SETTINGS_OF_PROGRAMS: Final = ("log", "initial-cluster")

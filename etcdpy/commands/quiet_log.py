@@ -2,18 +2,15 @@
 
 import json
 import os
-from typing import TYPE_CHECKING, Final
+from collections.abc import Sequence
+from typing import Final
 
 from etcdpy.commands.commandline.plain_lines import plain_line
 from etcdpy.config import image_variables
 from etcdpy.config.logs.line_queue import stream_queue
 from etcdpy.config.logs.logger import Level, Logger
 from etcdpy.config.sources import PREFIX
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.config.logs.outputs import Sink
+lazy from etcdpy.config.logs.outputs import Sink
 
 # `failed_start` says the same, and adds the next step.
 _EXPLAINED_LATER: Final = ("failed to start etcd", "failed to verify flags", "server error")

@@ -2,15 +2,12 @@
 
 import sys
 import time
-from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup.catalog import time_text
 from etcdpy.operations.backup.errors import NotRestorableError
 from etcdpy.operations.backup.moments import parse_age, parse_time
-
-if TYPE_CHECKING:
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.operations.backup.decision import Choice
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.operations.backup.decision import Choice
 
 
 def read_time(options: Options, name: str) -> int:

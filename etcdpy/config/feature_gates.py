@@ -5,15 +5,12 @@ which in turn overrides the gate's default. The gates and stages are the same as
 is implemented or has no user-visible effect.
 """
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum
-from typing import TYPE_CHECKING
 
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.text_input import parse_bool
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 
 class Stage(Enum):

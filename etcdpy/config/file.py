@@ -8,9 +8,10 @@ Unlike etcd, etcdpy warns about what it ignores, and adds the line and a remedy 
 """
 
 import re
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from etcdpy.config import removed_flags
 from etcdpy.config.flags import FLAGS
@@ -19,11 +20,7 @@ from etcdpy.config.unmet import EMPTY_ASKS, Request, fitting
 from etcdpy.config.value_types import BOOL, DURATION, BadValue, ConfigError, WrongType, json_type
 from etcdpy.config.yaml_text import SYNTAX_HINT, UNDECODABLE, Document, parse_document, syntax_hint
 from etcdpy.foundation.text_input import decode_text
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from etcdpy.config.value_types import ValueType
+lazy from etcdpy.config.value_types import ValueType
 
 # The Go type of each nested block in etcd, used in error messages.
 BLOCKS = {

@@ -12,7 +12,7 @@ generating them slows down startup.
 
 from dataclasses import dataclass, field, fields
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from etcdpy.config.value_types import (
     BOOL,
@@ -35,10 +35,7 @@ from etcdpy.config.value_types import (
     path,
 )
 from etcdpy.state.cluster.urls import Url
-
-if TYPE_CHECKING:
-    from etcdpy.config.value_types import ValueType
-
+lazy from etcdpy.config.value_types import ValueType
 
 NAME_DEFAULT = "default"
 DATA_DIR_DEFAULT = Path("${name}.etcd")

@@ -11,18 +11,14 @@ etcd starts after a slip in its settings, and looks healthy. etcdpy refuses only
 A member that has data is refused only for the first. Its backup pauses instead.
 """
 
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from etcdpy.config.flags import FLAGS
 from etcdpy.config.image_variables import ALLOW_NONE, NO_OPEN_STORE, PASSWORD
 from etcdpy.config.unmet import CLUSTER_SOURCES, ROOT_PASSWORD
 from etcdpy.config.value_types import ConfigError
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.config.settings import Config
+lazy from etcdpy.config.settings import Config
 
 _PEER_NAMES = ("peer-cert-allowed-cn", "peer-cert-allowed-hostname")
 # The switch of each port, its CA, and the flags that restrict which certificates it accepts.

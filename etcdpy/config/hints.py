@@ -1,18 +1,16 @@
 """Hints for configuration mistakes: misspelt names, misplaced keys and values of the wrong type."""
 
 import re
-from typing import TYPE_CHECKING, Any
+from collections.abc import Collection, Iterable
+from typing import Any
+lazy import difflib
 
 from etcdpy.config import removed_flags
 from etcdpy.config.flags import FLAGS
 from etcdpy.config.unmet import ROOT_PASSWORD
 from etcdpy.config.value_types import BOOL, DURATION, MILLISECONDS
 from etcdpy.foundation.durations import NANOSECONDS, parse_duration
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
-
-    from etcdpy.config.value_types import ValueType
+lazy from etcdpy.config.value_types import ValueType
 
 SIMILARITY_MIN = 0.8
 # Keys that appear in the sample config files of older etcd releases, with a hint for each.
@@ -56,8 +54,6 @@ TYPE_HINTS = {
 
 def closest(written: str, names: Iterable[str]) -> str | None:
     """Return the name that was probably meant, ignoring case, separators and the prefix `ETCD_`."""
-    import difflib  # only needed after a mistake
-
     by_letters = {_letters(name): name for name in names}
     found = difflib.get_close_matches(_letters(written), by_letters, 1, SIMILARITY_MIN)
     return by_letters[found[0]] if found else None

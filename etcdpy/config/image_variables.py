@@ -8,15 +8,12 @@ BITNAMI_DEBUG
     `true` makes `debug` the default log level
 """
 
-from typing import TYPE_CHECKING
+from collections.abc import Mapping, MutableMapping
 
 from etcdpy.config.unmet import ROOT_PASSWORD, Request
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.text_input import BOM, QUOTES, bare_value, read_password_file
 from etcdpy.state.auth.passwords import PASSWORD_BYTES_MAX
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, MutableMapping
 
 PASSWORD = "ETCD_ROOT_PASSWORD"
 PASSWORD_FILE = "ETCD_ROOT_PASSWORD_FILE"

@@ -5,16 +5,14 @@ Other modules warn about the remaining cases: the listeners about a certificate 
 `harms` refuses the flags that would leave a port open.
 """
 
+from collections.abc import Iterator
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING
 
 from etcdpy.config.flags import AUDIT_STREAMS, FLAGS
+lazy from etcdpy.config.settings import Config
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.config.settings import Config
-
     # Patterns of flag names, and the end of the sentence "FLAG has no effect".
     Cases = Iterator[tuple[str, str]]
 

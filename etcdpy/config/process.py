@@ -5,18 +5,14 @@ import os
 import signal
 import socket
 import threading
+from collections.abc import Coroutine
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from etcdpy.config.logs.line_queue import flush_all, queue_standard_error
 from etcdpy.foundation.systems.signals import die_by, on_stop_signal
 from etcdpy.foundation.systems.sockets import new_event_loop
-
-if TYPE_CHECKING:
-    from collections.abc import Coroutine
-
-    from etcdpy.config.logs.logger import Logger
-
+lazy from etcdpy.config.logs.logger import Logger
 
 # The signals that stop a server, with the names that Go writes to the log.
 SIGNAL_NAMES = {signal.SIGINT: "interrupt", signal.SIGTERM: "terminated"}

@@ -6,14 +6,12 @@ both are given, the removed flag wins. For feature gates and `warning-unary-requ
 an error. Flags that etcd already ignored only cause a warning.
 """
 
-from typing import TYPE_CHECKING, Any
+from collections.abc import Mapping
+from typing import Any
 
 from etcdpy.config.feature_gates import BadFeatureGates, parse_gates
 from etcdpy.config.flags import FLAGS
 from etcdpy.config.value_types import ConfigError
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 PREFIX = "experimental-"
 

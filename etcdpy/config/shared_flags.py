@@ -6,6 +6,7 @@ the client port can read metrics, so a value that may be confidential is reporte
 
 import hashlib
 import posixpath
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import parse_qsl, unquote
@@ -15,8 +16,6 @@ from etcdpy.foundation.durations import duration_text, parse_duration
 from etcdpy.foundation.text_input import split_list
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
-
     from etcdpy.config.settings import Config
 
 NOT_SET: Final = "not set"

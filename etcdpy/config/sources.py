@@ -6,8 +6,9 @@ exist until the settings are loaded, so log messages are collected as `DeferredL
 """
 
 import os
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal
 
 from etcdpy.config import removed_flags
 from etcdpy.config.flags import (
@@ -25,11 +26,8 @@ from etcdpy.config.unmet import EMPTY_ASKS, Request, fitting, is_on
 from etcdpy.config.value_types import BOOL, REPEATED, STRING, BadValue, ConfigError, ValueType
 from etcdpy.foundation.redaction import hide_in_arguments, hide_in_setting, looks_secret
 from etcdpy.foundation.text_input import bare_value, check_variable_names, find_wrapping
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping, Sequence
-
-    from etcdpy.state.cluster.urls import Url
+lazy from etcdpy.config.file import read_file
+lazy from etcdpy.state.cluster.urls import Url
 
 CONFIG_FILE = "config-file"
 CHECK_CONFIG = "check-config"
@@ -197,8 +195,6 @@ def from_file(
 
     The settings in the file's ignored parts are appended to `unmet`.
     """
-    from etcdpy.config.file import read_file  # PyYAML is slow to import
-
     found = read_file(path)
     unmet += found.unmet
     loaded = (

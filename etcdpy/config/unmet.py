@@ -3,14 +3,11 @@
 The sources of a `Config` only record them. `harms` decides whether a start without them does any harm.
 """
 
+from collections.abc import Collection
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from etcdpy.config.flags import FLAGS
 from etcdpy.config.value_types import BOOL, ConfigError
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
 
 # The name of the setting that only variables can give.
 ROOT_PASSWORD = "root-password"

@@ -4,7 +4,7 @@
 network or the disk are not part of this module, and `harms` judges valid settings by their effect.
 """
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterator, Sequence
 
 from etcdpy.config.flags import AUDIT_LEVELS, NAME_DEFAULT
 from etcdpy.config.unmet import CLUSTER_SOURCES, ROOT_PASSWORD
@@ -14,12 +14,8 @@ from etcdpy.foundation.installation import EXTRAS, install_command
 from etcdpy.foundation.systems.features import CAN_LOCK_MEMORY, HAS_UNIX_FEATURES, needs_unix
 from etcdpy.state.auth.passwords import COST_DEFAULT, COST_MAX, COST_MIN, effective_cost
 from etcdpy.state.cluster.urls import BadUrl, check_bind_urls, check_host_urls
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from etcdpy.config.settings import Config
-    from etcdpy.state.cluster.urls import Url
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.state.cluster.urls import Url
 
 ELECTION_TIMEOUT_MAX_MS = 50_000
 BACKUP_INTERVAL_MIN_S = 0.1

@@ -8,17 +8,13 @@ name does not.
 """
 
 import re
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from etcdpy.foundation import durations, text_input
 from etcdpy.foundation.durations import DURATION_MAX_NS, NANOSECONDS, duration_text
 from etcdpy.state.cluster.urls import BadUrl, Url, parse_urls
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
 
 PARSE_ERROR = "parse error"
 DAY_S = 24 * 3600

@@ -2,16 +2,14 @@
 
 import json
 import re
+from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import yaml
 
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.text_input import decode_text
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 UNDECODABLE = "\ufffd"
 SYNTAX_HINT = "write one `key: value` per line with a space after the colon, and align the keys of a block"

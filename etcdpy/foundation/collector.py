@@ -6,11 +6,9 @@ needs no visits, because reference counting frees it.
 """
 
 import gc
+from collections.abc import Callable
 from functools import cache
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
+lazy import ctypes
 
 
 def untracked[T](container: T) -> T:
@@ -29,6 +27,4 @@ def drop_tracebacks(error: BaseException) -> None:
 
 @cache
 def _untrack_function() -> Callable[[object], None]:
-    import ctypes  # slow to import
-
     return ctypes.PYFUNCTYPE(None, ctypes.py_object)(("PyObject_GC_UnTrack", ctypes.pythonapi))

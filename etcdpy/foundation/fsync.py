@@ -7,13 +7,11 @@ flushes that cache. LMDB syncs its own file in the same way. All functions can r
 import errno
 import os
 from threading import Event, Thread
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from pathlib import Path
 
 from etcdpy.foundation.systems.files import UNSUPPORTED, posix_files
 from etcdpy.foundation.systems.syncs import SYNC_ACCESS, is_optional, try_full_sync, write_back
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 # Write errors that go away once disk space is freed.
 NO_ROOM: Final = (errno.ENOSPC, errno.EDQUOT)

@@ -10,6 +10,9 @@ from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
+lazy import json
+lazy from importlib.metadata import distributions
+lazy from urllib.request import url2pathname
 
 from etcdpy.foundation.systems.shells import SHELL
 
@@ -27,11 +30,6 @@ def install_command(*arguments: str) -> str:
 
 def source_directory() -> str | None:
     """Return the directory from which etcdpy was installed, or None if there is none or it is gone."""
-    # These are slow to import, and every command loads this module.
-    import json
-    from importlib.metadata import distributions
-    from urllib.request import url2pathname
-
     for distribution in distributions(name="etcdpy-server"):
         url = json.loads(distribution.read_text("direct_url.json") or "{}").get("url", "")
         directory = url2pathname(url.removeprefix("file://"))

@@ -2,13 +2,11 @@
 
 import signal
 import threading
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 
 from etcdpy.foundation.systems.signals import ENDING_SIGNALS, RARE_ENDING_SIGNALS
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 __all__ = ["DeferredSignals"]
 

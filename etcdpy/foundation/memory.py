@@ -2,15 +2,12 @@
 
 import mmap
 import os
+from collections.abc import Iterator, Sequence
 from functools import cache
 from pathlib import Path, PurePosixPath
-from typing import TYPE_CHECKING
 
 from etcdpy.foundation.systems import c_function
 from etcdpy.foundation.systems.limits import address_limit_bytes, data_limit_bytes, physical_bytes
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
 
 _V1 = "cgroup"
 _V2 = "cgroup2"

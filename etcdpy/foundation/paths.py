@@ -8,10 +8,7 @@ there is no such file means absent. Any other error is raised as an `OSError` wi
 import os
 import stat
 from fnmatch import fnmatchcase
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from pathlib import Path
+lazy from pathlib import Path
 
 
 def status_of(path: Path | str, *, follows_links: bool = True) -> os.stat_result | None:

@@ -1,11 +1,9 @@
 """Periodic actions that share one timer, and that can run early when the process is awake anyway."""
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from math import inf
-from typing import TYPE_CHECKING, Final, Protocol
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from typing import Final, Protocol
 
 # An action may run early by this fraction of its interval, and at most by `EARLY_S_MAX`. For an action of
 # once a second, that is more than the default heartbeat interval, so a tick always falls into this time.

@@ -1,10 +1,8 @@
 """Redacts passwords and other secrets in settings, command lines and messages before they are displayed."""
 
 import re
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence
+from typing import Final
 
 HIDDEN: Final = "***"
 SECRET_WORDS: Final = ("PASS", "SECRET", "TOKEN", "KEY", "CREDENTIAL")

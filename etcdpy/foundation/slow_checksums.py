@@ -1,12 +1,12 @@
 """Detects that `google-crc32c` runs without its C extension, which slows down reading and writing data."""
 
+lazy import google_crc32c
+
 from etcdpy.foundation.installation import install_command
 
 
 def has_slow_checksums() -> bool:
     """Return whether checksums are computed in Python."""
-    import google_crc32c  # most commands of `etcdpyctl` need no checksums
-
     return bool(google_crc32c.implementation != "c")
 
 

@@ -4,10 +4,8 @@ import codecs
 import csv
 import json
 import os
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
+from collections.abc import Iterable
+from typing import Final
 
 BOM: Final = "\ufeff"
 # Word processors and chat programs insert the curved ones.

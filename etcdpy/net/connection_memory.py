@@ -7,10 +7,8 @@ A connection reports only growth, which is cheap. The total is therefore too hig
 is recounted before any connection is closed.
 """
 
-from typing import TYPE_CHECKING, Protocol
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from collections.abc import Callable
+from typing import Protocol
 
 
 class Holder(Protocol):

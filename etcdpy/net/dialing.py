@@ -7,17 +7,18 @@ Go, the next address is tried while the first is still silent, and the first con
 import asyncio
 import socket
 import threading
+from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from copy import copy
 from typing import TYPE_CHECKING, Any, Final, cast
 
+lazy from aiohappyeyeballs import start_connection
+
 from etcdpy.foundation.systems.sockets import check_port, connect_timeout, dialed_host, error_reason
 from etcdpy.net.name_lookups import find_addresses
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Sequence
-
     # An item of the result of `getaddrinfo`.
     AddressInfo = tuple[int, int, int, str, tuple[Any, ...]]
 
@@ -91,8 +92,6 @@ class _Race:
 
     async def run(self, found: Sequence[AddressInfo], timeout_s: float | None) -> socket.socket:
         """Return the first connection. Raises OSError."""
-        from aiohappyeyeballs import start_connection  # most members never need it
-
         try:
             with suppress(OSError):
                 async with asyncio.timeout(timeout_s):

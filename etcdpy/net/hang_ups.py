@@ -5,12 +5,10 @@ pause. The event loop then delivers each old request as if it were new, and the 
 afterwards. By then the request would have been acted on.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from asyncio import BaseTransport
 
 from etcdpy.foundation.systems.sockets import Reception, reception_of
-
-if TYPE_CHECKING:
-    from asyncio import BaseTransport
 
 # Asking costs a few system calls, so a busy connection does it only this often. Shorter waits can be missed.
 CHECK_INTERVAL_S: Final = 0.25

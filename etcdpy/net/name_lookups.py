@@ -8,12 +8,12 @@ import asyncio
 import ipaddress
 import socket
 import threading
+from collections.abc import Callable
 from concurrent.futures import Future
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
+lazy import dns.exception
+lazy import dns.resolver
 
 # Maximum number of concurrent lookups. A cluster needs only a few per member.
 LOOKUPS_MAX = 256
@@ -65,9 +65,6 @@ def _names_in_hosts_file(address: str) -> list[str]:
 
 
 def _names_in_dns(address: str) -> list[str]:
-    import dns.exception  # slow to import, and needed only for certificates with wildcards
-    import dns.resolver
-
     try:
         return [str(record) for record in dns.resolver.resolve_address(address)]
     except dns.exception.DNSException:

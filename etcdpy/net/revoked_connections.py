@@ -5,14 +5,12 @@ otherwise disconnect all clients and peers at once.
 """
 
 import asyncio
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.net.http1.listening import join_host_port
 from etcdpy.net.tls.certificates import BadCertificate
 from etcdpy.net.tls.contexts import Connection
-
-if TYPE_CHECKING:
-    from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.logs.logger import Logger
 
 STEP_CONNECTIONS_MAX: Final = 128
 CLOSED: Final = "closed a connection whose certificate has been revoked"

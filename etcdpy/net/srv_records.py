@@ -6,13 +6,16 @@ import socket
 import struct
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
+
+lazy import dns.asyncresolver
+lazy import dns.exception
+lazy import dns.inet
+lazy import dns.name
+lazy import dns.resolver
+lazy from dns.rdtypes.IN.SRV import SRV
 
 from etcdpy.foundation.systems.sockets import HAS_RESOLV_CONF
-
-if TYPE_CHECKING:
-    import dns.resolver
-
 
 CLIENT_SERVICES = (("https", "etcd-client-ssl"), ("http", "etcd-client"))
 RESOLV_CONF = Path("/etc/resolv.conf")
@@ -54,10 +57,6 @@ class DnsResolver:
         self._server = server
 
     async def services(self, name: str) -> list[SrvRecord]:
-        import dns.exception
-        import dns.resolver
-        from dns.rdtypes.IN.SRV import SRV
-
         try:
             answer = await self._query(name)
         except dns.resolver.NXDOMAIN, dns.resolver.NoAnswer:
@@ -80,8 +79,6 @@ class DnsResolver:
         return str(found[0][4][0]), port
 
     async def _query(self, name: str) -> dns.resolver.Answer:
-        import dns.asyncresolver
-
         return await self._configure(dns.asyncresolver.Resolver).resolve(name, "SRV", search=True)
 
     def _configure[Resolver: dns.resolver.BaseResolver](self, kind: type[Resolver]) -> Resolver:
@@ -97,8 +94,6 @@ class BlockingResolver(DnsResolver):
     """A resolver whose `services` blocks the thread instead of suspending, so it needs no event loop."""
 
     async def _query(self, name: str) -> dns.resolver.Answer:
-        import dns.resolver
-
         return self._configure(dns.resolver.Resolver).resolve(name, "SRV", search=True)
 
 
@@ -125,8 +120,6 @@ def system_resolver[Resolver: dns.resolver.BaseResolver](kind: type[Resolver]) -
 
 def _valid_words(words: list[str]) -> list[str]:
     """Return the words of a line of resolv.conf without its invalid addresses and domains."""
-    import dns.inet
-
     keyword, *values = words
     if keyword == "nameserver":
         return [keyword, *filter(dns.inet.is_address, values[:1])]
@@ -136,9 +129,6 @@ def _valid_words(words: list[str]) -> list[str]:
 
 
 def _is_domain(text: str) -> bool:
-    import dns.exception
-    import dns.name
-
     try:
         dns.name.from_text(text)
     except dns.exception.DNSException, ValueError, struct.error:  # the last is for an escape above \255

@@ -9,13 +9,12 @@ import os
 import re
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from urllib.parse import quote, unquote, urlsplit
+lazy import socket
 
 from etcdpy.foundation.text_input import is_quoted, split_list
-
-if TYPE_CHECKING:
-    import socket
+lazy from etcdpy.net.dialing import dial_blocking
 
 HEAD_BYTES_MAX: Final = 16 * 1024
 _ALWAYS_DIRECT: Final = ("localhost", "127.0.0.0/8", "::1")
@@ -59,8 +58,6 @@ class WebProxy:
 
     def connect(self, host: str, port: int, timeout_s: float) -> socket.socket:
         """Return a connection to a server behind the proxy. Blocks. Raises OSError."""
-        from etcdpy.net.dialing import dial_blocking  # imported here because it is rarely needed
-
         try:
             with ExitStack() as stack:
                 connection = stack.enter_context(dial_blocking(self.host, self.port, timeout_s))

@@ -14,7 +14,9 @@ it has started with, and acts only on a different one. So a restart never undoes
 import asyncio
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING
+lazy from pathlib import Path
+
+lazy from google.protobuf.message import Message
 
 from etcdpy.api.callbacks import result_of
 from etcdpy.config.harms import judge_start
@@ -31,14 +33,8 @@ from etcdpy.storage.backend.buckets import TAILS_NAME
 from etcdpy.storage.backend.file_check import BadPages
 from etcdpy.storage.backend.read_only import open_tables
 from etcdpy.storage.backend.structure import TableCheck
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from google.protobuf.message import Message
-
-    from etcdpy.config.settings import Config
-    from etcdpy.server.core.member import Member
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.server.core.member import Member
 
 STAYS_DISABLED = "the root password has no effect, because `auth disable` has turned authentication off"
 HOW_TO_ENABLE = "run `etcdpyctl auth enable`"

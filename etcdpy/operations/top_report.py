@@ -2,6 +2,7 @@
 
 from base64 import b64encode
 from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from etcdpy.foundation.escaping import printable
@@ -10,8 +11,6 @@ from etcdpy.proto.sizes import human_bytes
 from etcdpy.state.usage.labels import key_label
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
-
     from etcdpy.proto.top_pb2 import TopResponse, TopRow
 
 CANNOT_COUNT: Final = "it runs etcd, or etcdpy before 0.10"

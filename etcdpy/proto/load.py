@@ -1,9 +1,8 @@
 """What members and clients share for `etcdpyctl top`: the limits of a request, and the tables."""
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from etcdpy.proto.top_pb2 import TopRequest
+lazy from etcdpy.proto.top_pb2 import TopRequest
 
 TOP: Final = "/etcdpy.Top/Count"
 # The lists of a `TopResponse`, and the fields that name a row in each.

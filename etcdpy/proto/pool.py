@@ -4,14 +4,12 @@ It is separate from the process's default pool, because other Python etcd client
 same names there; see `protos/generate.py`.
 """
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.internal.enum_type_wrapper import EnumTypeWrapper
 from google.protobuf.message_factory import GetMessageClass
-
-if TYPE_CHECKING:
-    from google.protobuf.descriptor import Descriptor, FileDescriptor
+lazy from google.protobuf.descriptor import Descriptor, FileDescriptor
 
 POOL = DescriptorPool()
 

@@ -7,13 +7,9 @@ A change is applied to a copy and validated before the core installs it, so `Ill
 current configuration untouched.
 """
 
-from typing import TYPE_CHECKING
-
 from .errors import IllegalConfChange
 from .messages import ConfChange, ConfChangeType
-
-if TYPE_CHECKING:
-    from .tracker import ProgressTracker
+lazy from .tracker import ProgressTracker
 
 
 def change_configuration(tracker: ProgressTracker, change: ConfChange, last_index: int) -> ProgressTracker:

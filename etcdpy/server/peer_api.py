@@ -5,6 +5,7 @@ are handled by the `peer` package.
 """
 
 import json
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
@@ -28,16 +29,13 @@ from etcdpy.state.cluster.founding import FoundingReport, Stage
 from etcdpy.state.cluster.membership import MemberNotFound, MemberNotLearner
 from etcdpy.state.lease import LeaseNotFound
 from etcdpy.state.mvcc import Compacted, FutureRevision
+lazy from etcdpy.server.base.comparison_messages import Question
+lazy from etcdpy.server.base.proposals import Response, Result
+lazy from etcdpy.server.core.origin import Lineage
+lazy from etcdpy.server.runtime import Runtime
+lazy from etcdpy.state.mvcc import HashKV
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.server.base.comparison_messages import Question
-    from etcdpy.server.base.proposals import Response, Result
-    from etcdpy.server.core.origin import Lineage
-    from etcdpy.server.runtime import Runtime
-    from etcdpy.state.mvcc import HashKV
-
     Respond = Callable[[int, bytes], None]
 
 UNKNOWN_ERROR = b'{"message":"Internal Server Error"}'

@@ -4,7 +4,7 @@
 random numbers), so the simulator tests the code that runs in production.
 """
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from etcdpy.server.background.tasks import BackgroundTasks, TaskHooks
 from etcdpy.server.base.errors import PermanentlyRemoved
@@ -22,18 +22,14 @@ from etcdpy.state.auth import AuthError
 from etcdpy.state.cluster.membership import CorruptMembership
 from etcdpy.state.mvcc import MvccError
 from etcdpy.storage.backend import BackendError, explained
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
-    from etcdpy.raft.messages import Snapshot
-    from etcdpy.server.base.peers import Peers, Transport
-    from etcdpy.server.base.platform import Platform
-    from etcdpy.server.core.state import State
-    from etcdpy.server.disk.log_writer import Disk
-    from etcdpy.state.cluster.bootstrap import Cluster
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.raft.messages import Snapshot
+lazy from etcdpy.server.base.peers import Peers, Transport
+lazy from etcdpy.server.base.platform import Platform
+lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.disk.log_writer import Disk
+lazy from etcdpy.state.cluster.bootstrap import Cluster
 
 NS_PER_S = 1_000_000_000
 NO_HOOKS = TaskHooks()

@@ -16,9 +16,11 @@ import tempfile
 import time
 import urllib.error
 import urllib.request
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Self
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, Self
 
 from etcdpy.config.image_variables import ALLOW_NONE, DEBUG
 from etcdpy.foundation.paths import is_present
@@ -27,13 +29,9 @@ from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.foundation.systems.signals import ENDING_SIGNALS
 from etcdpy.testing.ports import free_ports
 from etcdpy.testing.semaphores import remove_semaphores
+lazy from etcdpy.client import AsyncClient, Client
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from types import TracebackType
-    from typing import Any
-
-    from etcdpy.client import AsyncClient, Client
     from etcdpy.testing.starter import StartedProcess, Starter
 
 READY_SECONDS_MAX = 30.0
@@ -152,14 +150,10 @@ class Cluster:
 
     def client(self, **settings: Any) -> Client:
         """Return a client for all members. `settings` are passed to `etcdpy.client.Client`."""
-        from etcdpy.client import Client
-
         return Client(self.endpoints, **settings)
 
     def async_client(self, **settings: Any) -> AsyncClient:
         """Return an asyncio client for all members."""
-        from etcdpy.client import AsyncClient
-
         return AsyncClient(self.endpoints, **settings)
 
     def start(self) -> Cluster:

@@ -13,16 +13,13 @@ import contextlib
 import socket
 import subprocess
 import sys
+from collections.abc import Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Self
+from typing import Final, Self
 
 from etcdpy.foundation.systems.processes import HAS_NETWORK_NAMESPACES
 from etcdpy.testing.firewall import Firewall, NetworkHost
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from etcdpy.testing.cluster import ClusterMember
+lazy from etcdpy.testing.cluster import ClusterMember
 
 COMMAND_SECONDS_MAX: Final = 30.0
 HOST: Final = "127.0.0.1"

@@ -9,12 +9,9 @@ import contextlib
 import random
 import socket
 from collections import deque
-from typing import TYPE_CHECKING
+from collections.abc import Iterator, Sequence
 
 from etcdpy.foundation.systems.processes import CAN_HOLD_TCP_PORT
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
 
 # Below the ephemeral port range, which is 32768 to 60999 on Linux and starts at 49152 elsewhere.
 # Browsers refuse to open the console on 10080.

@@ -1,7 +1,8 @@
 """pytest fixtures for projects that use etcd: `etcd`, `etcd_client`, `etcd_cluster`, `etcd_servers`.
 
 Once the package is installed, pytest loads this module on every run, so it imports only pytest. Everything
-else is imported when a test uses a fixture. See `docs/program/testing.md`.
+else is imported inside the fixtures, because pytest would resolve a lazy import while it looks for them.
+See `docs/program/testing.md`.
 """
 
 from typing import TYPE_CHECKING

@@ -6,14 +6,12 @@ has 10,000 names until its next boot, so a test suite that kills its servers wou
 
 import re
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from pathlib import Path
 
 from etcdpy.foundation.paths import list_directory
 from etcdpy.foundation.systems import c_library
 from etcdpy.foundation.systems.processes import LEAVES_SEMAPHORES
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 # LMDB stores both names at the start of the database's reader table.
 _NAME: Final = re.compile(rb"/MDB[rw][!-~]+")

@@ -9,17 +9,14 @@ with their servers.
 
 import contextlib
 import tempfile
+from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
 
 from etcdpy.testing.cluster import Cluster, ClusterMember, MemberFailed, NoLeaderFound
 from etcdpy.testing.ports import CAN_SHARE_PORTS, free_ports, keep_reserved
 from etcdpy.testing.starter import Starter, can_fork
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from etcdpy.client import AsyncClient, Client
+lazy from etcdpy.client import AsyncClient, Client
 
 __all__ = ["Cluster", "ClusterMember", "Etcd", "MemberFailed", "NoLeaderFound", "Servers"]
 

@@ -22,16 +22,14 @@ import tempfile
 import threading
 import time
 import traceback
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import Any, Final, NoReturn
 
 import etcdpy
 from etcdpy.config.logs.line_queue import flush_all
 from etcdpy.foundation.paths import is_present
 from etcdpy.foundation.systems.processes import CAN_FORK_SERVERS
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
 
 STOP_SECONDS_MAX: Final = 10.0
 WAIT_SECONDS_MAX: Final = 0.05

@@ -7,6 +7,7 @@ import inspect
 import logging
 import random
 import time
+from annotationlib import Format
 from collections import ChainMap
 from itertools import product
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -41,7 +42,10 @@ def attacks() -> Iterator[Attack]:
     """Yield every test of the other files that uses the fixture `under_attack`."""
     for module in MODULES:
         for name, test in vars(module).items():
-            if name.startswith("test_") and "under_attack" in inspect.signature(test).parameters:
+            if (
+                name.startswith("test_")
+                and "under_attack" in inspect.signature(test, annotation_format=Format.FORWARDREF).parameters
+            ):
                 marks = [mark for mark in getattr(test, "pytestmark", ()) if mark.name == "parametrize"]
                 for parts in product(*(arguments_of(*mark.args) for mark in marks)):
                     yield Attack(test, dict(ChainMap(*parts)))
@@ -54,7 +58,7 @@ def arguments_of(names, rows):
 
 def test_each_attack_gets_all_its_arguments():
     for attack in attacks():
-        parameters = set(inspect.signature(attack.test).parameters)
+        parameters = set(inspect.signature(attack.test, annotation_format=Format.FORWARDREF).parameters)
         assert set(attack.arguments) == parameters - {"under_attack", "tmp_path"}, attack
 
 
@@ -74,7 +78,7 @@ def test_memory_does_not_grow_with_repeated_attacks(
         rng.shuffle(order)
         samples = []
         for number, attack in enumerate(order):
-            if "tmp_path" in inspect.signature(attack.test).parameters:
+            if "tmp_path" in inspect.signature(attack.test, annotation_format=Format.FORWARDREF).parameters:
                 directory = tmp_path / f"{len(memory)}-{number}"
                 directory.mkdir()
                 attack.arguments["tmp_path"] = directory

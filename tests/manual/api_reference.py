@@ -2,6 +2,7 @@
 
 import inspect
 import re
+from annotationlib import Format, get_annotations
 
 from etcdpy import client
 from etcdpy.client import Client, EtcdError, rpcs
@@ -69,7 +70,9 @@ def _module(module):
     yield from docstring(module, module.__name__)
     for name, one in vars(module).items():
         # Only the functions that build an operation or a condition are meant for users.
-        result = one.__annotations__.get("return", "") if inspect.isfunction(one) else ""
+        result = (
+            get_annotations(one, format=Format.STRING).get("return", "") if inspect.isfunction(one) else ""
+        )
         if re.match(r"(Key)?Operation|Compare", result):
             yield from describe_function(f"{_short_name(module)}.{name}", one)
 

@@ -6,6 +6,7 @@ import inspect
 import re
 import sys
 import textwrap
+from annotationlib import Format
 from functools import cache
 from itertools import pairwise
 from pathlib import Path
@@ -75,7 +76,7 @@ def describe_function(title, member):
 def _parameters(function):
     """Return the parameters as they are written, but with the values of the constants in their defaults."""
     texts = []
-    for one in inspect.signature(function).parameters.values():
+    for one in inspect.signature(function, annotation_format=Format.STRING).parameters.values():
         if one.name in ("self", "cls"):
             continue
         if one.kind is one.KEYWORD_ONLY and not any(text.startswith("*") for text in texts):

@@ -1,6 +1,6 @@
 """Makes the reference of `etcdpy.embed`."""
 
-import dataclasses
+from annotationlib import Format, get_annotations
 
 from etcdpy import embed
 from etcdpy.config.flags import FLAGS
@@ -36,7 +36,9 @@ def _config():
     yield "### Settings"
     yield "Each setting is a keyword argument and an attribute. It has the meaning of [its flag](etcdpy.md)."
     yield "`etcdpy.state.cluster.urls.Url.parse(text)` makes a `Url`."
-    types = {field.name: field.type for field in dataclasses.fields(embed.Config)}
+    types = {}
+    for base in embed.Config.__mro__:
+        types |= get_annotations(base, format=Format.STRING)
     rows = [
         (f"`{flag.attribute}`", f"`{types[flag.attribute]}`", f"`--{flag.name}`") for flag in FLAGS.values()
     ]

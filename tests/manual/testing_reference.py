@@ -3,6 +3,7 @@
 import argparse
 import inspect
 import re
+from annotationlib import Format, get_annotations
 from types import SimpleNamespace
 
 from etcdpy.testing import cluster, firewall, namespaces, ports, pytest_plugin, servers, starter
@@ -73,7 +74,7 @@ def _is_fixture(value):
 
 
 def _yielded_type(fixture):
-    return re.sub(r"Iterator\[(.*)\]", r"`\1`", fixture.__annotations__["return"])
+    return re.sub(r"Iterator\[(.*)\]", r"`\1`", get_annotations(fixture, format=Format.STRING)["return"])
 
 
 def _command():

@@ -1,7 +1,5 @@
 """The functions of a source file, and the replacement of their code in the running process."""
 
-import __future__
-
 import ast
 import copy
 import gc
@@ -43,7 +41,7 @@ class Function(NamedTuple):
         if isinstance(self.scope, ast.ClassDef):
             top = changed(self.scope, body=[top])
         tree = ast.fix_missing_locations(ast.Module([top], []))
-        module = compile(tree, self.path, "exec", __future__.annotations.compiler_flag)
+        module = compile(tree, self.path, "exec", dont_inherit=True)
         return next(code for code in codes_in(module) if place_of(code) == self.place)
 
 

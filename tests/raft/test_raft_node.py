@@ -1,6 +1,6 @@
 """The interface of `RawNode`: start, `ready` and `advance`, and which messages it drops."""
 
-from collections.abc import Mapping  # noqa: TC003 - keeps the lambda types readable
+from collections.abc import Mapping
 from itertools import product
 
 import pytest

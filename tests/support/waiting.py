@@ -8,6 +8,7 @@ import ast
 import asyncio
 import inspect
 import time
+from annotationlib import Format
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -74,7 +75,10 @@ def _lambda_body(condition: Any) -> ast.expr | None:
 
 def _evaluate(operand: ast.expr, condition: Any) -> str:
     text = ast.unparse(operand)
-    defaults = {name: one.default for name, one in inspect.signature(condition).parameters.items()}
+    defaults = {
+        name: one.default
+        for name, one in inspect.signature(condition, annotation_format=Format.FORWARDREF).parameters.items()
+    }
     try:
         value = eval(
             text, {**condition.__globals__, **inspect.getclosurevars(condition).nonlocals, **defaults}

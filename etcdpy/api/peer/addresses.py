@@ -1,18 +1,15 @@
 """Compares and probes the peer URLs of another cluster, without its certificates. All functions block."""
 
 import socket
+from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from itertools import compress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.net.dialing import dial_blocking
 from etcdpy.state.cluster.urls import valid_urls
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from etcdpy.state.cluster.urls import Url
+lazy from etcdpy.state.cluster.urls import Url
 
 CONNECT_TIMEOUT_S: Final = 2.0
 

@@ -5,9 +5,10 @@
 
 import asyncio
 import json
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from google.protobuf.message import DecodeError
 
@@ -19,18 +20,13 @@ from etcdpy.server.base.peers import PeerHealth
 from etcdpy.server.base.space_report import SPACE_PATH, SpaceReport
 from etcdpy.state.cluster.member import MalformedMember
 from etcdpy.state.cluster.version import BadVersion, Version
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Collection, Coroutine, Mapping
-
-    from etcdpy.api.peer.forwarded_calls import Post
-    from etcdpy.api.peer.local_member import LocalMember
-    from etcdpy.net.http1.client import ClientResponse, HttpClient
-    from etcdpy.server.base.comparison_messages import Question
-    from etcdpy.server.base.peers import PeerHash
-    from etcdpy.server.core.member import Member
-    from etcdpy.state.cluster.member import MemberRecord
-
+lazy from etcdpy.api.peer.forwarded_calls import Post
+lazy from etcdpy.api.peer.local_member import LocalMember
+lazy from etcdpy.net.http1.client import ClientResponse, HttpClient
+lazy from etcdpy.server.base.comparison_messages import Question
+lazy from etcdpy.server.base.peers import PeerHash
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.state.cluster.member import MemberRecord
 
 VERSION_TIMEOUT_S = 2.0
 SPACE_TIMEOUT_S = 2.0

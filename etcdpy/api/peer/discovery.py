@@ -14,21 +14,21 @@ error. grpcio is imported only when discovery is used.
 
 import asyncio
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+lazy import grpc
+lazy from google.protobuf.message import Message
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.cluster.bootstrap import BootstrapError, new_cluster
 from etcdpy.state.cluster.ids import format_id
 from etcdpy.state.cluster.urls import BadUrl, parse_initial_cluster, split_host_port
-
-if TYPE_CHECKING:
-    from google.protobuf.message import Message
-
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
-    from etcdpy.net.tls.tunnel import Tunnel
-    from etcdpy.state.cluster.urls import Url
-
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.net.tls.settings import Setup
+lazy from etcdpy.net.tls.setups import LoggingObserver
+lazy from etcdpy.net.tls.tunnel import Tunnel
+lazy from etcdpy.state.cluster.urls import Url
 
 REGISTRY = "/_etcd/registry"
 RETRY_S_MAX = 64.0
@@ -169,8 +169,6 @@ class Registry:
         self._metadata = [("token", answer.token)]
 
     async def _call[Reply: Message](self, path: str, request: Message, response: type[Reply]) -> Reply:
-        import grpc
-
         temporary = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED)
         failure = "no endpoints"
         for channel, tunnel in self._routes:
@@ -197,8 +195,6 @@ def _open(config: Config, endpoint: str, log: Logger) -> tuple[Any, Tunnel | Non
 
     TLS goes through our own tunnel, because grpcio accepts servers that etcd would refuse.
     """
-    import grpc
-
     # Match Go's gRPC library: a timeout of 0 means 20 s, and pings are at least 10 s apart, because servers
     # close connections that ping too often.
     ping_timeout_ms = int((config.discovery_keepalive_timeout_s or 20) * 1000)
@@ -229,10 +225,6 @@ def _has_tls_settings(config: Config) -> bool:
 
 
 def _open_tunnel(config: Config, address: str, log: Logger) -> Tunnel:
-    from etcdpy.net.tls.settings import Setup
-    from etcdpy.net.tls.setups import LoggingObserver
-    from etcdpy.net.tls.tunnel import Tunnel
-
     try:
         host, port = split_host_port(address if ":" in address.rpartition("]")[2] else f"{address}:443")
         remote = (host, int(port))

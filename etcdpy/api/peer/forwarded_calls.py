@@ -10,8 +10,9 @@ and a second promotion is refused because the member is no longer a learner.
 """
 
 from collections import deque
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.base import renewal_batches
@@ -19,13 +20,8 @@ from etcdpy.server.base.errors import CallerCanceled, NoLeader, Timeout
 from etcdpy.server.base.proposals import Result
 from etcdpy.server.process.descriptors import peer_connections_max
 from etcdpy.state.lease import LeaseNotFound
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.server.base.proposals import Done, Proposer
-    from etcdpy.server.core.member import Member
-
+lazy from etcdpy.server.base.proposals import Done, Proposer
+lazy from etcdpy.server.core.member import Member
 
 RENEW = "/leases"
 RETRY_PAUSE_S = 0.05

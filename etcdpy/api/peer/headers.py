@@ -1,15 +1,12 @@
 """HTTP headers of requests between members, and the checks of the sender's version and ids."""
 
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
 
 from etcdpy.api.peer.errors import Refused
 from etcdpy.proto.version import ETCD_VERSION, MIN_CLUSTER_VERSION
 from etcdpy.server.core.history_id import NO_HISTORY_ID
 from etcdpy.server.core.origin import UNKNOWN_LINEAGE, Lineage
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 # Header names are in lower case, which is how `etcdpy.net.http1` delivers them.
 SERVER_FROM = "x-server-from"

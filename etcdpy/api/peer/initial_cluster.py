@@ -9,8 +9,8 @@ it with its flags (in `cluster.bootstrap`). It also checks that its release supp
 import asyncio
 import socket
 import time
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from etcdpy.api.peer.calls import fetch_version_fields, parse_version
 from etcdpy.api.peer.discovery import find_by_discovery
@@ -36,16 +36,12 @@ from etcdpy.state.cluster.bootstrap import (
 from etcdpy.state.cluster.member import MalformedMember, decode_members
 from etcdpy.state.cluster.urls import Url, format_initial_cluster
 from etcdpy.state.cluster.version import MIN_CLUSTER_VERSION, Version
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from etcdpy.api.peer.tls import PeerTls
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
-    from etcdpy.net.http1.client import ClientResponse
-    from etcdpy.net.srv_records import SrvResolver
-    from etcdpy.state.cluster import MemberRecord
+lazy from etcdpy.api.peer.tls import PeerTls
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.net.http1.client import ClientResponse
+lazy from etcdpy.net.srv_records import SrvResolver
+lazy from etcdpy.state.cluster import MemberRecord
 
 NEW_CLUSTER_TIMEOUT_S = 1.0
 JOIN_TIMEOUT_S = 10.0

@@ -4,7 +4,7 @@
 """
 
 import json
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from etcdpy.api.peer.forwarded_calls import RENEW, ForwardedCalls, Post
 from etcdpy.proto import rpc_pb2 as pb
@@ -16,12 +16,8 @@ from etcdpy.server.base.proposals import Result
 from etcdpy.server.requests.membership_changes import member_messages
 from etcdpy.state.cluster.member import decode_members
 from etcdpy.state.cluster.membership import MemberNotFound, MemberNotLearner
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.server.base.proposals import Done, Proposer
-    from etcdpy.server.peer_api import PeerApi
+lazy from etcdpy.server.base.proposals import Done, Proposer
+lazy from etcdpy.server.peer_api import PeerApi
 
 TIME_TO_LIVE = "/leases/internal"
 PROMOTE = "/members/promote/"

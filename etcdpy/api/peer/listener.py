@@ -7,9 +7,9 @@ bodies. We add the check of history id and origin. It runs first, because a late
 
 import asyncio
 import json
+from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING
 
 from etcdpy.api.callbacks import result_of
 from etcdpy.api.peer.errors import Refused
@@ -48,16 +48,12 @@ from etcdpy.server.process.descriptors import peer_connections_max
 from etcdpy.server.snapshots import BadSnapshot
 from etcdpy.state.cluster.founding import FOUNDING_PATH
 from etcdpy.storage.backend import BackendError
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable
-
-    from etcdpy.api.peer.local_member import LocalMember
-    from etcdpy.api.peer.tls import PeerTls
-    from etcdpy.api.peer.transport import PeerTransport
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.net.http1.messages import Body, Handler, Request
-    from etcdpy.server.core.origin import Lineage
+lazy from etcdpy.api.peer.local_member import LocalMember
+lazy from etcdpy.api.peer.tls import PeerTls
+lazy from etcdpy.api.peer.transport import PeerTransport
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.net.http1.messages import Body, Handler, Request
+lazy from etcdpy.server.core.origin import Lineage
 
 # A pipeline message contains at most a few entries of about 1 MiB.
 PIPELINE_BYTES_MAX = 64 * 1024 * 1024

@@ -2,9 +2,10 @@
 
 import asyncio
 from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from etcdpy.api.callbacks import result_of
 from etcdpy.api.peer.errors import Refused
@@ -14,16 +15,12 @@ from etcdpy.server.agreement.copies import Recipient
 from etcdpy.server.base.damage import REPAIR_CONTEXT
 from etcdpy.server.peer_api import PeerApi
 from etcdpy.server.snapshots import BadSnapshot
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable
-
-    from etcdpy.raft.messages import Message
-    from etcdpy.server.agreement.copies import Checked
-    from etcdpy.server.base.scheduler import Scheduler
-    from etcdpy.server.core.origin import Lineage
-    from etcdpy.server.runtime import Runtime
-    from etcdpy.server.snapshots import ReceivedDatabases, SnapshotReader
+lazy from etcdpy.raft.messages import Message
+lazy from etcdpy.server.agreement.copies import Checked
+lazy from etcdpy.server.base.scheduler import Scheduler
+lazy from etcdpy.server.core.origin import Lineage
+lazy from etcdpy.server.runtime import Runtime
+lazy from etcdpy.server.snapshots import ReceivedDatabases, SnapshotReader
 
 # Snapshot bytes read per scheduler step. This is small enough to keep a step under its row limit.
 STEP_BYTES = 32 * 1024

@@ -4,13 +4,10 @@ The counters of a member are kept after it has left the cluster. Bytes that cont
 heartbeats of an idle stream, are counted under id 0; etcd does the same.
 """
 
+from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from etcdpy.foundation.metrics import Family, Histogram, doubling, labels
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 _ROUND_TRIP_BOUNDS = doubling(0.0001, 16)
 _SNAPSHOT_BOUNDS = doubling(0.1, 10)

@@ -7,7 +7,8 @@ own log. It keeps those connections until a snapshot replaces the membership.
 
 import asyncio
 import ipaddress
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterable, Sequence
+from typing import Any
 
 from etcdpy.api.peer.calls import PeerCalls
 from etcdpy.api.peer.listener import PeerListener
@@ -15,17 +16,13 @@ from etcdpy.api.peer.rollout import RolloutWait
 from etcdpy.api.peer.transport import PeerTransport
 from etcdpy.net.http1.client import HttpClient
 from etcdpy.net.http1.listening import bind_url, close_listeners, start_listeners
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from etcdpy.api.peer.local_member import LocalMember
-    from etcdpy.api.peer.tls import PeerTls
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
-    from etcdpy.net.http1.server import HttpServer
-    from etcdpy.server.core.member import Member
-    from etcdpy.state.cluster import MemberRecord, Url
+lazy from etcdpy.api.peer.local_member import LocalMember
+lazy from etcdpy.api.peer.tls import PeerTls
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.net.http1.server import HttpServer
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.state.cluster import MemberRecord, Url
 
 PEERS_TIMEOUT_S = 5.0
 PEERS_POLL_INTERVAL_S = 0.05

@@ -2,17 +2,13 @@
 
 import asyncio
 import json
+from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING
 
 from etcdpy.foundation.durations import duration_text
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
-
-    from etcdpy.api.peer.metrics import PeerMetrics
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.net.http1.client import HttpClient
+lazy from etcdpy.api.peer.metrics import PeerMetrics
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.net.http1.client import HttpClient
 
 PROBE_INTERVAL_S = 4.0
 # While the streams from a peer last, they show that it is healthy. Probes then only measure the round trip,

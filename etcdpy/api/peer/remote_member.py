@@ -9,7 +9,7 @@ duplicated proposal would be applied twice. Raft itself recovers from the loss o
 
 import asyncio
 from collections import deque
-from typing import TYPE_CHECKING
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
 
 from etcdpy.api.peer.codec import AppDecoder, AppEncoder, MessageDecoder, MessageEncoder
 from etcdpy.api.peer.headers import (
@@ -38,16 +38,12 @@ from etcdpy.api.peer.streams import (
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import Message, MessageType
 from etcdpy.server.core.origin import UNKNOWN_LINEAGE
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
-
-    from etcdpy.api.peer.local_member import Database, LocalMember
-    from etcdpy.api.peer.metrics import TransportMetrics
-    from etcdpy.api.peer.recovery import RecoveryGuard
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.net.http1.client import ClientResponse, HttpClient
-    from etcdpy.server.core.origin import Lineage
+lazy from etcdpy.api.peer.local_member import Database, LocalMember
+lazy from etcdpy.api.peer.metrics import TransportMetrics
+lazy from etcdpy.api.peer.recovery import RecoveryGuard
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.net.http1.client import ClientResponse, HttpClient
+lazy from etcdpy.server.core.origin import Lineage
 
 STREAM_KINDS = (MESSAGE_STREAM, APP_STREAM)
 # etcd's names for them in the log.

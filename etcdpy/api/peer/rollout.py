@@ -13,11 +13,8 @@ The wait must not hide a cluster that works. It ends for good at the first of th
 A leader has voted for itself, so a cluster with a quorum always has a member that does not wait.
 """
 
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from etcdpy.api.peer.transport import PeerTransport
-    from etcdpy.server.core.member import Member
+lazy from etcdpy.api.peer.transport import PeerTransport
+lazy from etcdpy.server.core.member import Member
 
 # CoreDNS keeps a record for 30 s by default. This leaves time for further caches and a slow control plane.
 WAIT_S_MAX = 120.0

@@ -1,15 +1,12 @@
 """Stores the databases that other members upload with their snapshots."""
 
 import asyncio
+from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterator
-
-    from etcdpy.raft.messages import Snapshot
-    from etcdpy.server.base.extension import Extension
-    from etcdpy.server.snapshots import IncomingFile, ReceivedDatabases
+lazy from etcdpy.raft.messages import Snapshot
+lazy from etcdpy.server.base.extension import Extension
+lazy from etcdpy.server.snapshots import IncomingFile, ReceivedDatabases
 
 
 class SnapshotUploads:

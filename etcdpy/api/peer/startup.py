@@ -3,17 +3,15 @@
 import asyncio
 import time
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from etcdpy.api.callbacks import result_of
 from etcdpy.api.peer.url_check import PeerUrlCheck
 from etcdpy.server.background.corruption_check import check_before_start
 from etcdpy.server.space.defragmentation import defragment, is_worthwhile
-
-if TYPE_CHECKING:
-    from etcdpy.api.peer.port import PeerPort
-    from etcdpy.server.runtime import Runtime
-    from etcdpy.state.cluster.bootstrap import Cluster
+lazy from etcdpy.api.peer.port import PeerPort
+lazy from etcdpy.server.runtime import Runtime
+lazy from etcdpy.state.cluster.bootstrap import Cluster
 
 
 class Startup:

@@ -7,6 +7,7 @@ DNS, so it runs later, before the connection's first request is handled.
 import asyncio
 import ipaddress
 import time
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.foundation.memory import memory_bytes
@@ -20,15 +21,12 @@ from etcdpy.net.tls.host_names import is_host_name
 from etcdpy.net.tls.identity import alternative_names
 from etcdpy.net.tls.settings import BadTls
 from etcdpy.net.tls.setups import LoggingObserver, peer_setups
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.net.http1.client import HttpClient
+lazy from etcdpy.net.http1.server import HttpServer
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
-    from etcdpy.net.http1.client import HttpClient
-    from etcdpy.net.http1.server import HttpServer
-
     ProtocolFactory = Callable[[], asyncio.BaseProtocol]
 
 # Rate limit for logging failed handshakes, because any client can cause them.

@@ -1,7 +1,7 @@
 """Sends Raft messages to the other members, and tracks which of them are connected."""
 
 import asyncio
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterable, Sequence
 
 from etcdpy.api.peer.headers import identity_headers, request_headers
 from etcdpy.api.peer.metrics import TransportMetrics
@@ -9,14 +9,10 @@ from etcdpy.api.peer.remote_member import LINK_CHECK_S, READ_TIMEOUT_S, WRITE_TI
 from etcdpy.api.peer.streams import stream_messages
 from etcdpy.foundation.periodic import PeriodicActions
 from etcdpy.net.http1.client import HttpClient
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
-
-    from etcdpy.api.peer.local_member import LocalMember
-    from etcdpy.api.peer.recovery import RecoveryGuard
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.raft.messages import Message
+lazy from etcdpy.api.peer.local_member import LocalMember
+lazy from etcdpy.api.peer.recovery import RecoveryGuard
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.raft.messages import Message
 
 
 class PeerTransport:

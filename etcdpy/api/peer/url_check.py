@@ -1,17 +1,14 @@
 """Warns, beside a member's start, if its peer URL flag differs from the URLs that the cluster has stored."""
 
 import asyncio
-from typing import TYPE_CHECKING, Final
+from collections.abc import Sequence
+from typing import Final
 
 from etcdpy.net.name_lookups import find_addresses
 from etcdpy.server.startup import peer_url
 from etcdpy.state.cluster.urls import valid_urls
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.server.core.member import Member
-    from etcdpy.state.cluster.urls import Url
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.state.cluster.urls import Url
 
 # A member that has not caught up after this many election timeouts may have no way to reach its cluster.
 CATCH_UP_ELECTIONS: Final = 5

@@ -4,8 +4,9 @@ In etcd, members are keys in the v2 store, so each membership change increases t
 two. etcdpy stores members elsewhere, but advances the index in the same way, because clients compare indexes.
 """
 
+from collections.abc import Callable
 from time import time_ns
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.api.v2.store import StoreFault, V2Action, V2Error, V2Store, apply_request, dump, import_dump
 from etcdpy.api.v2.store.rows import V2Rows
@@ -15,14 +16,10 @@ from etcdpy.server.base.extension import Extension
 from etcdpy.server.base.proposals import Result
 from etcdpy.state.cluster.ids import format_id
 from etcdpy.state.cluster.member import decode_context
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.api.v2.store import V2Event
-    from etcdpy.raft.messages import ConfChange
-    from etcdpy.server.core.state import State
-    from etcdpy.state.cluster.membership import BucketWriter, Membership
+lazy from etcdpy.api.v2.store import V2Event
+lazy from etcdpy.raft.messages import ConfChange
+lazy from etcdpy.server.core.state import State
+lazy from etcdpy.state.cluster.membership import BucketWriter, Membership
 
 # How often the leader removes expired keys.
 SYNC_S: Final = 0.5

@@ -4,18 +4,16 @@ etcd applies v2 entries regardless of the alarm, so they can be refused only bef
 may still be refreshed and overwritten, because clients such as Patroni keep their locks that way.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.api.v2.extension import store_of
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.base.errors import NoSpace
 from etcdpy.server.space.allowance import ALLOWED_BYTES
 from etcdpy.state.cluster.member import go_json
-
-if TYPE_CHECKING:
-    from etcdpy.api.v2.store import V2Store
-    from etcdpy.proto.etcdserver_pb2 import Request
-    from etcdpy.server.core.state import State
+lazy from etcdpy.api.v2.store import V2Store
+lazy from etcdpy.proto.etcdserver_pb2 import Request
+lazy from etcdpy.server.core.state import State
 
 # A key with a value of this total length may always be overwritten: a history of such events takes 2 MiB.
 SHORT_LENGTH_MAX: Final = 1024

@@ -5,20 +5,16 @@ As in etcd, a follower's latency is the time taken to hand an append message to 
 
 import math
 from collections import deque
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from etcdpy.api.v2.store import format_time
 from etcdpy.raft.messages import MessageType
 from etcdpy.server.report.raft_status import GO_STATES
 from etcdpy.state.cluster.ids import format_id
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from etcdpy.raft.messages import Message
-    from etcdpy.server.base.peers import Transport
-    from etcdpy.server.core.member import Member
+lazy from etcdpy.raft.messages import Message
+lazy from etcdpy.server.base.peers import Transport
+lazy from etcdpy.server.core.member import Member
 
 RATE_MESSAGES_MAX = 200
 RATE_SILENCE_S = 1.0

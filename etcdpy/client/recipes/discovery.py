@@ -10,7 +10,7 @@ import logging
 import os
 import time
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Self
 
 from etcdpy.client import compare, op, rpcs
 from etcdpy.client.arguments import checked_ttl
@@ -22,13 +22,9 @@ from etcdpy.client.view import AsyncView, BaseView, View
 from etcdpy.client.view.arguments import checked_name
 from etcdpy.client.view.changes import BaseChanges
 from etcdpy.client.view.follower import Follower
-
-if TYPE_CHECKING:
-    from typing import Self
-
-    from etcdpy.client.base import Calls
-    from etcdpy.client.keys import Key
-    from etcdpy.client.lease import BaseLease, LeaseCalls
+lazy from etcdpy.client.base import Calls
+lazy from etcdpy.client.keys import Key
+lazy from etcdpy.client.lease import BaseLease, LeaseCalls
 
 # Interval at which a registration checks its lease. A deletion of its key is detected immediately.
 LOOK_INTERVAL_S: Final = 1.0

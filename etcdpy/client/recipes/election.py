@@ -1,20 +1,16 @@
 """Leader election: at most one candidate leads at a time, and any client can observe the leader."""
 
 from collections import deque
+from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from etcdpy.client import op
 from etcdpy.client.errors import CompactedError, NotHeld
 from etcdpy.client.keys import as_bytes, prefix
 from etcdpy.client.recipes.lock_queue import QueueEntry
 from etcdpy.client.sync_async import AsyncResource, SyncResource, sync_or_async, sync_or_async_iterator
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, AsyncIterator
-
-    from etcdpy.client.results import Event, Header, KeyValue
+lazy from etcdpy.client.results import Event, Header, KeyValue
 
 
 class BaseElection(QueueEntry):

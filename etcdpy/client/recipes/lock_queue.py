@@ -5,16 +5,14 @@ so mutual exclusion also holds between them and this client.
 """
 
 import time
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client import compare, op, rpcs
 from etcdpy.client.errors import EtcdError, NotHeld
 from etcdpy.client.keys import Key, as_bytes
 from etcdpy.client.recipes.waiting_line import Claim, ClaimRegistry, LateWrites, LineCalls, LineEntry
-
-if TYPE_CHECKING:
-    from etcdpy.client.lease import AsyncLease, Lease
-    from etcdpy.client.results import KeyValue
+lazy from etcdpy.client.lease import AsyncLease, Lease
+lazy from etcdpy.client.results import KeyValue
 
 # How long the client watches for a write that got no response, in case it is applied late.
 LATE_WRITE_S_MAX: Final = 3600.0

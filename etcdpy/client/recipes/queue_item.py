@@ -5,8 +5,9 @@ import copy
 import math
 import os
 import time
+from collections.abc import Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client import compare, op, rpcs
 from etcdpy.client.errors import Conflict, EtcdError, NotHeld, ResourceExhausted
@@ -16,14 +17,10 @@ from etcdpy.client.recipes.unique_entry import UniqueEntry
 from etcdpy.client.recipes.waiting_line import RETRY_PAUSE_S, is_temporary
 from etcdpy.client.sync_async import AsyncResource, SyncResource, sync_or_async
 from etcdpy.client.transport.retry import is_response_too_large
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from etcdpy.client.compare import Compare
-    from etcdpy.client.lease import AsyncLease, Lease
-    from etcdpy.client.recipes.waiting_line import Claim, LineCalls
-    from etcdpy.client.results import KeyValue, TxnResult
+lazy from etcdpy.client.compare import Compare
+lazy from etcdpy.client.lease import AsyncLease, Lease
+lazy from etcdpy.client.recipes.waiting_line import Claim, LineCalls
+lazy from etcdpy.client.results import KeyValue, TxnResult
 
 # Maximum random backoff after a conflict. It applies to timed-out workers, which bypass the wait queue.
 CONFLICT_PAUSE_S: Final = 0.02

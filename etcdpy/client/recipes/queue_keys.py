@@ -24,18 +24,15 @@ the cursor. Taking an item is therefore no slower after 100,000 items have been 
 """
 
 import itertools
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client import compare, op
 from etcdpy.client.keys import KeyRange, prefix
 from etcdpy.client.results import GetResult
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from etcdpy.client.compare import Compare
-    from etcdpy.client.results import KeyValue, TxnResult
+lazy from etcdpy.client.compare import Compare
+lazy from etcdpy.client.results import KeyValue, TxnResult
 
 # A search for new items first tries ranges that extend this many revisions past the cursor, and then the
 # whole queue. Small ranges are cheaper, because etcd counts all keys in a range even if the read has a limit.

@@ -4,16 +4,14 @@ Each client stores its limit in its wait-queue key. A client respects its own li
 older keys, so the number of holders never exceeds any holder's limit.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client.recipes.unique_entry import UniqueEntry, recipe_prefix
 from etcdpy.client.sync_async import AsyncResource, SyncResource, sync_or_async
-
-if TYPE_CHECKING:
-    from etcdpy.client.keys import Key
-    from etcdpy.client.lease import AsyncLease, Lease
-    from etcdpy.client.recipes.waiting_line import LineCalls
-    from etcdpy.client.results import KeyValue
+lazy from etcdpy.client.keys import Key
+lazy from etcdpy.client.lease import AsyncLease, Lease
+lazy from etcdpy.client.recipes.waiting_line import LineCalls
+lazy from etcdpy.client.results import KeyValue
 
 # Twice the limit must fit into the 64-bit `limit` field of a Range request.
 _LIMIT_MAX: Final = 2**62

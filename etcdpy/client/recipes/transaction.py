@@ -6,20 +6,16 @@ user's function runs again. A commit that raises an error is not retried, becaus
 The first read of a retry also fetches the keys that the previous attempt read.
 """
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
+from typing import Self
 
 from etcdpy.client import compare, op
 from etcdpy.client.errors import Conflict
 from etcdpy.client.key_reads import read_keys
 from etcdpy.client.keys import Key, as_bytes
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, sync_or_async
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-    from typing import Self
-
-    from etcdpy.client.base import Calls
-    from etcdpy.client.results import KeyValue
+lazy from etcdpy.client.base import Calls
+lazy from etcdpy.client.results import KeyValue
 
 ATTEMPTS_MAX = 100
 

@@ -8,15 +8,13 @@ All keys of such a recipe begin with its name and its kind, such as `jobs.queue/
 
 import os
 import time
-from typing import TYPE_CHECKING, Final, Literal
+from typing import Final, Literal
 
 from etcdpy.client import compare, op, rpcs
 from etcdpy.client.errors import LeaseNotFound
 from etcdpy.client.keys import Key, as_bytes
 from etcdpy.client.recipes.waiting_line import Claim, LineCalls, LineEntry
-
-if TYPE_CHECKING:
-    from etcdpy.client.lease import AsyncLease, Lease
+lazy from etcdpy.client.lease import AsyncLease, Lease
 
 _KINDS: Final = (b".semaphore/", b".queue/")
 

@@ -18,10 +18,12 @@ import math
 import os
 import time
 from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Final, Literal
+from typing import Final, Literal
 from weakref import WeakValueDictionary
+lazy from contextlib import AbstractContextManager
 
 from etcdpy.client import compare, lease_stream, op, rpcs
 from etcdpy.client.arguments import checked_timeout, checked_ttl
@@ -36,17 +38,12 @@ from etcdpy.client.transport import forks
 from etcdpy.client.transport.retry import is_stream_interrupted
 from etcdpy.client.watch import WatchCalls
 from etcdpy.client.watch.stream import WatchStream
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Collection
-    from contextlib import AbstractContextManager
-
-    from etcdpy.client.compare import Compare
-    from etcdpy.client.lease import AsyncLease, Lease
-    from etcdpy.client.results import Event, KeyValue
-    from etcdpy.client.transport import Condition
-    from etcdpy.client.transport.caller import Caller
-    from etcdpy.client.watch import BaseWatch
+lazy from etcdpy.client.compare import Compare
+lazy from etcdpy.client.lease import AsyncLease, Lease
+lazy from etcdpy.client.results import Event, KeyValue
+lazy from etcdpy.client.transport import Condition
+lazy from etcdpy.client.transport.caller import Caller
+lazy from etcdpy.client.watch import BaseWatch
 
 # How long a cancelled task waits for the removal of its key. The removal then continues in the background.
 REMOVAL_WAIT_S: Final = 2.0

@@ -4,9 +4,10 @@
 """
 
 import os
+from collections.abc import Iterable
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client import op, rpcs
 from etcdpy.client.errors import EtcdError, LeaseNotFound, NotSent
@@ -19,12 +20,8 @@ from etcdpy.client.recipes.queue_retries import DeadLetter, RetryPolicy, decode_
 from etcdpy.client.recipes.unique_entry import recipe_prefix
 from etcdpy.client.recipes.waiting_line import LineCalls, check_lease_arguments, is_temporary
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, sync_or_async, sync_or_async_resource
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from etcdpy.client.lease import AsyncLease, Lease
-    from etcdpy.client.results import KeyValue
+lazy from etcdpy.client.lease import AsyncLease, Lease
+lazy from etcdpy.client.results import KeyValue
 
 # By default a server accepts 128 operations per transaction, and `put_many` needs a few for bookkeeping.
 PUT_ITEMS_MAX: Final = 100

@@ -14,17 +14,16 @@
 The client's other modules use only the `Transport` interface, so they work with both transports.
 """
 
+from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Protocol
+lazy from contextlib import AbstractContextManager
+
+lazy from google.protobuf.message import Message
+
+lazy from etcdpy.client import rpcs
+lazy from etcdpy.client.settings import Endpoint
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Coroutine
-    from contextlib import AbstractContextManager
-
-    from google.protobuf.message import Message
-
-    from etcdpy.client import rpcs
-    from etcdpy.client.settings import Endpoint
-
     Metadata = tuple[tuple[str, str], ...]
 
 

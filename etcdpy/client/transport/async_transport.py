@@ -4,25 +4,20 @@ import asyncio
 import contextlib
 import os
 import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
+lazy from contextlib import AbstractContextManager
 
 import grpc.aio
+lazy from google.protobuf.message import Message
 
 from etcdpy.client.errors import TEXT_UNREADABLE, Closed
 from etcdpy.client.transport import forks
 from etcdpy.client.transport.routes import RETIRE_S, Routes
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
-    from contextlib import AbstractContextManager
-
-    from google.protobuf.message import Message
-
-    from etcdpy.client.rpcs import BidirectionalRpc, ServerStreamRpc, UnaryRpc
-    from etcdpy.client.settings import Endpoint, Settings
-    from etcdpy.client.transport import Metadata
-
+lazy from etcdpy.client.rpcs import BidirectionalRpc, ServerStreamRpc, UnaryRpc
+lazy from etcdpy.client.settings import Endpoint, Settings
+lazy from etcdpy.client.transport import Metadata
 
 # The error text with which `grpc.aio` reports a write to a stream that has already ended.
 _STREAM_ENDED_TEXT: Final = "Internal error from Core"

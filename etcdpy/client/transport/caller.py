@@ -6,10 +6,12 @@
 import copy
 import random
 import time
+from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import grpc
+lazy from google.protobuf.message import Message
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import (
@@ -28,16 +30,9 @@ from etcdpy.client.transport.retry import Attempts, Backoff, Decision, is_unproc
 from etcdpy.client.transport.token_cache import TokenCache
 from etcdpy.foundation.text_input import find_wrapping
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Iterable
-
-    from google.protobuf.message import Message
-
-    from etcdpy.client.namespace import Namespace
-    from etcdpy.client.settings import Settings
-    from etcdpy.client.transport import Metadata, Transport
-
+lazy from etcdpy.client.namespace import Namespace
+lazy from etcdpy.client.settings import Settings
+lazy from etcdpy.client.transport import Metadata, Transport
 
 # After these errors the next RPC goes to another endpoint, even if the failed RPC is not retried.
 _MEMBER_IN_TROUBLE: Final = frozenset({grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED})
@@ -94,8 +89,6 @@ class Caller:
 
     def with_namespace(self, prefix: bytes) -> Caller:
         """Return a copy that shares the connections and appends `prefix` to the current namespace."""
-        from etcdpy.client.namespace import Namespace
-
         caller = copy.copy(self)
         caller.namespace = Namespace(self.cluster_key(prefix))
         return caller

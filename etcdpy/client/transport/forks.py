@@ -14,6 +14,7 @@ import warnings
 from dataclasses import dataclass, field
 from typing import Any, Final, Protocol
 from weakref import WeakSet
+lazy import ctypes
 
 from etcdpy.client.errors import ForkError
 
@@ -91,8 +92,6 @@ def cancel_call(call: Any, pid: int) -> None:
 def abandon(*objects: object) -> None:
     """Keep objects from ever being finalized, even when the interpreter exits."""
     for inherited in objects:
-        import ctypes  # only forked children need this import
-
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(inherited))
 
 

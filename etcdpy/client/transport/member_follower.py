@@ -7,18 +7,15 @@ Such a name can also lead to another cluster, so a URL is added only if it answe
 import ipaddress
 import logging
 import os
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterable
+from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
 from etcdpy.client.settings import BadEndpoint, Endpoint, needs_tls
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from etcdpy.client.settings import Settings
-    from etcdpy.client.transport.caller import Caller
+lazy from etcdpy.client.settings import Settings
+lazy from etcdpy.client.transport.caller import Caller
 
 _LOG: Final = logging.getLogger("etcdpy.client")
 

@@ -6,24 +6,19 @@ stream and handle the responses.
 
 import asyncio
 from abc import ABC, abstractmethod
-from typing import TYPE_CHECKING
+lazy from contextlib import AbstractContextManager
 
 import grpc
+lazy from google.protobuf.message import Message
 
 from etcdpy.client.errors import Cancelled, Closed, EtcdError, error_from_rpc
 from etcdpy.client.transport import forks
 from etcdpy.client.transport.retry import AUTHENTICATIONS_MAX, is_stream_interrupted, is_token_refused
-
-if TYPE_CHECKING:
-    from contextlib import AbstractContextManager
-
-    from google.protobuf.message import Message
-
-    from etcdpy.client.rpcs import BidirectionalRpc
-    from etcdpy.client.settings import Endpoint
-    from etcdpy.client.transport import Stream
-    from etcdpy.client.transport.caller import Caller
-    from etcdpy.client.transport.retry import Backoff
+lazy from etcdpy.client.rpcs import BidirectionalRpc
+lazy from etcdpy.client.settings import Endpoint
+lazy from etcdpy.client.transport import Stream
+lazy from etcdpy.client.transport.caller import Caller
+lazy from etcdpy.client.transport.retry import Backoff
 
 
 class PersistentStream[Request: Message, Response: Message](ABC):

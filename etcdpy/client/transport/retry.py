@@ -8,7 +8,8 @@ of these uses the same lease, and therefore writes the same key.
 """
 
 from enum import Enum
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy import random
 
 import grpc
 
@@ -21,11 +22,7 @@ from etcdpy.client.errors import (
     NotSent,
 )
 from etcdpy.proto.unprocessed import UNPROCESSED_TRAILER
-
-if TYPE_CHECKING:
-    import random
-
-    from etcdpy.client.errors import EtcdError
+lazy from etcdpy.client.errors import EtcdError
 
 Code = grpc.StatusCode
 

@@ -25,11 +25,12 @@ from etcdpy.client.transport import forks
 from etcdpy.foundation.systems.sockets import dialed_host
 from etcdpy.net.tls.settings import Setup, file_stamps
 from etcdpy.net.tls.watched_files import WatchedFiles
+lazy from etcdpy.client.settings import Endpoint, Option, Settings
+lazy from etcdpy.net.tls.files import READ_BYTES_MAX
+lazy from etcdpy.net.tls.tunnel import Tunnel
 
 if TYPE_CHECKING:
-    from etcdpy.client.settings import Endpoint, Option, Settings
     from etcdpy.net.tls.contexts import Observer
-    from etcdpy.net.tls.tunnel import Tunnel
 
     # The target, options and credentials of a channel.
     Route = tuple[str, list[Option], grpc.ChannelCredentials | None]
@@ -70,8 +71,6 @@ class Routes:
         self._files = (self._tls.ca, self._tls.cert, self._tls.key)
         self._watched = None
         if isinstance(self._tls, WatchedTls):
-            from etcdpy.net.tls.files import READ_BYTES_MAX  # `cryptography` is slow to import
-
             self._watched = WatchedFiles([Path(str(file)) for file in self._files if file], READ_BYTES_MAX)
         self._stamps = self._read_stamps()
         self._loaded: Tls | None = None
@@ -169,8 +168,6 @@ class Routes:
 
     def open_tunnel(self, endpoint: Endpoint) -> bool:
         """Try a handshake under etcd's TLS rules. Return whether the endpoint now has a tunnel. Blocks."""
-        from etcdpy.net.tls.tunnel import Tunnel
-
         tls = self._tls
         ca, cert, key = (None if file == b"" else file for file in self._files)
         if ca is None and not any(map(os.environ.get, ("SSL_CERT_FILE", "SSL_CERT_DIR"))):

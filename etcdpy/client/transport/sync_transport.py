@@ -9,26 +9,21 @@ import queue
 import sys
 import threading
 import time
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
+lazy from contextlib import AbstractContextManager
 
 import grpc
+lazy from google.protobuf.message import Message
 
 from etcdpy.client.sync_async import run_sync
 from etcdpy.client.transport import forks
 from etcdpy.client.transport.routes import RETIRE_S, Routes
 from etcdpy.foundation.systems import waits
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-    from contextlib import AbstractContextManager
-
-    from google.protobuf.message import Message
-
-    from etcdpy.client.rpcs import BidirectionalRpc, ServerStreamRpc, UnaryRpc
-    from etcdpy.client.settings import Endpoint, Settings
-    from etcdpy.client.transport import Metadata
-
+lazy from etcdpy.client.rpcs import BidirectionalRpc, ServerStreamRpc, UnaryRpc
+lazy from etcdpy.client.settings import Endpoint, Settings
+lazy from etcdpy.client.transport import Metadata
 
 # Maximum time for which `wait_lost` and `close` wait for a running callback.
 CALLBACK_WAIT_S: Final = 0.1

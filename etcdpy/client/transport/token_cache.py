@@ -5,18 +5,14 @@ at the same time.
 """
 
 import time
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 import grpc
 
 from etcdpy.client.errors import AuthFailed, DeadlineExceeded, EtcdError, error_from_status
 from etcdpy.client.transport import forks
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
-    from etcdpy.client.transport import Transport
+lazy from etcdpy.client.transport import Transport
 
 
 @dataclass(slots=True, eq=False)

@@ -10,8 +10,8 @@ arguments   validation of the arguments of views and service discovery
 import inspect
 import sys
 import threading
-from collections.abc import KeysView, Mapping
-from typing import TYPE_CHECKING, Any, overload
+from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
+from typing import Any, Self, overload
 
 from etcdpy.client.arguments import checked_timeout
 from etcdpy.client.sync_async import AsyncMixin, AsyncResource, SyncResource, sync_or_async
@@ -19,17 +19,12 @@ from etcdpy.client.transport.caller import DEFAULT, Default
 from etcdpy.client.view.arguments import check_function, check_keys
 from etcdpy.client.view.changes import AsyncChanges, Changes
 from etcdpy.client.view.follower import Follower
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, ItemsView, Iterator, ValuesView
-    from typing import Self
-
-    from etcdpy.client.base import Calls
-    from etcdpy.client.errors import EtcdError
-    from etcdpy.client.keys import Key, Keys
-    from etcdpy.client.transport.caller import Timeout
-    from etcdpy.client.view.changes import BaseChanges, ChangeSet
-    from etcdpy.client.view.snapshot import ViewSnapshot
+lazy from etcdpy.client.base import Calls
+lazy from etcdpy.client.errors import EtcdError
+lazy from etcdpy.client.keys import Key, Keys
+lazy from etcdpy.client.transport.caller import Timeout
+lazy from etcdpy.client.view.changes import BaseChanges, ChangeSet
+lazy from etcdpy.client.view.snapshot import ViewSnapshot
 
 _Copies = dict[object, tuple["ViewSnapshot[Any, Any]", list[Any]]]
 """The `dict(view)` calls in progress, by call site. Each has a snapshot and its unread keys, reversed."""

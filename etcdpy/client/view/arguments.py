@@ -1,12 +1,10 @@
 """Validates the arguments of views and service discovery, so that errors are raised at the call site."""
 
 import inspect
-from typing import TYPE_CHECKING
+from annotationlib import Format
 
 from etcdpy.client.keys import KeyRange, as_bytes, bounds
-
-if TYPE_CHECKING:
-    from etcdpy.client.keys import Keys
+lazy from etcdpy.client.keys import Keys
 
 
 def check_keys(keys: Keys) -> None:
@@ -26,7 +24,8 @@ def check_function(name: str, function: object, argument: str) -> None:
     if not callable(function):
         raise TypeError(f"`{name}` is a function, not {type(function).__name__}")
     try:
-        inspect.signature(function).bind(None)
+        # Evaluating the annotations would fail for names that only type checkers import.
+        inspect.signature(function, annotation_format=Format.FORWARDREF).bind(None)
     except ValueError:
         pass  # many built-in functions have no signature
     except TypeError as error:

@@ -9,19 +9,17 @@ import asyncio
 import inspect
 import logging
 import time
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import TYPE_CHECKING, Any, Final, Literal, Self
 
 from etcdpy.client.arguments import checked_timeout
 from etcdpy.client.errors import Closed
 from etcdpy.client.sync_async import AsyncMixin, AsyncResource, SyncResource, run_sync, sync_or_async
 from etcdpy.client.view.snapshot import differences, snapshot_of
+lazy from etcdpy.client.view.follower import Follower
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from typing import Self
-
-    from etcdpy.client.view.follower import Follower
     from etcdpy.client.view.snapshot import Entry, Transition, ViewSnapshot
 
 

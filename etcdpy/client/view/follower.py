@@ -3,8 +3,10 @@
 import logging
 import math
 import time
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from collections.abc import Callable
+from typing import Any, Final, NoReturn
 from weakref import WeakSet
+lazy from contextlib import AbstractContextManager
 
 import grpc
 
@@ -23,16 +25,11 @@ from etcdpy.client.view.changes import backlog_bytes
 from etcdpy.client.view.session import Session, ViewStream
 from etcdpy.client.view.snapshot import Entry, next_snapshot, snapshot_of
 from etcdpy.proto import kv_pb2
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from contextlib import AbstractContextManager
-
-    from etcdpy.client.keys import Keys
-    from etcdpy.client.transport.caller import Caller
-    from etcdpy.client.view.changes import BaseChanges, ChangeSet
-    from etcdpy.client.view.snapshot import Transition, ViewSnapshot
-    from etcdpy.client.watch.stream import ReceivedBatch
+lazy from etcdpy.client.keys import Keys
+lazy from etcdpy.client.transport.caller import Caller
+lazy from etcdpy.client.view.changes import BaseChanges, ChangeSet
+lazy from etcdpy.client.view.snapshot import Transition, ViewSnapshot
+lazy from etcdpy.client.watch.stream import ReceivedBatch
 
 # Yield to the event loop after decoding this many keys.
 KEYS_PER_TURN: Final = 2000

@@ -10,8 +10,9 @@ import bisect
 import math
 import re
 import time
+from collections.abc import Callable, Iterable
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import grpc
 
@@ -32,15 +33,11 @@ from etcdpy.client.keys import bounds
 from etcdpy.client.paging import read_pages
 from etcdpy.client.watch.stream import Stage, WatchStream
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from etcdpy.client.keys import Keys
-    from etcdpy.client.settings import Endpoint
-    from etcdpy.client.transport.caller import Caller
-    from etcdpy.client.transport.retry import Backoff
-    from etcdpy.client.watch.stream import ReceivedBatch, WatchState
+lazy from etcdpy.client.keys import Keys
+lazy from etcdpy.client.settings import Endpoint
+lazy from etcdpy.client.transport.caller import Caller
+lazy from etcdpy.client.transport.retry import Backoff
+lazy from etcdpy.client.watch.stream import ReceivedBatch, WatchState
 
 # The first page shows how large the values are. Later pages are sized to about `PAGE_BYTES`.
 FIRST_PAGE_KEYS: Final = 100

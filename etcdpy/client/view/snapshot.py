@@ -6,20 +6,16 @@ only the tiny layer. A layer that has grown too large is merged into the layer b
 change therefore copies about 100 entries on average.
 """
 
-from collections.abc import ItemsView, KeysView, Mapping
+from collections.abc import ItemsView, Iterator, KeysView, Mapping
 from dataclasses import dataclass
 from math import isqrt
-from typing import TYPE_CHECKING, Any, Final, overload
+from typing import Any, Final, overload
 
 from etcdpy.client.errors import InvalidValue
 from etcdpy.client.results import key_value
 from etcdpy.proto import kv_pb2
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.client.keys import Key
-    from etcdpy.client.results import KeyValue
+lazy from etcdpy.client.keys import Key
+lazy from etcdpy.client.results import KeyValue
 
 """The type of the keys that a view returns."""
 RECENT_KEYS_MAX: Final = 32

@@ -6,7 +6,8 @@ stream, and decides where each one resumes.
 
 import time
 from collections import deque
-from typing import TYPE_CHECKING, Final, Literal
+from collections.abc import AsyncIterator
+from typing import Final, Literal, Self
 
 import grpc
 
@@ -26,13 +27,8 @@ from etcdpy.client.sync_async import (
 )
 from etcdpy.client.watch.stream import Stage, WatchStream
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
-    from typing import Self
-
-    from etcdpy.client.namespace import Namespace
-    from etcdpy.client.results import Event
+lazy from etcdpy.client.namespace import Namespace
+lazy from etcdpy.client.results import Event
 
 # For each value of `only`, the server-side filter that removes the other event type.
 _FILTERS: Final = {"put": pb.WatchCreateRequest.NODELETE, "delete": pb.WatchCreateRequest.NOPUT}

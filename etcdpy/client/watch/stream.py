@@ -20,11 +20,13 @@ lags. After a restore, it would skip the new writes. A linearizable read disting
 
 import re
 from collections import OrderedDict, deque
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import TYPE_CHECKING, Final
 
 import grpc
+lazy from google.protobuf.message import Message
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import (
@@ -47,17 +49,13 @@ from etcdpy.client.transport.retry import (
     may_have_been_applied,
 )
 from etcdpy.proto import rpc_pb2 as pb
+lazy from etcdpy.client.settings import Settings
+lazy from etcdpy.client.transport import Condition
+lazy from etcdpy.client.transport.caller import Caller
+lazy from etcdpy.proto import kv_pb2
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from google.protobuf.message import Message
-
     from etcdpy.client.namespace import Namespace
-    from etcdpy.client.settings import Settings
-    from etcdpy.client.transport import Condition
-    from etcdpy.client.transport.caller import Caller
-    from etcdpy.proto import kv_pb2
 
 # If a watch buffers more unread events than this, it is cancelled at the server, and created again once its
 # consumer has caught up.

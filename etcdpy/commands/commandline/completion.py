@@ -4,14 +4,11 @@ Each script embeds a table of the words that may follow each command, so that co
 start Python.
 """
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterator, Sequence
+from typing import Final
 
 from etcdpy.commands.commandline.parser import UsageError
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from etcdpy.commands.commandline.parser import Command
+lazy from etcdpy.commands.commandline.parser import Command
 
 SHELLS: Final = ("bash", "zsh", "fish", "powershell")
 

@@ -1,12 +1,10 @@
 """Exit codes of `etcdpyctl` and `etcdpyutl`, and the exception that ends a command with one of them."""
 
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.foundation.redaction import hide_in_message
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
 
 EXIT_ERROR: Final = 1
 EXIT_BAD_CONNECTION: Final = 2

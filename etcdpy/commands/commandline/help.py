@@ -1,8 +1,8 @@
 """Formats help pages (usage, subcommands and flags) like Go's cobra library."""
 
 import sys
+from collections.abc import Iterator, Sequence
 from operator import attrgetter
-from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_ERROR
 from etcdpy.commands.commandline.parser import (
@@ -17,9 +17,6 @@ from etcdpy.commands.commandline.parser import (
 )
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_setting
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
 
 
 def help_text(root: Command, command: Command) -> str:

@@ -6,9 +6,10 @@ returns the command to run with its arguments and options.
 """
 
 import sys
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise, takewhile
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from etcdpy.commands.commandline.go_text import parse_int, parse_uint
 from etcdpy.commands.commandline.programs import OWN_COMMANDS, SYNONYMS, find_program
@@ -18,10 +19,6 @@ from etcdpy.foundation.durations import duration_text, parse_duration
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.foundation.text_input import parse_bool, split_list
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
-
 
 SUGGESTION_DISTANCE_MAX: Final = 2
 

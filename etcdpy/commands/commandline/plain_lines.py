@@ -1,11 +1,8 @@
 """Formats a log line for a person at a terminal."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
 
 from etcdpy.foundation.escaping import printable
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 
 def plain_line(level: str, message: str, fields: Mapping[str, object]) -> str:

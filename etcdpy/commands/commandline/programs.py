@@ -3,10 +3,8 @@
 The tables are static because importing the command tree of `etcdpyutl` loads the whole storage layer.
 """
 
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
+from collections.abc import Sequence
+from typing import Final
 
 OWN_COMMANDS: Final = {
     "etcdpyctl": (

@@ -7,16 +7,13 @@ machine-readable output get no line.
 import os
 import sys
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from threading import Event, Thread
-from typing import TYPE_CHECKING, ClassVar, Final, Self
+from typing import ClassVar, Final, Self
+lazy from pathlib import Path
 
 from etcdpy.proto.sizes import human_bytes
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
-
 
 DELAY_S: Final = 1.0
 INTERVAL_S: Final = 0.2

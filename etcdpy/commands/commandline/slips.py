@@ -1,11 +1,10 @@
 """Pure functions that say what a mistyped flag or command probably stands for."""
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Collection, Sequence
+from typing import Final
+lazy import difflib
 
 from etcdpy.commands.commandline.programs import ETCD_COMMANDS, OWN_COMMANDS, SYNONYMS
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
 
 # The least ratio of difflib for a suggestion. Two swapped letters in a word of four give 0.75.
 SIMILARITY_MIN: Final = 0.75
@@ -78,8 +77,6 @@ def _elsewhere(typed: Sequence[str]) -> list[str]:
 
 
 def _similar(typed: str, names: Collection[str]) -> list[str]:
-    import difflib  # only needed after a mistake
-
     typed = typed.lower().replace("_", "-")
     if known := [name for name in names if typed == name or typed in _OTHER_NAMES.get(name, ())]:
         return known

@@ -1,12 +1,9 @@
 """Formats tables as plain columns, or with borders as etcdctl and etcdutl do for `--write-out=table`."""
 
 import unicodedata
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 from etcdpy.commands.commandline.go_text import trim_space
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 
 def table_text(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:

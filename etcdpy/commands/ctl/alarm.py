@@ -1,17 +1,14 @@
 """The commands `alarm list` and `alarm disarm`."""
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Sequence
+from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.commands.commandline.errors import check_argument_count
 from etcdpy.commands.ctl import responses
 from etcdpy.commands.ctl.client import open_client
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.parser import Options
 
 GET_ALARMS: Final = pb.AlarmRequest(action=pb.AlarmRequest.GET)
 

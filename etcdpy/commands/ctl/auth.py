@@ -1,7 +1,9 @@
 """The commands `auth`, `user` and `role`. As in etcdctl, user and role RPCs have no timeout."""
 
 import os
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Sequence
+from typing import Any, Final
+lazy from concurrent.futures import ThreadPoolExecutor
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
@@ -20,13 +22,9 @@ from etcdpy.commands.ctl.standard_input import read_line, read_rest_of_file
 from etcdpy.foundation.text_input import find_password, text_bytes
 from etcdpy.proto import auth_pb2 as auth
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.client.rpcs import UnaryRpc
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.client.rpcs import UnaryRpc
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.client import CommandClient
 
 NO_ROOT_ROLE: Final = "etcdserver: root user does not have root role"
 ROLE_EXISTS: Final = "etcdserver: role name already exists"
@@ -147,8 +145,6 @@ def user_get(arguments: Sequence[str], options: Options) -> None:
 
 def _print_roles(client: CommandClient, roles: Sequence[str]) -> None:
     """Print the permissions of each role in order. The requests run concurrently."""
-    from concurrent.futures import ThreadPoolExecutor  # not needed by the other commands
-
     with ThreadPoolExecutor(CONCURRENT_REQUESTS_MAX) as pool:
         found = pool.map(lambda role: _call(client, rpcs.ROLE_GET, pb.AuthRoleGetRequest(role=role)), roles)
         try:

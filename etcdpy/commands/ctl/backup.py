@@ -1,6 +1,7 @@
 """The command `backup now`, which adds a base snapshot to the continuous backup."""
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Collection, Sequence
+from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_USER_EMPTY, EtcdError, PermissionDenied, Unimplemented
@@ -12,12 +13,8 @@ from etcdpy.foundation.escaping import printable
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.backup_pb2 import MakeBaseRequest, MakeBaseResponse
 from etcdpy.proto.sizes import human_bytes
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.client import CommandClient
 
 # Defined here because the gRPC proxy forwards every RPC in `rpcs`, and it must not forward this one.
 MAKE_BASE: Final = rpcs.UnaryRpc("/etcdpy.Backup/MakeBase", MakeBaseRequest, MakeBaseResponse)

@@ -6,8 +6,9 @@ The workloads, thresholds and messages match etcdctl's. etcdctl's progress bars 
 import random
 import statistics
 import time
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
@@ -20,13 +21,9 @@ from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.doctor.sockets import Dialer
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from etcdpy.client.settings import Settings
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.client.settings import Settings
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.client import CommandClient
 
 LOAD_NAMES: Final = {"s": "s", "small": "s", "m": "m", "medium": "m", "l": "l", "large": "l"} | {
     "xl": "xl",

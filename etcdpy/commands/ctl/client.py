@@ -8,10 +8,14 @@ connection failure does not hide an invalid argument.
 import os
 import re
 import sys
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, redirect_stdout
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+lazy import getpass
+
+lazy from google.protobuf.message import Message
 
 from etcdpy.client.etcdctl_settings import (
     KEEPALIVE_TIME_S_MIN,
@@ -38,19 +42,24 @@ from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_setting, looks_secret
 from etcdpy.foundation.systems.terminal import is_input_terminal
 from etcdpy.foundation.text_input import check_variable_names
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from google.protobuf.message import Message
-
-    from etcdpy.client.errors import EtcdError
-    from etcdpy.client.rpcs import ServerStreamRpc, UnaryRpc
-    from etcdpy.client.settings import Settings, Tls
-    from etcdpy.client.transport.caller import Caller
-    from etcdpy.client.transport.sync_transport import SyncTransport
-    from etcdpy.commands.commandline.parser import Value
-
+lazy from etcdpy.client.errors import (
+    Code,
+    DeadlineExceeded,
+    EtcdError,
+    FailedPrecondition,
+    NotSent,
+    Unavailable,
+)
+lazy from etcdpy.client.rpcs import ServerStreamRpc, UnaryRpc
+lazy from etcdpy.client.settings import BadEndpoint, Settings, Tls, needs_tls
+lazy from etcdpy.client.sync_async import iterate_sync, run_sync
+lazy from etcdpy.client.transport.caller import Caller
+lazy from etcdpy.client.transport.srv import find_urls
+lazy from etcdpy.client.transport.sync_transport import SyncTransport
+lazy from etcdpy.commands.commandline.parser import Value
+lazy from etcdpy.commands.ctl.ineffective import find_ineffective
+lazy from etcdpy.net.web_proxy import BadProxy
+lazy from etcdpy.operations.doctor.causes import Cause, Failure
 
 SECRET_FLAGS: Final = ("password", "auth-jwt-token")
 # Default message size limits of etcd's Go client, used if the corresponding flag is 0.
@@ -73,9 +82,6 @@ class CommandClient:
     """
 
     def __init__(self, options: Options, settings: Settings, printer: Printer) -> None:
-        from etcdpy.client.transport.caller import Caller
-        from etcdpy.client.transport.sync_transport import SyncTransport
-
         self.options = options
         self.settings = settings
         self.printer = printer
@@ -85,8 +91,6 @@ class CommandClient:
 
     def authenticate(self) -> None:
         """Fetch an auth token if a user is set. On failure, exit with EXIT_BAD_CONNECTION like etcdctl."""
-        from etcdpy.client.sync_async import run_sync
-
         with command_errors(EXIT_BAD_CONNECTION):
             run_sync(self.caller.token(self.caller.deadline(self.settings.dial_timeout)))
 
@@ -132,8 +136,6 @@ class CommandClient:
         endpoint: str | None = None,
     ) -> Response:
         """Call a unary RPC like `call`, but raise the client library's EtcdError."""
-        from etcdpy.client.sync_async import run_sync
-
         if endpoint is not None:
             self._check_tls(endpoint)
         limit = None if no_timeout else (self.command_timeout if timeout is None else timeout)
@@ -143,8 +145,6 @@ class CommandClient:
         self, rpc: ServerStreamRpc[Request, Response], request: Request, timeout: float | None
     ) -> Iterator[Response]:
         """Call a server-streaming RPC and yield its responses. Raises the client library's EtcdError."""
-        from etcdpy.client.sync_async import iterate_sync
-
         return iterate_sync(self.caller.receive(rpc, request, timeout=timeout))
 
     def for_endpoint(self, endpoint: str) -> CommandClient:
@@ -158,9 +158,6 @@ class CommandClient:
 
     def _check_tls(self, endpoint: str) -> None:
         """Raise an EtcdError if a login that TLS protects would go to a member's advertised plain URL."""
-        from etcdpy.client.errors import Code, FailedPrecondition
-        from etcdpy.client.settings import needs_tls
-
         settings = self.settings
         is_advertised_plain = endpoint.startswith("http://") and endpoint not in settings.endpoints
         if is_advertised_plain and (settings.password or settings.token) and needs_tls(settings):
@@ -178,8 +175,6 @@ def open_client(options: Options, *, authenticate: bool = True) -> CommandClient
     Args:
         authenticate: fetch the auth token now. Not needed before `for_endpoint`, which fetches its own.
     """
-    from etcdpy.commands.ctl.ineffective import find_ineffective
-
     options = apply_environment(options)
     printer = Printer(options.text("write-out"), options.is_set("hex"))
     token = options.text("auth-jwt-token")
@@ -210,9 +205,6 @@ def create_client(
 
     Raises CommandError.
     """
-    from etcdpy.client.settings import BadEndpoint, Settings
-    from etcdpy.net.web_proxy import BadProxy
-
     printer.check_format()
     sent = options.number("max-request-bytes")
     received = options.number("max-recv-bytes")
@@ -315,9 +307,6 @@ def read_endpoints(options: Options) -> tuple[str, ...]:
     domain = options.text("discovery-srv")
     if not domain:
         return options.texts("endpoints")
-    from etcdpy.client.errors import Unavailable
-    from etcdpy.client.transport.srv import find_urls
-
     try:
         found = find_urls(
             domain, options.text("discovery-srv-name"), not options.is_set("insecure-discovery")
@@ -335,8 +324,6 @@ def load_tls(options: TlsOptions) -> Tls | None:
     try:
         return options.load()
     except (OSError, ValueError) as error:
-        from etcdpy.operations.doctor.causes import Cause, Failure
-
         step = f"\n{Failure(Cause.BAD_TLS_FILE).remedy}" if sys.stderr.isatty() else ""
         raise CommandError(f"{error}{step}", EXIT_BAD_ARGUMENTS) from error
 
@@ -376,8 +363,6 @@ def read_password(prompt: str) -> str:
     """Read a line from standard input, without echo if that is a terminal. Raises CommandError."""
     write(prompt)
     if is_input_terminal():
-        import getpass
-
         try:
             password = getpass.getpass("", stream=sys.stderr)
         except UnicodeDecodeError:  # its message would quote the password
@@ -395,8 +380,6 @@ def read_password(prompt: str) -> str:
 @contextmanager
 def command_errors(code: int = EXIT_ERROR, template: str = "{}") -> Iterator[None]:
     """Convert an EtcdError to a CommandError. The Go client's error text is substituted into `template`."""
-    from etcdpy.client.errors import EtcdError
-
     try:
         yield
     except EtcdError as error:
@@ -405,8 +388,6 @@ def command_errors(code: int = EXIT_ERROR, template: str = "{}") -> Iterator[Non
 
 def go_error_text(error: EtcdError) -> str:
     """Format an error as etcd's Go client does, escaping control characters in the server's text."""
-    from etcdpy.client.errors import DeadlineExceeded, NotSent
-
     if error.text.startswith("etcdserver: "):
         return printable(error.text)
     if isinstance(error, DeadlineExceeded | NotSent):

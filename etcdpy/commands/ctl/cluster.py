@@ -1,6 +1,6 @@
 """Commands that change the cluster: `member`, `move-leader` and `downgrade`."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 from etcdpy.client import rpcs
 from etcdpy.commands.commandline.errors import (
@@ -16,11 +16,8 @@ from etcdpy.commands.ctl.client import open_client
 from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.escaping import printable
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.state.cluster.urls import BadUrl, parse_urls
 
 
 def _parse_member_id(arguments: Sequence[str]) -> int:
@@ -70,8 +67,6 @@ def member_add(arguments: Sequence[str], options: Options) -> None:
 
 def _check_urls(urls: Sequence[str]) -> None:
     """Validate URLs as etcd's client does before it sends them. Raises CommandError."""
-    from etcdpy.state.cluster.urls import BadUrl, parse_urls
-
     try:
         parse_urls(urls)
     except BadUrl as error:

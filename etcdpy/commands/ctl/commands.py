@@ -6,18 +6,44 @@ commands.
 
 import gc
 import os
-from importlib import import_module
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable, Sequence
+from typing import Any, Final
 
 from etcdpy.commands.commandline.completion import SHELLS
 from etcdpy.commands.commandline.parser import Command, Flag, Options, define_command
 from etcdpy.commands.commandline.progress import set_output_format
 from etcdpy.commands.ctl import flags, help_texts
 from etcdpy.commands.ctl.help_texts import NAME
+lazy from etcdpy.commands.ctl import (
+    alarm,
+    auth,
+    backup,
+    check,
+    cluster,
+    doctor,
+    endpoint,
+    find,
+    kv,
+    lease,
+    listing,
+    lock,
+    main,
+    mirror,
+    snapshot,
+    top,
+    txn,
+    usage,
+    watch,
+)
+lazy from etcdpy.commands.ctl.access import command as access
+lazy from etcdpy.commands.ctl.edit import command as edit
+lazy from etcdpy.commands.ctl.files import apply, dump
+lazy from etcdpy.commands.ctl.history import command as history
+lazy from etcdpy.commands.ctl.kube import deleted, undelete
+lazy from etcdpy.commands.ctl.rollback import command as rollback
+lazy from etcdpy.commands.ctl.transfer import command as transfer
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
+type Run = Callable[[Sequence[str], Options], None]
 
 # Sections of the program's help page.
 KEYS: Final = "Key-value commands"
@@ -27,13 +53,13 @@ AUTHENTICATION: Final = "Authentication commands"
 UTILITY: Final = "Utility commands"
 
 
-def _import_on_run(module: str, function: str) -> Callable[[Sequence[str], Options], None]:
-    """Return a wrapper that, when called, imports `etcdpy.commands.ctl.<module>` and runs `function`."""
+def _import_on_run(load: Callable[[], Run]) -> Run:
+    """Return a wrapper that prepares the process, imports a command by calling `load`, and runs it."""
 
     def run(arguments: Sequence[str], options: Options) -> None:
         if not options.is_set("debug"):
             os.environ.setdefault(*flags.LIBRARY_LOG)
-        command = getattr(import_module(f"etcdpy.commands.ctl.{module}"), function)
+        command = load()
         set_output_format(os.environ.get("ETCDCTL_WRITE_OUT", "").strip() or options.text("write-out"))
         resume_collector()
         command(arguments, options)
@@ -48,10 +74,11 @@ def resume_collector() -> None:
         gc.enable()
 
 
-def _command(usage: str, short: str, target: str, flags: tuple[Flag, ...] = (), **attributes: Any) -> Command:
-    """Define a command whose `target` is `module.function` in this package. See `define_command`."""
-    run = _import_on_run(*target.rsplit(".", 1))
-    return define_command(f"{NAME} {usage}", short, run, flags, **attributes)
+def _command(
+    usage: str, short: str, load: Callable[[], Run], flags: tuple[Flag, ...] = (), **attributes: Any
+) -> Command:
+    """Define a command whose function `load` returns. See `define_command`."""
+    return define_command(f"{NAME} {usage}", short, _import_on_run(load), flags, **attributes)
 
 
 def _group(name: str, title: str, about: str, *commands: Command, flags: tuple[Flag, ...] = ()) -> Command:
@@ -64,19 +91,19 @@ LEASE: Final = _group(
     "lease",
     KEYS,
     "Lease related commands",
-    _command("lease grant <ttl>", "Creates leases", "lease.grant"),
-    _command("lease revoke <leaseID>", "Revokes leases", "lease.revoke"),
+    _command("lease grant <ttl>", "Creates leases", lambda: lease.grant),
+    _command("lease revoke <leaseID>", "Revokes leases", lambda: lease.revoke),
     _command(
         "lease timetolive <leaseID> [options]",
         "Get lease information",
-        "lease.time_to_live",
+        lambda: lease.time_to_live,
         flags.TIME_TO_LIVE,
     ),
-    _command("lease list", "List all active leases", "lease.leases"),
+    _command("lease list", "List all active leases", lambda: lease.leases),
     _command(
         "lease keep-alive [options] <leaseID>",
         "Keeps leases alive (renew)",
-        "lease.keep_alive",
+        lambda: lease.keep_alive,
         flags.KEEP_ALIVE,
     ),
 )
@@ -88,27 +115,27 @@ MEMBER: Final = _group(
     _command(
         "member add <memberName> [options]",
         "Adds a member into the cluster",
-        "cluster.member_add",
+        lambda: cluster.member_add,
         flags.MEMBER_ADD,
     ),
-    _command("member remove <memberID>", "Removes a member from the cluster", "cluster.member_remove"),
+    _command("member remove <memberID>", "Removes a member from the cluster", lambda: cluster.member_remove),
     _command(
         "member update <memberID> [options]",
         "Updates a member in the cluster",
-        "cluster.member_update",
+        lambda: cluster.member_update,
         flags.MEMBER_UPDATE,
     ),
     _command(
         "member list",
         "Lists all members in the cluster",
-        "cluster.member_list",
+        lambda: cluster.member_list,
         flags.MEMBER_LIST,
         long=help_texts.MEMBER_LIST,
     ),
     _command(
         "member promote <memberID>",
         "Promotes a non-voting member in the cluster",
-        "cluster.member_promote",
+        lambda: cluster.member_promote,
         long="Promotes a non-voting learner member to a voting one in the cluster.",
     ),
 )
@@ -120,18 +147,18 @@ ENDPOINT: Final = _group(
     _command(
         "endpoint health",
         "Checks the healthiness of endpoints specified in `--endpoints` flag",
-        "endpoint.health",
+        lambda: endpoint.health,
     ),
     _command(
         "endpoint status",
         "Prints out the status of endpoints specified in `--endpoints` flag",
-        "endpoint.status",
+        lambda: endpoint.status,
         long=help_texts.ENDPOINT_STATUS,
     ),
     _command(
         "endpoint hashkv",
         "Prints the KV history hash for each endpoint in --endpoints",
-        "endpoint.hashkv",
+        lambda: endpoint.hashkv,
         flags.HASH,
     ),
     flags=flags.CLUSTER,
@@ -141,8 +168,8 @@ ALARM: Final = _group(
     "alarm",
     MAINTENANCE,
     "Alarm related commands",
-    _command("alarm disarm", "Disarms all alarms", "alarm.disarm_alarms"),
-    _command("alarm list", "Lists all alarms", "alarm.list_alarms"),
+    _command("alarm disarm", "Disarms all alarms", lambda: alarm.disarm_alarms),
+    _command("alarm list", "Lists all alarms", lambda: alarm.list_alarms),
 )
 
 SNAPSHOT: Final = Command(
@@ -152,7 +179,7 @@ SNAPSHOT: Final = Command(
         _command(
             "snapshot save <filename>",
             "Stores an etcd node backend snapshot to a given file",
-            "snapshot.save",
+            lambda: snapshot.save,
             flags.SNAPSHOT_SAVE,
             example=help_texts.SNAPSHOT_EXAMPLES,
         ),
@@ -166,13 +193,13 @@ AUTH: Final = _group(
     "auth",
     AUTHENTICATION,
     "Enable or disable authentication",
-    _command("auth enable", "Enables authentication", "auth.auth_enable"),
-    _command("auth disable", "Disables authentication", "auth.auth_disable"),
-    _command("auth status", "Returns authentication status", "auth.auth_status"),
+    _command("auth enable", "Enables authentication", lambda: auth.auth_enable),
+    _command("auth disable", "Disables authentication", lambda: auth.auth_disable),
+    _command("auth status", "Returns authentication status", lambda: auth.auth_status),
     _command(
         "auth dump",
         "Prints all users, roles and permissions as YAML or JSON",
-        "access.command.dump",
+        lambda: access.dump,
         (flags.OUTPUT_FILE,),
         long=help_texts.AUTH_DUMP,
         is_addition=True,
@@ -180,7 +207,7 @@ AUTH: Final = _group(
     _command(
         "auth apply <file>",
         "Makes users, roles and permissions match a file",
-        "access.command.apply",
+        lambda: access.apply,
         flags.AUTH_APPLY,
         long=help_texts.AUTH_APPLY,
         example=help_texts.AUTH_APPLY_EXAMPLES,
@@ -193,25 +220,32 @@ USER: Final = _group(
     AUTHENTICATION,
     "User related commands",
     _command(
-        "user add <user name or user:password> [options]", "Adds a new user", "auth.user_add", flags.USER_ADD
+        "user add <user name or user:password> [options]",
+        "Adds a new user",
+        lambda: auth.user_add,
+        flags.USER_ADD,
     ),
-    _command("user delete <user name>", "Deletes a user", "auth.user_delete"),
+    _command("user delete <user name>", "Deletes a user", lambda: auth.user_delete),
     _command(
         "user get <user name> [options]",
         "Gets detailed information of a user",
-        "auth.user_get",
+        lambda: auth.user_get,
         flags.USER_GET,
     ),
-    _command("user list", "Lists all users", "auth.user_list"),
+    _command("user list", "Lists all users", lambda: auth.user_list),
     _command(
         "user passwd <user name> [options]",
         "Changes password of user",
-        "auth.user_passwd",
+        lambda: auth.user_passwd,
         flags.USER_PASSWORD,
     ),
-    _command("user grant-role <user name> <role name>", "Grants a role to a user", "auth.user_grant_role"),
     _command(
-        "user revoke-role <user name> <role name>", "Revokes a role from a user", "auth.user_revoke_role"
+        "user grant-role <user name> <role name>", "Grants a role to a user", lambda: auth.user_grant_role
+    ),
+    _command(
+        "user revoke-role <user name> <role name>",
+        "Revokes a role from a user",
+        lambda: auth.user_revoke_role,
     ),
 )
 
@@ -219,20 +253,20 @@ ROLE: Final = _group(
     "role",
     AUTHENTICATION,
     "Role related commands",
-    _command("role add <role name>", "Adds a new role", "auth.role_add"),
-    _command("role delete <role name>", "Deletes a role", "auth.role_delete"),
-    _command("role get <role name>", "Gets detailed information of a role", "auth.role_get"),
-    _command("role list", "Lists all roles", "auth.role_list"),
+    _command("role add <role name>", "Adds a new role", lambda: auth.role_add),
+    _command("role delete <role name>", "Deletes a role", lambda: auth.role_delete),
+    _command("role get <role name>", "Gets detailed information of a role", lambda: auth.role_get),
+    _command("role list", "Lists all roles", lambda: auth.role_list),
     _command(
         "role grant-permission [options] <role name> <permission type> <key> [endkey]",
         "Grants a key to a role",
-        "auth.role_grant_permission",
+        lambda: auth.role_grant_permission,
         flags.GRANT,
     ),
     _command(
         "role revoke-permission <role name> <key> [endkey]",
         "Revokes a key from a role",
-        "auth.role_revoke_permission",
+        lambda: auth.role_revoke_permission,
         flags.REVOKE,
     ),
 )
@@ -241,11 +275,13 @@ CHECK: Final = _group(
     "check",
     UTILITY,
     "commands for checking properties of the etcd cluster",
-    _command("check perf [options]", "Check the performance of the etcd cluster", "check.perf", flags.PERF),
+    _command(
+        "check perf [options]", "Check the performance of the etcd cluster", lambda: check.perf, flags.PERF
+    ),
     _command(
         "check datascale [options]",
         "Check the memory usage of holding data for different workloads on a given server endpoint.",
-        "check.datascale",
+        lambda: check.datascale,
         flags.SCALE,
         long=help_texts.CHECK_DATASCALE,
     ),
@@ -258,20 +294,22 @@ DOWNGRADE: Final = _group(
     _command(
         "downgrade validate <TARGET_VERSION>",
         "Validate downgrade capability before starting downgrade",
-        "cluster.downgrade_validate",
+        lambda: cluster.downgrade_validate,
     ),
     _command(
-        "downgrade enable <TARGET_VERSION>", "Start a downgrade action to cluster", "cluster.downgrade_enable"
+        "downgrade enable <TARGET_VERSION>",
+        "Start a downgrade action to cluster",
+        lambda: cluster.downgrade_enable,
     ),
     _command(
-        "downgrade cancel", "Cancel the ongoing downgrade action to cluster", "cluster.downgrade_cancel"
+        "downgrade cancel", "Cancel the ongoing downgrade action to cluster", lambda: cluster.downgrade_cancel
     ),
 )
 
 USAGE: Final = _command(
     "usage [prefix]",
     "Shows what uses space in the database and how to free it",
-    "usage.usage",
+    lambda: usage.usage,
     flags.USAGE,
     long=help_texts.USAGE,
     example=help_texts.USAGE_EXAMPLES,
@@ -281,7 +319,7 @@ USAGE: Final = _command(
 TOP: Final = _command(
     "top",
     "Shows which users, addresses, methods and prefixes cause the load",
-    "top.top",
+    lambda: top.top,
     flags.TOP,
     long=help_texts.TOP,
     example=help_texts.TOP_EXAMPLES,
@@ -291,7 +329,7 @@ TOP: Final = _command(
 DOCTOR: Final = _command(
     "doctor",
     "Diagnoses cluster problems and suggests remedies",
-    "doctor.doctor",
+    lambda: doctor.doctor,
     flags.DOCTOR,
     long=help_texts.DOCTOR,
     example=help_texts.DOCTOR_EXAMPLES,
@@ -305,7 +343,7 @@ BACKUP: Final = Command(
         _command(
             "backup now",
             "Takes a base snapshot, waits and prints its revision",
-            "backup.now",
+            lambda: backup.now,
             is_addition=True,
         ),
     ),
@@ -316,7 +354,7 @@ BACKUP: Final = Command(
 HISTORY: Final = _command(
     "history <key> [--prefix]",
     "Lists the changes of a key or prefix, and who made them",
-    "history.command.history",
+    lambda: history.history,
     flags.HISTORY,
     long=help_texts.HISTORY,
     example=help_texts.HISTORY_EXAMPLES,
@@ -326,7 +364,7 @@ HISTORY: Final = _command(
 ROLLBACK: Final = _command(
     "rollback <key> [--prefix] (--revert=<first>[-<last>] | --to-rev=<revision>)",
     "Undoes changes of a key or prefix, using new writes",
-    "rollback.command.rollback",
+    lambda: rollback.rollback,
     flags.ROLLBACK,
     long=help_texts.ROLLBACK,
     example=help_texts.ROLLBACK_EXAMPLES,
@@ -340,7 +378,7 @@ KUBE: Final = Command(
         _command(
             "kube deleted",
             "Lists deleted Kubernetes objects",
-            "kube.deleted.deleted",
+            lambda: deleted.deleted,
             flags.KUBE_DELETED,
             long=help_texts.KUBE_DELETED,
             example=help_texts.KUBE_DELETED_EXAMPLES,
@@ -349,7 +387,7 @@ KUBE: Final = Command(
         _command(
             "kube undelete [<kind>/<name>]",
             "Brings back a deleted Kubernetes object or namespace",
-            "kube.undelete.undelete",
+            lambda: undelete.undelete,
             flags.KUBE_UNDELETE,
             long=help_texts.KUBE_UNDELETE,
             example=help_texts.KUBE_UNDELETE_EXAMPLES,
@@ -363,7 +401,7 @@ KUBE: Final = Command(
 LS: Final = _command(
     "ls [prefix]",
     "Lists one level of keys and folders",
-    "listing.list_level",
+    lambda: listing.list_level,
     long=help_texts.LS,
     example=help_texts.LS_EXAMPLES,
     title=KEYS,
@@ -372,7 +410,7 @@ LS: Final = _command(
 DUMP: Final = _command(
     "dump <prefix>",
     "Prints the keys with a prefix as YAML or JSON",
-    "files.dump.dump",
+    lambda: dump.dump,
     flags.DUMP,
     long=help_texts.DUMP,
     example=help_texts.DUMP_EXAMPLES,
@@ -382,7 +420,7 @@ DUMP: Final = _command(
 EDIT: Final = _command(
     "edit <key>",
     "Changes the value of a key in an editor",
-    "edit.command.edit",
+    lambda: edit.edit,
     long=help_texts.EDIT,
     example=help_texts.EDIT_EXAMPLES,
     title=KEYS,
@@ -391,7 +429,7 @@ EDIT: Final = _command(
 APPLY: Final = _command(
     "apply <file>",
     "Writes the keys of a file or folder that differ from the cluster's",
-    "files.apply.apply",
+    lambda: apply.apply,
     flags.APPLY,
     long=help_texts.APPLY,
     example=help_texts.APPLY_EXAMPLES,
@@ -401,7 +439,7 @@ APPLY: Final = _command(
 FIND: Final = _command(
     "find <pattern> [prefix]",
     "Searches keys or values for a regular expression",
-    "find.find",
+    lambda: find.find,
     flags.FIND,
     long=help_texts.FIND,
     example=help_texts.FIND_EXAMPLES,
@@ -412,7 +450,7 @@ FIND: Final = _command(
 COPY: Final = _command(
     "cp <source> <destination> [--prefix]",
     "Copies a key or prefix",
-    "transfer.command.copy",
+    lambda: transfer.copy,
     flags.TRANSFER,
     long=help_texts.COPY,
     example=help_texts.COPY_EXAMPLES,
@@ -422,7 +460,7 @@ COPY: Final = _command(
 MOVE: Final = _command(
     "mv <source> <destination> [--prefix]",
     "Renames a key or prefix",
-    "transfer.command.move",
+    lambda: transfer.move,
     flags.TRANSFER,
     long=help_texts.MOVE,
     example=help_texts.MOVE_EXAMPLES,
@@ -441,14 +479,14 @@ ROOT: Final = Command(
         _command(
             "get [options] <key> [range_end]",
             "Gets the key or a range of keys",
-            "kv.get",
+            lambda: kv.get,
             flags.GET,
             title=KEYS,
         ),
         _command(
             "put [options] <key> <value> (<value> can also be given from stdin)",
             "Puts the given key into the store",
-            "kv.put",
+            lambda: kv.put,
             (*flags.PUT, flags.PUT_TTL),
             long=help_texts.PUT,
             title=KEYS,
@@ -456,14 +494,14 @@ ROOT: Final = Command(
         _command(
             "del [options] <key> [range_end]",
             "Removes the specified key or range of keys [key, range_end)",
-            "kv.delete",
+            lambda: kv.delete,
             flags.DELETE,
             title=KEYS,
         ),
         _command(
             "txn [options]",
             "Txn processes all the requests in one transaction",
-            "txn.txn",
+            lambda: txn.txn,
             flags.TXN,
             long=help_texts.TXN,
             title=KEYS,
@@ -471,7 +509,7 @@ ROOT: Final = Command(
         _command(
             "compaction [options] <revision>",
             "Compacts the event history in etcd",
-            "kv.compaction",
+            lambda: kv.compaction,
             flags.COMPACTION,
             title=KEYS,
         ),
@@ -489,7 +527,7 @@ ROOT: Final = Command(
         _command(
             "defrag",
             "Defragments the storage of the etcd members with given endpoints",
-            "endpoint.defrag",
+            lambda: endpoint.defrag,
             flags.CLUSTER,
             title=MAINTENANCE,
         ),
@@ -501,38 +539,38 @@ ROOT: Final = Command(
         _command(
             "move-leader <transferee-member-id>",
             "Transfers leadership to another etcd cluster member.",
-            "cluster.move_leader",
+            lambda: cluster.move_leader,
             title=MAINTENANCE,
         ),
         _command(
             "watch [options] [key or prefix] [range_end] [--] [exec-command arg1 arg2 ...]",
             "Watches events stream on keys or prefixes",
-            "watch.watch",
+            lambda: watch.watch,
             flags.WATCH,
             title=KEYS,
         ),
-        _command("version", f"Prints the version of {NAME}", "main.version", title=UTILITY),
+        _command("version", f"Prints the version of {NAME}", lambda: main.version, title=UTILITY),
         LEASE,
         MEMBER,
         SNAPSHOT,
         _command(
             "make-mirror [options] <destination>",
             "Makes a mirror at the destination etcd cluster",
-            "mirror.make_mirror",
+            lambda: mirror.make_mirror,
             flags.MIRROR,
             title=UTILITY,
         ),
         _command(
             "lock <lockname> [exec-command arg1 arg2 ...]",
             "Acquires a named lock",
-            "lock.lock",
+            lambda: lock.lock,
             flags.LOCK,
             title=CONCURRENCY,
         ),
         _command(
             "elect <election-name> [proposal]",
             "Observes and participates in leader election",
-            "lock.elect",
+            lambda: lock.elect,
             flags.ELECT,
             title=CONCURRENCY,
         ),
@@ -544,12 +582,12 @@ ROOT: Final = Command(
             "completion",
             "Generate completion script",
             usage=f"{NAME} completion [{'|'.join(SHELLS)}]",
-            run=_import_on_run("main", "completion"),
+            run=_import_on_run(lambda: main.completion),
             parents=(NAME,),
             long=help_texts.COMPLETION,
             title=UTILITY,
         ),
         DOWNGRADE,
-        _command("options", "Show the global command-line flags", "main.global_options", title=UTILITY),
+        _command("options", "Show the global command-line flags", lambda: main.global_options, title=UTILITY),
     ),
 )

@@ -8,15 +8,18 @@ A terminal gets sentences, and a failed command ends with them.
 import signal
 import sys
 from typing import TYPE_CHECKING, Final
+lazy from concurrent.futures import Future
 
 from etcdpy.commands.ctl.log_lines import log_line
+lazy from etcdpy.client.settings import Endpoint, Settings
+lazy from etcdpy.commands.ctl.ineffective import warn_of_unused_proxy
+lazy from etcdpy.operations.doctor import threads
+lazy from etcdpy.operations.doctor.causes import Failure
+lazy from etcdpy.operations.doctor.connection import diagnose
+lazy from etcdpy.operations.doctor.report import safe_text
+lazy from etcdpy.operations.doctor.sockets import Dialer
 
 if TYPE_CHECKING:
-    from concurrent.futures import Future
-
-    from etcdpy.client.settings import Endpoint, Settings
-    from etcdpy.operations.doctor.causes import Failure
-
     # An endpoint and the `id` of its TLS settings. The `id` tells the two `make-mirror` clients apart.
     Key = tuple[str, int]
 
@@ -50,8 +53,6 @@ _causes: dict[str, Failure] = {}
 
 def note_failure(settings: Settings, endpoint: Endpoint) -> None:
     """Record a failed connection attempt. The first time an endpoint fails, start diagnosing the cause."""
-    from etcdpy.operations.doctor import threads
-
     key = (endpoint.text, id(settings.tls))
     if key in _failed:
         return
@@ -88,8 +89,6 @@ def _write_while_retrying(keys: list[Key]) -> None:
     """Write the causes now, because a command such as `watch` retries for ever."""
     _write(keys)
     if failure := next(iter(_causes.values()), None):
-        from etcdpy.operations.doctor.report import safe_text
-
         sys.stderr.write(
             f"Retrying, because {safe_text(failure.text)}. `etcdpyctl doctor` names the remedy.\n"
         )
@@ -99,8 +98,6 @@ def _cause_lines() -> str:
     """Return a sentence for each failed endpoint, and then each remedy once."""
     if not _causes:
         return ""
-    from etcdpy.operations.doctor.report import safe_text
-
     lines = [
         safe_text(f"Cannot connect to {endpoint}: {failure.text}.") for endpoint, failure in _causes.items()
     ]
@@ -119,8 +116,6 @@ def _write(keys: list[Key]) -> None:
     for key in keys:
         settings, diagnosis = _diagnoses.pop(key, (None, None))
         if diagnosis is not None and (failure := diagnosis.result()) is not None:
-            from etcdpy.operations.doctor.report import safe_text
-
             fields = {
                 "cause": failure.cause.value,
                 "error": safe_text(failure.text),
@@ -132,15 +127,10 @@ def _write(keys: list[Key]) -> None:
                 log_line("warn", "cannot connect", endpoint=key[0], **fields)
             failed = settings
     if failed is not None:
-        from etcdpy.commands.ctl.ineffective import warn_of_unused_proxy
-
         warn_of_unused_proxy(failed)
 
 
 def _diagnose(settings: Settings, endpoint: Endpoint) -> Failure | None:
-    from etcdpy.operations.doctor.connection import diagnose
-    from etcdpy.operations.doctor.sockets import Dialer
-
     # The program dies of SIGPIPE, so that `| head` ends it. A server that closes a probe must not cause that.
     if hasattr(signal, "pthread_sigmask"):  # not on Windows
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGPIPE])

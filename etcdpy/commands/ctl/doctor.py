@@ -1,8 +1,9 @@
 """The command `doctor`, which diagnoses problems in a cluster and suggests remedies."""
 
+from collections.abc import Sequence
 from contextlib import closing
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.commands.ctl.client import open_quiet_client
@@ -14,11 +15,7 @@ from etcdpy.operations.doctor.gathering import gather
 from etcdpy.operations.doctor.report import Severity, report_json
 from etcdpy.operations.doctor.rules import judge
 from etcdpy.operations.doctor.sources import Access
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.parser import Options
 
 # Minimum timeout for `--hash`, because computing a hash reads the whole database.
 HASH_TIMEOUT_S_MIN: Final = 60.0

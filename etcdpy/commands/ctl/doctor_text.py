@@ -2,18 +2,15 @@
 
 import textwrap
 from collections import defaultdict
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterator
+from typing import Final
 
 from etcdpy.commands.commandline.table import columns_text, table_text
 from etcdpy.commands.ctl.usage_text import LINE_LETTERS
 from etcdpy.operations.doctor.pages import MANUAL, page_of
 from etcdpy.operations.doctor.report import plain_command, safe_text
 from etcdpy.proto.sizes import human_bytes
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.operations.doctor.report import DoctorReport, Finding, MemberRow, Program
+lazy from etcdpy.operations.doctor.report import DoctorReport, Finding, MemberRow, Program
 
 HEADINGS: Final = ("member", "id", "role", "url", "server", "size", "quota")
 

@@ -2,8 +2,11 @@
 
 import sys
 import time
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy from google.protobuf.message import Message
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_PERMISSION_DENIED, DeadlineExceeded, EtcdError, Unavailable
@@ -17,15 +20,9 @@ from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.escaping import printable
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from google.protobuf.message import Message
-
-    from etcdpy.client.rpcs import UnaryRpc
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.client.rpcs import UnaryRpc
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.client import CommandClient
 
 PROBE_KEY: Final = b"health"
 # How long a member may take to respond at all. A longer --dial-timeout extends it.

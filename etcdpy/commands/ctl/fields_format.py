@@ -3,17 +3,14 @@
 Each response type has a generator that yields its lines. `in_hex` is the value of `--hex`.
 """
 
+from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from etcdpy.commands.commandline.go_text import bool_text, quote
 from etcdpy.foundation.escaping import printable
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.proto import kv_pb2 as kv
-    from etcdpy.proto import rpc_pb2 as pb
+lazy from etcdpy.proto import kv_pb2 as kv
+lazy from etcdpy.proto import rpc_pb2 as pb
 
 
 def header(response: Any, in_hex: bool) -> Iterator[str]:

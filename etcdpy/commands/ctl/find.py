@@ -3,6 +3,7 @@
 import base64
 import re
 import warnings
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from functools import partial
 from typing import IO, TYPE_CHECKING, Final
@@ -15,12 +16,9 @@ from etcdpy.commands.ctl.scan import print_scan
 from etcdpy.commands.ctl.usage import ScanProgress
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.state.usage.labels import hex_label, key_label
+lazy from etcdpy.commands.commandline.parser import Options
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-
     Search = Callable[[bytes], object]
 
 # A byte above 127, as an escape or as a part of an argument that is not UTF-8.

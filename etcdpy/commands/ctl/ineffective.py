@@ -1,16 +1,12 @@
 """Warnings about connection flags and variables that have no effect. etcdctl ignores them silently."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 from etcdpy.client.settings import Endpoint, proxy_for
 from etcdpy.commands.ctl.log_lines import log_line
 from etcdpy.net.web_proxy import has_proxy
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.client.settings import Settings
-    from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.client.settings import Settings
+lazy from etcdpy.commands.commandline.parser import Options
 
 
 def find_ineffective(options: Options, settings: Settings) -> Iterator[str]:

@@ -6,13 +6,12 @@ oneof is an object containing the field that is set. Lease and watch responses a
 client, which have different field names.
 """
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:
-    from google.protobuf.descriptor import FieldDescriptor
-    from google.protobuf.message import Message
+lazy from google.protobuf.descriptor import FieldDescriptor
+lazy from google.protobuf.message import Message
 
-    from etcdpy.proto import rpc_pb2 as pb
+lazy from etcdpy.proto import rpc_pb2 as pb
 
 JsonObject = dict[str, object]
 

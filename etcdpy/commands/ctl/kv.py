@@ -6,8 +6,9 @@ The functions `range_request`, `put_request` and `delete_request` also parse the
 import math
 import sys
 import time
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
@@ -27,11 +28,7 @@ from etcdpy.commands.ctl.printer import Printer, write
 from etcdpy.foundation.durations import parse_duration
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.parser import Options
 
 SORT_TARGETS: Final = {
     "": pb.RangeRequest.KEY,

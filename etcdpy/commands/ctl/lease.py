@@ -1,6 +1,6 @@
 """The commands `lease grant`, `revoke`, `timetolive`, `list` and `keep-alive`."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 from etcdpy.client import rpcs
 from etcdpy.commands.commandline.errors import (
@@ -14,11 +14,9 @@ from etcdpy.commands.ctl import responses
 from etcdpy.commands.ctl.client import command_errors, open_client
 from etcdpy.commands.ctl.printer import write
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.client.lease_stream import TEXT_NOT_FOUND
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.streams import renew_once, renewals
 
 
 def _parse_lease_id(text: str) -> int:
@@ -67,9 +65,6 @@ def keep_alive(arguments: Sequence[str], options: Options) -> None:
     """Keep renewing a lease until it expires or is revoked. With `--once`, renew it only once."""
     check_argument_count(arguments, 1, "lease keep-alive command needs lease ID as argument")
     lease = _parse_lease_id(arguments[0])
-    from etcdpy.client.lease_stream import TEXT_NOT_FOUND
-    from etcdpy.commands.ctl.streams import renew_once, renewals
-
     client = open_client(options)
     if options.is_set("once"):
         response = renew_once(client, lease)

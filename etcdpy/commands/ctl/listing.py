@@ -1,7 +1,8 @@
 """The command `ls`, which lists one level of keys and folders without reading the folders' contents."""
 
+from collections.abc import Iterator, Sequence
 from contextlib import closing
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.keys import FIRST_KEY, prefix_end
@@ -11,12 +12,8 @@ from etcdpy.commands.ctl.printer import Output, write
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.labels import hex_label, key_label
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.client import CommandClient
 
 SEPARATOR: Final = b"/"
 # Pages grow while they bring many entries, and shrink while most of their keys lie in one folder.

@@ -8,8 +8,9 @@ import contextlib
 import queue
 import signal
 import threading
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError, NotHeld
@@ -23,12 +24,8 @@ from etcdpy.commands.ctl.watch import run_command
 from etcdpy.foundation.systems.signals import ENDING_SIGNALS
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.client import CommandClient
 
 DEFAULT_TTL_SECONDS: Final = 60
 POLL_SECONDS: Final = 0.1

@@ -1,6 +1,7 @@
 """Writes `etcdpyctl` log lines to standard error."""
 
 import sys
+lazy import datetime
 
 from etcdpy.commands.commandline.go_text import json_text
 from etcdpy.commands.commandline.plain_lines import plain_line
@@ -11,8 +12,6 @@ def log_line(level: str, message: str, **fields: str) -> None:
     if sys.stderr.isatty():
         sys.stderr.write(plain_line(level, message, fields))
         return
-    import datetime
-
     now = datetime.datetime.now(datetime.UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
     line = {"level": level, "ts": now, "msg": message}
     line |= {name.replace("_", "-"): value for name, value in fields.items()}

@@ -8,6 +8,7 @@ import io
 import os
 import signal
 import sys
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -25,10 +26,12 @@ from etcdpy.commands.ctl.connection_log import forget_failures, write_causes
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
 from etcdpy.foundation.standard_streams import write_utf8
+lazy from etcdpy.commands.commandline.completion import completion_script, parse_shell
+lazy from etcdpy.commands.commandline.version import version_text
+lazy from etcdpy.commands.ctl import offline_commands
+lazy from etcdpy.commands.ctl.contexts import load_context
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from _typeshed import ReadableBuffer
 
 
@@ -49,8 +52,6 @@ def main(argv: Sequence[str] | None = None) -> int:
         if "from-backup" in invocation.options.given and has_slow_checksums():  # it replays the archive
             sys.stderr.write(f"Warning: {slow_checksums_warning()}\n")
         if "context" in invocation.options.given:
-            from etcdpy.commands.ctl.contexts import load_context
-
             load_context(invocation.options.text("context"))
         invocation.run()
     except HelpRequested as request:
@@ -112,8 +113,6 @@ def _parse(argv: Sequence[str]) -> Invocation:
     try:
         return parse(ROOT, argv, by_prefix=True)
     except (HelpRequested, UsageError) as error:
-        from etcdpy.commands.ctl import offline_commands
-
         if not offline_commands.is_requested(error.command, argv):
             raise
     return parse(offline_commands.command_tree(), argv, by_prefix=True)
@@ -121,15 +120,11 @@ def _parse(argv: Sequence[str]) -> Invocation:
 
 def version(arguments: Sequence[str], options: Options) -> None:
     """Print the etcdpy version and the etcd API version."""
-    from etcdpy.commands.commandline.version import version_text
-
     sys.stdout.write(version_text(ROOT.name))
 
 
 def completion(arguments: Sequence[str], options: Options) -> None:
     """Print the completion script for a shell."""
-    from etcdpy.commands.commandline.completion import completion_script, parse_shell
-
     sys.stdout.write(completion_script(ROOT, parse_shell(ROOT, arguments)))
 
 

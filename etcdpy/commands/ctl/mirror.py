@@ -1,9 +1,10 @@
 """The command `make-mirror`: copies keys to another cluster and keeps the copy up to date."""
 
 import threading
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_COMPACTED
@@ -19,12 +20,8 @@ from etcdpy.commands.ctl.streams import ResumingWatch
 from etcdpy.foundation.escaping import printable
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.client import CommandClient
 
 PAGE_KEYS: Final = 1000
 REPORT_SECONDS: Final = 30.0

@@ -1,17 +1,15 @@
 """Writes the changes of `make-mirror` to the destination, in order and with few round trips."""
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
 from etcdpy.client.transport.retry import TEXT_TOO_MANY_OPERATIONS, exceeds_limit
 from etcdpy.proto import rpc_pb2 as pb
+lazy from etcdpy.commands.ctl.client import CommandClient
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.commands.ctl.client import CommandClient
-
     # Operations that must be applied in one transaction.
     Group = Sequence[pb.RequestOp]
 

@@ -6,16 +6,15 @@ with the regular tree finds no command to run.
 """
 
 import sys
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.parser import Command, Flag, Options, define_command
 from etcdpy.commands.ctl.commands import ROOT, SNAPSHOT, resume_collector
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
+lazy from etcdpy.commands.utl.commands import RESTORE_FLAGS
+lazy from etcdpy.commands.utl.main import main
 
 
 def is_requested(command: Command | None, argv: Sequence[str]) -> bool:
@@ -28,8 +27,6 @@ def is_requested(command: Command | None, argv: Sequence[str]) -> bool:
 
 def command_tree() -> Command:
     """Return the command tree extended with the moved commands."""
-    from etcdpy.commands.utl.commands import RESTORE_FLAGS
-
     moved = (_moved("snapshot restore", RESTORE_FLAGS), _moved("snapshot status", ()))
     changed = {
         "snapshot": replace(SNAPSHOT, commands=(*SNAPSHOT.commands, *moved)),
@@ -60,8 +57,6 @@ def _defrag() -> Command:
 
 
 def _run_etcdpyutl(path: str, flags: Sequence[Flag], arguments: Sequence[str], options: Options) -> None:
-    from etcdpy.commands.utl.main import main
-
     resume_collector()
     sys.stderr.write(f"{_warning(path)}\n\n")
     names = options.given & {"write-out", *(flag.name for flag in flags)}

@@ -6,7 +6,8 @@ or token.
 """
 
 import os
-from typing import TYPE_CHECKING, Final
+from collections.abc import Sequence
+from typing import Final
 
 from etcdpy.client.etcdctl_settings import variable_name
 from etcdpy.commands.commandline.parser import value_text
@@ -14,11 +15,7 @@ from etcdpy.commands.ctl.help_texts import NAME
 from etcdpy.foundation.deployment import own_deployment
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.foundation.systems.shells import SHELL
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.parser import Options
 
 _REPEATED_FLAGS: Final = (
     *("context", "endpoints", "discovery-srv", "discovery-srv-name"),

@@ -4,6 +4,7 @@ import errno
 import os
 import signal
 import sys
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from threading import current_thread, main_thread
 from typing import TYPE_CHECKING, Final
@@ -12,12 +13,9 @@ from etcdpy.commands.commandline.errors import EXIT_BAD_FEATURE, EXIT_ERROR, Com
 from etcdpy.commands.commandline.go_text import json_text
 from etcdpy.commands.commandline.table import table_text
 from etcdpy.foundation.escaping import printable
+lazy from etcdpy.proto import kv_pb2 as kv
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
-
-    from etcdpy.proto import kv_pb2 as kv
-
     # A table's column headings and rows.
     Table = tuple[list[str], list[list[str]]]
 

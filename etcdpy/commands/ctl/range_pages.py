@@ -3,17 +3,15 @@
 This does not use `etcdpy.client.paging`, because the end of the range also changes from page to page.
 """
 
+from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.client.keys import FIRST_KEY, prefix_end
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.sums import NAME_BYTES_MAX
+lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
-
-    from etcdpy.proto.kv_pb2 import KeyValue
-
     Read = Callable[[pb.RangeRequest], pb.RangeResponse]
 
 # Value sizes are unknown in advance, so the page limit starts small and shrinks after large values.

@@ -4,8 +4,9 @@ There is one function per response type. Every format matches etcdctl 3.7 byte f
 characters in names, URLs, versions and errors are escaped. Keys and values are never escaped.
 """
 
+from collections.abc import Callable, Iterator
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from etcdpy.client.keys import UNBOUNDED, prefix_end
 from etcdpy.commands.commandline.go_text import bool_text
@@ -13,14 +14,10 @@ from etcdpy.commands.ctl import fields_format, json_format
 from etcdpy.commands.ctl.printer import Output
 from etcdpy.foundation.escaping import printable
 from etcdpy.proto.sizes import human_bytes
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from etcdpy.commands.ctl.printer import Printer, Table
-    from etcdpy.proto import auth_pb2 as auth
-    from etcdpy.proto import kv_pb2 as kv
-    from etcdpy.proto import rpc_pb2 as pb
+lazy from etcdpy.commands.ctl.printer import Printer, Table
+lazy from etcdpy.proto import auth_pb2 as auth
+lazy from etcdpy.proto import kv_pb2 as kv
+lazy from etcdpy.proto import rpc_pb2 as pb
 
 # The root role has all permissions implicitly.
 ROOT_ROLE: Final = "root"

@@ -1,5 +1,6 @@
 """Reads keys at one revision for `dump` and `find`, and prints their output only when it is complete."""
 
+from collections.abc import Callable
 from tempfile import SpooledTemporaryFile
 from typing import IO, TYPE_CHECKING, Final
 
@@ -7,12 +8,9 @@ from etcdpy.client.errors import CompactedError
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.client import command_errors
 from etcdpy.commands.ctl.printer import write
+lazy from etcdpy.commands.ctl.changes.history import History
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.commands.ctl.changes.history import History
-
     Store = Callable[[History, int, IO[bytes]], int]
 
 # Maximum number of revisions to try if compactions keep removing the one that is being read.

@@ -2,8 +2,9 @@
 
 import contextlib
 import os
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import BinaryIO
 
 from etcdpy.client import rpcs
 from etcdpy.client.catching_up import catch_up
@@ -24,13 +25,8 @@ from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.fsync import BackgroundSync, sync_file, sync_name
 from etcdpy.foundation.private_files import open_private
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from typing import BinaryIO
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.client import CommandClient
 
 
 def save(arguments: Sequence[str], options: Options) -> None:

@@ -7,13 +7,10 @@ The value of `put` is binary data and does not pass through this module.
 import io
 import json
 import sys
-from typing import TYPE_CHECKING
+from typing import TextIO
 from weakref import WeakSet
 
 from etcdpy.commands.commandline.errors import EXIT_INVALID_INPUT, CommandError
-
-if TYPE_CHECKING:
-    from typing import TextIO
 
 _started: WeakSet[TextIO] = WeakSet()
 

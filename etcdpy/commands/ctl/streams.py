@@ -4,9 +4,11 @@ The client library's `LeaseStream` and `WatchStream` log in, fail over and resum
 """
 
 import queue
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Generator, Iterator
+from typing import Any, Final
 
 import grpc
+lazy from google.protobuf.message import Message
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import DeadlineExceeded, LeaseNotFound, error_from_rpc
@@ -16,15 +18,8 @@ from etcdpy.client.watch.stream import ReceivedBatch, Stage, WatchState, WatchSt
 from etcdpy.commands.commandline.errors import EXIT_BAD_CONNECTION, CommandError
 from etcdpy.commands.ctl.client import command_errors, go_error_text
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Generator, Iterator
-
-    from google.protobuf.message import Message
-
-    from etcdpy.client.rpcs import BidirectionalRpc
-    from etcdpy.commands.ctl.client import CommandClient
-
+lazy from etcdpy.client.rpcs import BidirectionalRpc
+lazy from etcdpy.commands.ctl.client import CommandClient
 
 RETRY_SECONDS: Final = 0.5
 # A watch stops reading its stream while the responses that wait for the command are larger than this.

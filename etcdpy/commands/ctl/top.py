@@ -10,10 +10,11 @@ import sys
 import textwrap
 import threading
 import time
+from collections.abc import Mapping, Sequence
 from concurrent.futures import as_completed
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_PERMISSION_DENIED, TEXT_USER_EMPTY, EtcdError, Unimplemented
@@ -36,12 +37,8 @@ from etcdpy.operations.top_report import CANNOT_COUNT, MemberCount, format_repor
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.load import REPORTED_ROWS_MAX, TOP, check_request
 from etcdpy.proto.top_pb2 import TopRequest, TopResponse
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.client import CommandClient
 
 # It is not in `rpcs`, whose RPCs the gRPC proxy forwards regardless of its namespace.
 COUNT: Final = rpcs.UnaryRpc(TOP, TopRequest, TopResponse)

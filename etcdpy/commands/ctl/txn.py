@@ -6,7 +6,8 @@ operations for failure.
 
 import re
 import sys
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterator, Sequence
+from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.commands.commandline.errors import (
@@ -26,9 +27,6 @@ from etcdpy.commands.ctl.printer import write
 from etcdpy.commands.ctl.standard_input import read_line
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
 
 RESULTS: Final = {
     "=": pb.Compare.EQUAL,

@@ -1,9 +1,10 @@
 """The command `usage`, which shows what takes up space in a member's database and how to free it."""
 
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import PermissionDenied, Unimplemented
@@ -22,11 +23,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.usage_pb2 import UsageReport, UsageRequest, UsageResponse
 from etcdpy.state.usage.json_report import report_json
 from etcdpy.state.usage.sums import check_request
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.parser import Options
 
 # Defined here because the gRPC proxy forwards every RPC in `rpcs`. A forwarded scan would reveal keys outside
 # the proxy's namespace.

@@ -7,8 +7,9 @@ oldest revision would make etcd load the entire history into memory.
 
 import re
 from bisect import bisect_left
+from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import CompactedError, EtcdError, PermissionDenied
@@ -16,13 +17,9 @@ from etcdpy.client.keys import FIRST_KEY
 from etcdpy.commands.ctl.range_pages import read_pages
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.sums import UsageSums
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.commands.ctl.client import CommandClient
-    from etcdpy.commands.ctl.range_pages import Read
-    from etcdpy.proto.usage_pb2 import DatabaseUsage, UsageReport, UsageRequest
+lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.ctl.range_pages import Read
+lazy from etcdpy.proto.usage_pb2 import DatabaseUsage, UsageReport, UsageRequest
 
 ALARM: Final = re.compile(r"memberID:(\d+) +alarm:(\w+)")
 

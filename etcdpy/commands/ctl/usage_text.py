@@ -1,6 +1,7 @@
 """Formats a usage report as human-readable text."""
 
 import textwrap
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -10,12 +11,9 @@ from etcdpy.proto.sizes import human_bytes
 from etcdpy.proto.usage_pb2 import PrefixUsage
 from etcdpy.state.usage.advice import advise, has_sizes, limitations
 from etcdpy.state.usage.labels import hex_label, key_label
+lazy from etcdpy.proto.usage_pb2 import DatabaseUsage, KeyUsage, UsageReport
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
-
-    from etcdpy.proto.usage_pb2 import DatabaseUsage, KeyUsage, UsageReport
-
     Label = Callable[[bytes], str]
 
 LINE_LETTERS: Final = 100

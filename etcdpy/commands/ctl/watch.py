@@ -5,8 +5,10 @@ import os
 import subprocess
 import sys
 import threading
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy import signal
 
 from etcdpy.client.errors import TEXT_COMPACTED, EtcdError
 from etcdpy.client.keys import prefix_end
@@ -31,11 +33,7 @@ from etcdpy.foundation.systems.processes import start_command
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.ctl.client import CommandClient
 
 BAD_ARGUMENT_COUNT: Final = "bad number of arguments"
 
@@ -221,7 +219,5 @@ def run_command(
             text += f"; {name} has {len(variables[name])} characters, which is too large for a variable"
         return EXIT_ERROR, text
     if code < 0:
-        import signal
-
         return EXIT_ERROR, f"signal: {(signal.strsignal(-code) or '').lower()}"
     return code, f"exit status {code}" if code else ""

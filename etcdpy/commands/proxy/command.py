@@ -2,15 +2,12 @@
 
 import os
 import sys
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 from etcdpy.commands.commandline.errors import EXIT_ERROR, CommandError
 from etcdpy.commands.commandline.help import help_text, report_unknown_subcommand, usage_text
 from etcdpy.commands.commandline.parser import Command, HelpRequested, UsageError, parse
 from etcdpy.commands.failed_start import system_remedy
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 PROGRAM = "etcdpy"
 

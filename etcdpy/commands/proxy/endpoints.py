@@ -6,9 +6,10 @@ remains.
 """
 
 import asyncio
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.parser import Flag
@@ -18,13 +19,9 @@ from etcdpy.net.srv_records import DnsResolver, LookupFailed, find_client_endpoi
 from etcdpy.net.tls.contexts import ReloadingContext
 from etcdpy.net.tls.settings import Setup
 from etcdpy.net.tls.setups import LoggingObserver
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.net.srv_records import SrvResolver
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.net.srv_records import SrvResolver
 
 # The flags that `find_endpoints` reads.
 FLAGS: Final = (

@@ -9,7 +9,8 @@ import os
 import random
 import socket
 import sys
-from typing import TYPE_CHECKING, Final, NoReturn
+from collections.abc import Sequence
+from typing import Final, NoReturn
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.parser import Command, Flag, Seconds, define_command
@@ -23,13 +24,9 @@ from etcdpy.foundation.systems.sockets import error_reason
 from etcdpy.net.http1.listening import is_local, is_wildcard
 from etcdpy.server.process.exception_handler import ExceptionHandler
 from etcdpy.state.cluster.urls import split_host_port
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.net.srv_records import SrvResolver
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.net.srv_records import SrvResolver
 
 # The retry delay used when `--retry-delay` is 0, as in etcd.
 RETRY_DELAY_DEFAULT_S: Final = 300.0

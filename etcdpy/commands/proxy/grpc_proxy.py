@@ -1,8 +1,10 @@
 """`etcdpy grpc-proxy start`: serves the whole gRPC API in front of a cluster."""
 
 import asyncio
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy import signal
 
 from etcdpy.api.rpc.port.listeners import port_limits
 from etcdpy.client.settings import BadEndpoint, Settings, Tls
@@ -29,13 +31,8 @@ from etcdpy.net.tls.identity import common_name
 from etcdpy.net.tls.settings import Setup, path_or_none
 from etcdpy.server.process.exception_handler import ExceptionHandler
 from etcdpy.state.cluster.urls import BadUrl, Url, valid_urls
-
-if TYPE_CHECKING:
-    import signal
-    from collections.abc import Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.config.logs.logger import Logger
 
 LISTEN_ADDRESS: Final = "127.0.0.1:23790"
 INT32_MAX: Final = 2**31 - 1

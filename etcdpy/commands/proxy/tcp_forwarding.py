@@ -9,23 +9,20 @@ Unlike etcd's gateway, this one limits the time to connect, and supports half-cl
 
 import asyncio
 import errno
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
 from time import monotonic
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy import random
 
 from etcdpy.config.logs.logger import error_text
 from etcdpy.net.dialing import dial
 from etcdpy.net.hang_ups import CHECK_INTERVAL_S, has_given_up
 from etcdpy.net.http1.listening import bind, enable_keepalive, start_listeners
-
-if TYPE_CHECKING:
-    import random
-    from collections.abc import Callable, Coroutine, Sequence
-
-    from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.logs.logger import Logger
 
 CONNECT_TIMEOUT_S: Final = 5.0
 # The listen backlog. etcd's gateway uses the same value if the system allows it.

@@ -5,10 +5,11 @@ to it.
 """
 
 import os
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import IO
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.progress import Progress
@@ -26,9 +27,6 @@ from etcdpy.storage import bolt
 from etcdpy.storage.backend import NAMES, BackendCorrupt, Bucket
 from etcdpy.storage.backend.file_check import BadPages, MissingPages
 from etcdpy.storage.backend.read_only import MissingTable, open_read_only
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 
 @contextmanager

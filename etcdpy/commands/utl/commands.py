@@ -4,8 +4,9 @@ Also contains the commands that read no files: `version` and `completion`.
 """
 
 import sys
+from collections.abc import Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands.commandline.completion import SHELLS, completion_script, parse_shell
 from etcdpy.commands.commandline.parser import Command, Flag, Options, Seconds, UsageError, define_command
@@ -17,10 +18,10 @@ from etcdpy.commands.utl.link import link
 from etcdpy.commands.utl.migrate import migrate
 from etcdpy.commands.utl.snapshot import restore, status
 from etcdpy.commands.utl.verify import verify
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
+lazy from etcdpy.commands.utl.backup import run_command
+lazy from etcdpy.commands.utl.recover import command as recover_command
+lazy from etcdpy.commands.utl.recover import whole_cluster
+lazy from etcdpy.commands.utl.salvage import command as salvage_command
 
 NAME: Final = "etcdpyutl"
 
@@ -44,22 +45,16 @@ def hashkv_with_usage(arguments: Sequence[str], options: Options) -> None:
 
 def salvage(arguments: Sequence[str], options: Options) -> None:
     """Run `salvage`. It is imported lazily, because it loads the code that applies log entries."""
-    from etcdpy.commands.utl.salvage import command
-
-    command.salvage(arguments, options)
+    salvage_command.salvage(arguments, options)
 
 
 def recover(arguments: Sequence[str], options: Options) -> None:
     """Run `recover`, which is imported lazily like `salvage`."""
-    from etcdpy.commands.utl.recover import command
-
-    command.recover(arguments, options)
+    recover_command.recover(arguments, options)
 
 
 def recover_cluster(arguments: Sequence[str], options: Options) -> None:
     """Run `recover-cluster`, which is imported lazily like `salvage`."""
-    from etcdpy.commands.utl.recover import whole_cluster
-
     whole_cluster.recover_cluster(arguments, options)
 
 
@@ -245,9 +240,6 @@ def _backup_command(
     name: str, short: str, arguments: str, flags: tuple[Flag, ...], retry_s: float = 120.0
 ) -> Command:
     def run(words: Sequence[str], options: Options) -> None:
-        # Imported lazily, so that the other commands do not load the `backup` package.
-        from etcdpy.commands.utl.backup import run_command
-
         run_command(name, words, options)
 
     retry = replace(RETRY_TIMEOUT, default=Seconds(retry_s))

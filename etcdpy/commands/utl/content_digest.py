@@ -8,8 +8,9 @@ Members compare digests that different releases have computed. A change here mak
 """
 
 import hashlib
+from collections.abc import Callable, Iterable, Iterator
 from struct import Struct
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from google.protobuf.message import DecodeError
 
@@ -19,11 +20,7 @@ from etcdpy.state.auth.store import ENABLED_KEY
 from etcdpy.state.mvcc.compaction import FINISHED, compacted_revision, stored_revision
 from etcdpy.state.mvcc.records import main_of
 from etcdpy.storage.backend import Bucket
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
-
-    from etcdpy.storage.backend import Backend
+lazy from etcdpy.storage.backend import Backend
 
 _LENGTH: Final = Struct(">I")
 

@@ -14,9 +14,10 @@ and moved one by one. Renaming the database completes the operation.
 """
 
 import shutil
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.container_clone import MARK_FILE
@@ -35,13 +36,8 @@ from etcdpy.server.core.stored_id import encode_id
 from etcdpy.server.startup.bootstrap import STAGING_NAME, Layout, make_directories
 from etcdpy.storage import wal
 from etcdpy.storage.backend import BackendError, Bucket
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
-
-    from etcdpy.raft.messages import HardState, Snapshot
-    from etcdpy.server.core.member import Identity
-
+lazy from etcdpy.raft.messages import HardState, Snapshot
+lazy from etcdpy.server.core.member import Identity
 
 MEMBER_DIRECTORY: Final = "member"
 # What a new volume contains: under Compose, on ext4, ZFS and NetApp's NFS, under macOS, and under Windows.

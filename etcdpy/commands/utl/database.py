@@ -6,10 +6,12 @@ outside its database.
 """
 
 import stat
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import IO, TYPE_CHECKING
+from typing import IO
+lazy from pathlib import Path
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.progress import Progress, file_progress
@@ -33,13 +35,7 @@ from etcdpy.state.mvcc.records import encode_revision, main_of
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Backend, BackendCorrupt, BackendError, Bucket
 from etcdpy.storage.backend.replacement import complete_path, unplaced_copy
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping
-    from pathlib import Path
-
-    from etcdpy.state.cluster.v2_format import ClusterState
-
+lazy from etcdpy.state.cluster.v2_format import ClusterState
 
 BATCH_OPERATIONS_MAX = 1 << 30  # never flush automatically; `write_database` flushes explicitly
 REVISION_MAX = (1 << 63) - 1

@@ -1,8 +1,9 @@
 """The command `defrag`: rewrites the database of a stopped member without its free pages."""
 
 import time
+from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
+lazy from pathlib import Path
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.progress import file_progress
@@ -16,12 +17,7 @@ from etcdpy.proto.sizes import human_bytes
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import BackendError, explained
 from etcdpy.storage.backend.replacement import COPY_SUFFIX
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-    from pathlib import Path
-
-    from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.parser import Options
 
 
 def defrag(arguments: Sequence[str], options: Options) -> None:

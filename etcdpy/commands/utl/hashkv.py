@@ -6,8 +6,8 @@ compacted backup, finding those records takes an extra pass that holds all keys 
 """
 
 import os
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 from google_crc32c import extend
@@ -25,12 +25,7 @@ from etcdpy.state.mvcc.compaction import FINISHED, NOTHING_COMPACTED, SCHEDULED
 from etcdpy.state.mvcc.hash import HashKV
 from etcdpy.state.mvcc.records import REVISION_BYTES, is_tombstone, main_of
 from etcdpy.storage.backend import NAMES, Bucket, explained
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-
+lazy from etcdpy.commands.commandline.parser import Options
 
 COMPACTED = "mvcc: required revision has been compacted"
 FUTURE_REVISION = "mvcc: required revision is a future revision"

@@ -7,10 +7,11 @@ receives a snapshot, as it would after any log compaction.
 """
 
 import os
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from itertools import takewhile
-from typing import TYPE_CHECKING
+lazy from pathlib import Path
 
 from etcdpy.api.v2.extension import V2Extension
 from etcdpy.api.v2.store import dump
@@ -48,15 +49,10 @@ from etcdpy.state.cluster.v2_format import dump_store
 from etcdpy.state.cluster.version import MIN_CLUSTER_VERSION, BadVersion, Version
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import NAMES, Backend, Bucket, explained
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
-    from pathlib import Path
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.server.startup.bootstrap import Layout
-    from etcdpy.state.cluster.v2_format import ClusterState
-    from etcdpy.storage.backend import Reader
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.server.startup.bootstrap import Layout
+lazy from etcdpy.state.cluster.v2_format import ClusterState
+lazy from etcdpy.storage.backend import Reader
 
 # Older members panic when they apply the entries in which etcdpy publishes versions and attributes.
 OLDEST_PEER = Version(3, 5)

@@ -1,17 +1,13 @@
 """The command `link`, which creates `etcd`, `etcdctl` and `etcdutl` symlinks to etcdpy's programs."""
 
 import sys
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.foundation.paths import is_link, is_present, is_taken
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-
+lazy from etcdpy.commands.commandline.parser import Options
 
 PROGRAMS: Final = {"etcd": "etcdpy", "etcdctl": "etcdpyctl", "etcdutl": "etcdpyutl"}
 

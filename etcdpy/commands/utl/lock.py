@@ -3,8 +3,10 @@
 import math
 import os
 import time
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from pathlib import Path
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.utl.database import check_is_placed, is_lmdb
@@ -12,13 +14,7 @@ from etcdpy.commands.utl.ownership import create_for_owner
 from etcdpy.foundation.paths import is_file
 from etcdpy.foundation.systems.files import posix_files
 from etcdpy.foundation.systems.locks import try_lock
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
-
-    from etcdpy.server.startup.bootstrap import Layout
-
+lazy from etcdpy.server.startup.bootstrap import Layout
 
 LOCK_FILE_NAME: Final = "lock"
 RETRY_S: Final = 0.05

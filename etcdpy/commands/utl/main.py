@@ -7,7 +7,8 @@ from etcd to etcdpy and back.
 
 import signal
 import sys
-from typing import TYPE_CHECKING, Final
+from collections.abc import Sequence
+from typing import Final
 
 from google.protobuf.message import DecodeError
 
@@ -29,12 +30,7 @@ from etcdpy.state.cluster.membership import CorruptMembership
 from etcdpy.state.mvcc import CorruptStore
 from etcdpy.storage import bolt, wal
 from etcdpy.storage.backend import BackendError
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.commands.commandline.parser import Command
-
+lazy from etcdpy.commands.commandline.parser import Command
 
 READ_NO_DATA: Final = ("completion", "link", "version")
 NEED_UNIX: Final = ("backup", "link", "recover", "salvage")

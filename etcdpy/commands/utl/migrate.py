@@ -8,7 +8,8 @@ A running etcdpy member derives its storage version from the cluster version, so
 overwritten when the member next starts.
 """
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Sequence
+lazy from pathlib import Path
 
 from google.protobuf.message import DecodeError
 
@@ -33,15 +34,9 @@ from etcdpy.server.snapshots import FIRST_WITH_STORAGE_VERSION, STORAGE_VERSION,
 from etcdpy.state.cluster.membership import Membership
 from etcdpy.state.cluster.version import Version
 from etcdpy.storage.backend import Bucket, explained
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-    from pathlib import Path
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.proto.raft_pb2 import Entry as WireEntry
-    from etcdpy.server.startup.bootstrap import Layout
-
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.proto.raft_pb2 import Entry as WireEntry
+lazy from etcdpy.server.startup.bootstrap import Layout
 
 OLDEST = Version(3, 5)
 NEWEST = Version.parse(ETCD_VERSION).without_patch

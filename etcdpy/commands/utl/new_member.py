@@ -3,9 +3,9 @@
 What the new member inherits is decided here, so that it does not depend on the kind of source.
 """
 
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
 
 from etcdpy.commands.utl.database import Contents
 from etcdpy.commands.utl.snapshot import write_member
@@ -19,14 +19,10 @@ from etcdpy.server.startup.bootstrap import IDENTITY_IDS, IDENTITY_KEY
 from etcdpy.state.cluster.member import decode_member
 from etcdpy.state.mvcc.records import main_of
 from etcdpy.storage.backend import Bucket
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
-
-    from etcdpy.server.startup.bootstrap import Layout
-    from etcdpy.state.cluster.bootstrap import Cluster
-    from etcdpy.state.mvcc.key_index import Row
-    from etcdpy.storage.backend import Backend
+lazy from etcdpy.server.startup.bootstrap import Layout
+lazy from etcdpy.state.cluster.bootstrap import Cluster
+lazy from etcdpy.state.mvcc.key_index import Row
+lazy from etcdpy.storage.backend import Backend
 
 
 @dataclass(frozen=True, slots=True)

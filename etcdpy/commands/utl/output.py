@@ -7,14 +7,11 @@ output.
 import datetime
 import json
 import sys
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_FEATURE, CommandError
 from etcdpy.commands.commandline.table import table_text
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,15 +9,12 @@ import stat
 import tempfile
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+lazy from pathlib import Path
 
 from etcdpy.commands.utl.output import log_warning
 from etcdpy.foundation.fsync import sync_file
 from etcdpy.foundation.paths import is_taken, status_of
 from etcdpy.foundation.systems.files import is_root
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 
 @dataclass(frozen=True, slots=True)

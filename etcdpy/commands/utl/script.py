@@ -5,6 +5,7 @@ from typing import Final
 
 from etcdpy.commands.commandline.utf8_mode import restart_in_utf8_mode
 from etcdpy.foundation.standard_streams import write_utf8
+lazy from etcdpy.commands.utl import main
 
 # More than the rows of an import's batch, which are freed without the collector.
 GC_THRESHOLD: Final = 10_000
@@ -15,9 +16,8 @@ def run() -> int:
     restart_in_utf8_mode()
     write_utf8()
     gc.disable()
-    from etcdpy.commands.utl.main import main
-
+    run_command = main.main  # imports the commands
     gc.freeze()
     gc.set_threshold(GC_THRESHOLD)
     gc.enable()
-    return main()
+    return run_command()

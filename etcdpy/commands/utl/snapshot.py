@@ -5,9 +5,9 @@ computed from the flags. As in any new cluster, the log contains one committed c
 member. The Raft snapshot and the database are at the index of the last of these changes.
 """
 
+from collections.abc import Iterable, Sequence
 from contextlib import closing
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.commands.commandline.version import etcd_program_name
@@ -36,14 +36,11 @@ from etcdpy.state.cluster.urls import parse_initial_cluster, parse_urls
 from etcdpy.state.cluster.v2_format import ClusterState, dump_store
 from etcdpy.state.mvcc import CorruptStore
 from etcdpy.storage import bolt
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.utl.database import Contents
-    from etcdpy.server.startup.bootstrap import Layout
-    from etcdpy.state.cluster.bootstrap import Cluster
+lazy from etcdpy.api.peer.initial_cluster import resolve_url
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.utl.database import Contents
+lazy from etcdpy.server.startup.bootstrap import Layout
+lazy from etcdpy.state.cluster.bootstrap import Cluster
 
 
 def status(arguments: Sequence[str], options: Options) -> None:
@@ -149,9 +146,6 @@ def read_member_flags(options: Options) -> tuple[Cluster, Layout]:
 
 
 def _resolve(url: str) -> str:
-    # Imported here because it loads an HTTP client, which takes half a second. Only `restore` needs it.
-    from etcdpy.api.peer.initial_cluster import resolve_url
-
     return resolve_url(url)
 
 

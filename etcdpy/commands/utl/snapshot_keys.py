@@ -1,7 +1,8 @@
 """Reads keys from a snapshot of etcd or etcdpy without restoring it, for `etcdpyctl kube undelete`."""
 
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+lazy from pathlib import Path
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.utl.backup_file import open_backup
@@ -10,12 +11,7 @@ from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.state.mvcc.compaction import SCHEDULED
 from etcdpy.state.mvcc.records import is_tombstone, main_of
 from etcdpy.storage.backend import Bucket
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from etcdpy.commands.utl.database import Contents
+lazy from etcdpy.commands.utl.database import Contents
 
 
 @contextmanager

@@ -5,9 +5,9 @@ contains the state outside the database: the ids, the hard state and the log ent
 write a new log that starts at the applied index of the database.
 """
 
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
@@ -30,14 +30,10 @@ from etcdpy.storage.backend import Bucket
 from etcdpy.storage.wal.recovery import Recovery, scan_segments
 from etcdpy.storage.wal.segment import list_segments, select_segments
 from etcdpy.storage.wal.snapshot_files import read_snapshot
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from etcdpy.proto.raft_pb2 import Entry as WireEntry
-    from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
-    from etcdpy.server.startup.bootstrap import Layout
-    from etcdpy.state.cluster.v2_format import ClusterState
+lazy from etcdpy.proto.raft_pb2 import Entry as WireEntry
+lazy from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
+lazy from etcdpy.server.startup.bootstrap import Layout
+lazy from etcdpy.state.cluster.v2_format import ClusterState
 
 
 @dataclass(slots=True)

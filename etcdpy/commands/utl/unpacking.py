@@ -11,10 +11,12 @@ import stat
 import subprocess
 import tarfile
 import zipfile
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from typing import IO, TYPE_CHECKING, Any, Final, cast
+lazy from pathlib import Path
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.progress import Progress
@@ -30,9 +32,6 @@ from etcdpy.foundation.systems.files import posix_files, reopenable_file, volume
 from etcdpy.storage import bolt
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
-
     Opener = Callable[[], IO[bytes] | None]
 
 

@@ -3,9 +3,10 @@
 import base64
 import json
 import sys
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from google.protobuf.message import DecodeError
 
@@ -31,14 +32,10 @@ from etcdpy.storage.backend.layers import Layers
 from etcdpy.storage.backend.read_only import open_tables
 from etcdpy.storage.backend.structure import TableCheck
 from etcdpy.storage.wal.errors import WAY_OUT
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.utl.stopped_member import StoppedMember
-    from etcdpy.server.startup.bootstrap import Layout
-    from etcdpy.storage.backend import Reader
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.utl.stopped_member import StoppedMember
+lazy from etcdpy.server.startup.bootstrap import Layout
+lazy from etcdpy.storage.backend import Reader
 
 # The tables that a check of the keys reads, apart from the checksums, which earlier releases do not have.
 NEEDED_TABLES: Final = frozenset(

@@ -12,14 +12,10 @@ import sys
 import threading
 import time
 from collections import deque
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from etcdpy.config.logs.outputs import StreamSink
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.config.logs.outputs import Output
+lazy from etcdpy.config.logs.outputs import Output
 
 # Queue capacity per output: about 20,000 lines.
 QUEUE_BYTES_MAX = 4 << 20

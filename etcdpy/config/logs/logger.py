@@ -12,21 +12,18 @@ import json
 import sys
 import time
 import traceback
+from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from enum import Enum, IntEnum
 from json.encoder import encode_basestring
-from typing import TYPE_CHECKING, NoReturn
+from types import CodeType
+from typing import NoReturn
 
 from etcdpy.config.logs.line_queue import LineQueue, stream_queue
 from etcdpy.config.logs.outputs import DEFAULT, BadLogSetting, Rotation, Sink, StreamSink, is_file, open_sink
 from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.redaction import hide_in_message
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from types import CodeType
-
-    from etcdpy.config.settings import Config
+lazy from etcdpy.config.settings import Config
 
 
 class Level(IntEnum):

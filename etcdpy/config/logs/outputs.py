@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Protocol
+lazy import gzip
 
 from etcdpy.foundation.paths import is_present, list_directory
 from etcdpy.foundation.private_files import open_private
@@ -237,8 +238,6 @@ def write_all(descriptor: int, data: bytes) -> bool:
 
 
 def compress(path: Path) -> None:
-    import gzip  # slow to import, and only needed for rotated files
-
     compressed = path.with_name(path.name + ".gz")
     try:
         with (

@@ -1,12 +1,9 @@
 """Formats metrics in the Prometheus text format, version 0.0.4."""
 
+from collections.abc import Iterable
 from decimal import Decimal
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from etcdpy.foundation.metrics.histogram import Histogram
+lazy from etcdpy.foundation.metrics.histogram import Histogram
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores"
 

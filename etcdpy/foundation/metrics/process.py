@@ -5,15 +5,12 @@ They are read from /proc on Linux. On other systems they are omitted, as in the 
 
 import functools
 import os
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from etcdpy.foundation.metrics.exposition import Family
 from etcdpy.foundation.systems import HAS_PROC
 from etcdpy.foundation.systems.limits import address_limit_bytes, descriptor_limit
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 _PROC = Path("/proc/self")
 # Field indexes in /proc/self/stat, counted after the command name. Index 0 is field 3 in proc(5).

@@ -21,10 +21,9 @@ the import, so a frequent call costs no more than the function of the standard l
 import sys
 import time
 from functools import cache
-from typing import TYPE_CHECKING, Any, Final
-
-if TYPE_CHECKING:
-    from ctypes import CDLL
+from typing import Any, Final
+lazy import ctypes
+lazy from ctypes import CDLL
 
 # A clock that keeps running while the machine is suspended, unlike `time.monotonic` on Linux and macOS.
 BOOT_CLOCK: Final[int | None] = getattr(
@@ -39,8 +38,6 @@ SYSTEM_NAME: Final = "windows" if sys.platform == "win32" else sys.platform
 @cache
 def c_library() -> CDLL:
     """Return the C library. Cached, because each `CDLL` creates a class that only the GC can free."""
-    import ctypes  # slow to import, and rarely needed
-
     return ctypes.CDLL(None, use_errno=True)
 
 
@@ -53,8 +50,6 @@ def linux_syscall() -> Any:
     """Return Linux's `syscall`, which keeps the GIL during a call, or None on other systems."""
     if sys.platform != "linux":
         return None
-    import ctypes
-
     function = ctypes.PyDLL(None, use_errno=True).syscall
     function.restype = ctypes.c_long
     return function

@@ -10,8 +10,13 @@ import os
 import select
 import signal
 import sys
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import IO, TYPE_CHECKING, Final
+from typing import IO, Final
+lazy import ctypes
+lazy import shutil
+lazy import tempfile
+lazy from pathlib import Path
 
 from etcdpy.foundation.systems import c_library
 
@@ -24,9 +29,6 @@ else:
 
     posix_files = os
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 # Errors from a file system that does not support an operation (SMB, for example). Any other error means data
 # loss.
@@ -55,8 +57,6 @@ def reserve(descriptor: int, length: int) -> bool:
     glibc's `posix_fallocate` would then write to each block, which takes 15,000 writes for a segment.
     """
     if sys.platform == "linux":
-        import ctypes  # slow to import, and rarely needed
-
         # musl has only the second name, and its offsets always have 64 bits.
         fallocate = getattr(c_library(), "fallocate64", None) or c_library().fallocate
         if fallocate(descriptor, 0, ctypes.c_int64(0), ctypes.c_int64(length)) == 0:
@@ -99,20 +99,14 @@ if sys.platform == "win32":
         """Do nothing: Windows takes the pages away when it needs them."""
 
     def volume_bytes(directory: Path) -> tuple[int, int]:
-        import shutil  # slow to import
-
         usage = shutil.disk_usage(directory)
         return usage.total, usage.free
 
     def volume_bytes_of(file: IO[bytes]) -> tuple[int, int]:
-        from pathlib import Path
-
         return volume_bytes(Path(file.name).parent)
 
     @contextmanager
     def reopenable_file(directory: Path | None) -> Iterator[IO[bytes]]:
-        import tempfile  # slow to import
-
         # LMDB and `open` cannot open a file that is to be deleted when it is closed.
         descriptor, name = tempfile.mkstemp(prefix="etcdpy-", dir=directory)
         os.close(descriptor)
@@ -151,7 +145,5 @@ else:
     @contextmanager
     def reopenable_file(directory: Path | None) -> Iterator[IO[bytes]]:
         """Yield an unbuffered temporary file. It can be opened again by its name, or else in `/dev/fd`."""
-        import tempfile  # slow to import
-
         with tempfile.TemporaryFile(dir=directory, buffering=0) as file:
             yield file

@@ -5,11 +5,9 @@ import ctypes
 import subprocess
 import sys
 import time
+from collections.abc import Sequence
 from ctypes import wintypes
-from typing import TYPE_CHECKING, Any, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
+from typing import Any, Final
 
 # The size of the list of process ids. A server has at most four: two launchers, itself and its console.
 PROCESSES_MAX: Final = 256

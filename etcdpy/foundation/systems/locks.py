@@ -16,12 +16,10 @@ import errno
 import os
 import struct
 import sys
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
+from typing import Final
+lazy from pathlib import Path
 
 _HELD_BY_ANOTHER: Final = (errno.EAGAIN, errno.EACCES)
 # Linux's F_OFD_SETLK and its `struct flock`: type, whence, start, length, pid. Darwin has a command of that

@@ -9,13 +9,11 @@ import signal
 import subprocess
 import sys
 import time
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from etcdpy.foundation.systems.processes import start_command
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
 
 POLL_S: Final = 0.02
 # The time between SIGTERM and SIGKILL.

@@ -8,12 +8,10 @@ import os
 import signal
 import subprocess
 import sys
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from collections.abc import Sequence
+from typing import Any, Final, Protocol
 
 from etcdpy.foundation.systems.programs import command_line
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 # Whether a Python process can fork servers safely, and have the kernel kill them when it dies.
 CAN_FORK_SERVERS: Final[bool] = sys.platform == "linux"

@@ -5,10 +5,8 @@ import os
 import re
 import shutil
 import sys
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
+from collections.abc import Sequence
+from typing import Final
 
 if sys.platform == "win32":
     DEFAULT_EDITOR: Final = "notepad"

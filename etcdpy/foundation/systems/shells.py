@@ -7,10 +7,8 @@ program unchanged only since version 7.3, and never the word `--%`.
 import re
 import shlex
 import sys
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping
+from typing import Final
 
 # PowerShell gives a meaning to more characters than a POSIX shell, such as `,` and `@`. It also splits a word
 # like `-a.b`, and takes typographic quotes for plain ones.

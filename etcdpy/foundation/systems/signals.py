@@ -6,12 +6,10 @@ Windows has only two that another program can cause, Ctrl-C and Ctrl-Break. Both
 import os
 import signal
 import sys
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from asyncio import AbstractEventLoop
-    from collections.abc import Callable, Iterator
+from typing import Final
+lazy from asyncio import AbstractEventLoop
 
 if sys.platform == "win32":
     ENDING_SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGBREAK)

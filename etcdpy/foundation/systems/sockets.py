@@ -6,13 +6,12 @@ import select
 import socket
 import struct
 import sys
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple
+lazy import ctypes
+lazy from ssl import SSLContext
 
 from etcdpy.foundation.systems.features import HAS_UNIX_FEATURES, needs_unix
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from ssl import SSLContext
 
 # Unix sockets whose names are no files. They have no permissions either.
 HAS_ABSTRACT_SOCKETS: Final[bool] = sys.platform == "linux"
@@ -131,8 +130,6 @@ if sys.platform == "win32":
         return EventLoop()
 
     def error_reason(error: OSError) -> str:
-        import ctypes  # slow to import, and rarely needed
-
         number = errno.ECONNREFUSED if isinstance(error, ConnectionRefusedError) else error.errno or 0
         code = error.winerror or (number if number >= _WINSOCK_ERRORS_MIN else 0)
         return _TEXTS.get(number) or (ctypes.FormatError(code).rstrip(".") if code else os.strerror(number))

@@ -3,14 +3,13 @@
 import errno
 import os
 import sys
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy import ctypes
+lazy from pathlib import Path
 
 from etcdpy.foundation.paths import is_directory
 from etcdpy.foundation.systems import c_library
 from etcdpy.foundation.systems.files import UNSUPPORTED
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 if sys.platform == "win32":
     # Windows syncs only what is open for writing.
@@ -52,8 +51,6 @@ def write_back(descriptor: int, start: int, length: int) -> bool:
     """Write a part of a file to the drive. Return False if the system does not support this."""
     if sys.platform != "linux":
         return False
-    import ctypes  # slow to import, and rarely needed
-
     write = c_library().sync_file_range
     if write(descriptor, ctypes.c_int64(start), ctypes.c_int64(length), _WRITE_AND_WAIT) == 0:
         return True

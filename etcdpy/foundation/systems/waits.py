@@ -8,10 +8,8 @@ import math
 import sys
 import threading
 import time
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from collections.abc import Callable
+from typing import Final
 
 # The longest delay between Ctrl-C and its effect.
 STEP_S: Final = 0.1

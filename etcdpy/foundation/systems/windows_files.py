@@ -1,6 +1,8 @@
 """The file functions of `os` that Windows lacks or does differently. See `files.posix_files`."""
 
 import sys
+from collections.abc import Callable, Iterator
+lazy from pathlib import Path
 
 assert sys.platform == "win32"
 
@@ -12,11 +14,7 @@ import os
 import time
 from contextlib import contextmanager
 from ctypes import wintypes
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
+from typing import Final
 
 _ACCESS: Final = {
     os.O_RDONLY: _winapi.GENERIC_READ,

@@ -3,6 +3,7 @@
 import asyncio
 import ssl
 from collections import Counter, defaultdict, deque
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -15,10 +16,10 @@ from etcdpy.net.dialing import dial
 from etcdpy.net.http1.flow_control import FlowControl
 from etcdpy.net.http1.listening import enable_keepalive
 from etcdpy.net.tls.alerts import explain
+lazy from etcdpy.net.tls.contexts import ReloadingContext
+lazy from etcdpy.net.tls.settings import Setup
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Mapping
-
     # A callback that receives the response headers and returns a callback for the body bytes.
     OnHeaders = Callable[[Mapping[str, str]], Callable[[bytes], None] | None]
 
@@ -453,7 +454,4 @@ def _head(method: str, url: str, path: str, headers: Mapping[str, str], size: in
 
 def _default_context() -> ssl.SSLContext:
     """Return a TLS context that trusts the system's CAs. It is strict because it cannot log warnings."""
-    from etcdpy.net.tls.contexts import ReloadingContext  # `cryptography` is slow to import
-    from etcdpy.net.tls.settings import Setup
-
     return ReloadingContext(Setup(is_server=False))

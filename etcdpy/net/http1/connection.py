@@ -1,7 +1,9 @@
 """A server-side HTTP/1.1 connection: parses requests, handles them in order, and enforces timeouts."""
 
 from collections import deque
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from typing import Final
+lazy import asyncio
 
 from httptools import HttpParserCallbackError, HttpParserError, HttpParserUpgrade, HttpRequestParser
 
@@ -9,13 +11,8 @@ from etcdpy.net.http1.flow_control import FlowControl, WriteProgress
 from etcdpy.net.http1.http1_request import PHRASES, Http1Request
 from etcdpy.net.http1.messages import BodyError, BodyTooSlow
 from etcdpy.net.http1.request_heads import BadHead, HeadRewriter, RequestHead, possible_end_of_chunks
-
-if TYPE_CHECKING:
-    import asyncio
-    from collections.abc import Callable
-
-    from etcdpy.net.http1.messages import Body
-    from etcdpy.net.http1.server import HttpServer
+lazy from etcdpy.net.http1.messages import Body
+lazy from etcdpy.net.http1.server import HttpServer
 
 _CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 # Approximate memory of an idle connection with its transport, and of a running handler.

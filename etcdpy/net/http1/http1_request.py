@@ -2,17 +2,14 @@
 
 import asyncio
 import time
+from collections.abc import Mapping
 from functools import lru_cache
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.net.hang_ups import has_given_up, reception
 from etcdpy.net.http1.messages import Body, Request, head_bytes
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from etcdpy.net.http1.connection import ServerConnection
+lazy from etcdpy.net.http1.connection import ServerConnection
 
 PHRASES: Final = {int(status): status.phrase for status in HTTPStatus}
 _REQUEST_BYTES: Final = 1024

@@ -5,11 +5,12 @@ import errno
 import ipaddress
 import os
 import socket
+from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from functools import partial
 from itertools import combinations
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from etcdpy.foundation.systems.sockets import (
     BINDS_ADDRESS_TWICE,
@@ -19,12 +20,8 @@ from etcdpy.foundation.systems.sockets import (
     stop_accepting,
 )
 from etcdpy.state.cluster.urls import is_ip
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
-
-    from etcdpy.config.settings import Config
-    from etcdpy.state.cluster.urls import Url
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.state.cluster.urls import Url
 
 WILDCARDS: Final = {"0.0.0.0": socket.AF_INET, "::": socket.AF_INET6}
 # TCP keepalive settings: as in Go, an unresponsive connection is closed after 150 seconds. macOS calls the

@@ -2,6 +2,7 @@
 
 import asyncio
 from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from copy import copy
 from io import BytesIO
 from typing import TYPE_CHECKING, Any, NoReturn
@@ -11,8 +12,6 @@ from etcdpy.net.http1.limits import BODY_STEP_BYTES
 from etcdpy.net.http1.listening import join_host_port
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable, Mapping
-
     Handler = Callable[["Request"], Awaitable["Response | None"]]
 
 TEXT = "text/plain; charset=utf-8"

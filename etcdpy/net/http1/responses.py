@@ -1,15 +1,11 @@
 """Standard HTTP responses with the same texts as Go's net/http: errors, redirects and 405 responses."""
 
 import posixpath
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
 from urllib.parse import quote
 
 from etcdpy.net.http1.messages import Response
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from etcdpy.net.http1.messages import Handler, Request
+lazy from etcdpy.net.http1.messages import Handler, Request
 
 JSON = "application/json"
 _NO_SNIFF = {"X-Content-Type-Options": "nosniff"}

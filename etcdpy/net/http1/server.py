@@ -2,18 +2,14 @@
 
 import asyncio
 import heapq
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from etcdpy.foundation.memory import memory_bytes
 from etcdpy.net.connection_memory import ConnectionMemory
 from etcdpy.net.http1.connection import CONNECTION_BYTES, ServerConnection
 from etcdpy.net.http1.limits import HttpLimits
 from etcdpy.net.http1.messages import run_handler
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.net.http1.messages import Handler, Request
+lazy from etcdpy.net.http1.messages import Handler, Request
 
 # The least memory budget. It has room for the largest request of a peer.
 MEMORY_BYTES_MIN = 128 * 1024 * 1024

@@ -3,18 +3,15 @@
 import asyncio
 import struct
 from base64 import b64encode
+from collections.abc import AsyncIterator
 from contextlib import suppress
 from hashlib import sha1
-from typing import TYPE_CHECKING
 
 from wsproto.connection import Connection, ConnectionState, ConnectionType
 from wsproto.events import BytesMessage, CloseConnection, Ping, Pong, TextMessage
 from wsproto.utilities import LocalProtocolError, RemoteProtocolError
 
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
-
-    from etcdpy.net.http1.http1_request import Http1Request
+lazy from etcdpy.net.http1.http1_request import Http1Request
 
 _KEY_SUFFIX = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11"  # RFC 6455, section 1.3
 _FINAL_TEXT = 0x81

@@ -7,14 +7,11 @@ and all leaves of a CA share one SSL context. If OpenSSL might reject a leaf, th
 """
 
 import functools
-from typing import TYPE_CHECKING
 
 from etcdpy.net.tls import chains, der
 from etcdpy.net.tls.files import encode_pem
 from etcdpy.net.tls.identity import name_key
-
-if TYPE_CHECKING:
-    from etcdpy.net.tls.chains import CertificatePath, Usage
+lazy from etcdpy.net.tls.chains import CertificatePath, Usage
 
 _ISSUER_SERIAL = 0x82
 _REJECTED_USES = 0xA0

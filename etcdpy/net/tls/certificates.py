@@ -3,7 +3,8 @@
 import datetime
 import ipaddress
 import os
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
+lazy from pathlib import Path
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
@@ -12,10 +13,6 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from etcdpy.foundation.fsync import sync_file, sync_name
 from etcdpy.foundation.paths import is_present
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-    from pathlib import Path
 
 CERT_NAME = "cert.pem"
 KEY_NAME = "key.pem"

@@ -7,8 +7,9 @@ A rejected chain raises `BadCertificate`.
 This module does no I/O and does not read the clock.
 """
 
+from collections.abc import Iterable, Iterator, Sequence
 from enum import Enum
-from typing import TYPE_CHECKING
+lazy import datetime
 
 from etcdpy.net.tls import der
 from etcdpy.net.tls.certificates import BadCertificate, FlawedChain
@@ -17,10 +18,6 @@ from etcdpy.net.tls.name_constraints import check_name_constraints
 from etcdpy.net.tls.policies import lacks_required_policy
 from etcdpy.net.tls.signatures import check_signature, public_key
 from etcdpy.net.tls.syntax import check_critical_extensions, check_syntax
-
-if TYPE_CHECKING:
-    import datetime
-    from collections.abc import Iterable, Iterator, Sequence
 
 # Maximum number of issuers tried per chain. Each costs a signature check, and real chains need only a few.
 CANDIDATES_MAX = 32

@@ -13,9 +13,10 @@ Trusted certificates cannot be removed from a context, so changed files get a ne
 
 import contextvars
 import ssl
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from etcdpy.net.tls import der, openssl
 from etcdpy.net.tls.alerts import explain
@@ -29,12 +30,8 @@ from etcdpy.net.tls.settings import BadTls, configure_protocol
 from etcdpy.net.tls.syntax import check_syntax
 from etcdpy.net.tls.verifier import Verifier, now
 from etcdpy.net.tls.watched_files import WatchedFiles
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from etcdpy.net.tls.settings import FileContent, Setup
-    from etcdpy.net.tls.verifier import Chain, Verified
+lazy from etcdpy.net.tls.settings import FileContent, Setup
+lazy from etcdpy.net.tls.verifier import Chain, Verified
 
 # Maximum number of cached anchor contexts: one per issuing CA or unusual leaf. Creating one takes about 1 ms.
 ANCHORS_MAX = 256

@@ -10,6 +10,7 @@ import codecs
 import os
 import re
 import ssl
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -21,12 +22,9 @@ from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.net.tls import der
 from etcdpy.net.tls.private_file import as_file
 from etcdpy.net.tls.settings import BadTls, FileContent
+lazy from etcdpy.net.tls.settings import Source
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from etcdpy.net.tls.settings import Source
-
     Warn = Callable[[str], None]
 
 # File size limit, larger than any CA bundle. It keeps a path such as /dev/zero from exhausting memory.

@@ -9,8 +9,9 @@ import functools
 import ipaddress
 import re
 import threading
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
+lazy from pathlib import Path
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
@@ -19,12 +20,7 @@ from etcdpy.net.tls import der
 from etcdpy.net.tls.certificates import BadCertificate
 from etcdpy.net.tls.host_names import lower_ascii, matches_host
 from etcdpy.net.tls.watched_files import WatchedFiles
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from pathlib import Path
-
-    from etcdpy.net.tls.settings import FileContent
+lazy from etcdpy.net.tls.settings import FileContent
 
 COMMON_NAME_OID = b"\x55\x04\x03"
 # Matches a complete PEM block, unless it is a revocation list with a label other than "X509 CRL".

@@ -1,9 +1,6 @@
 """Finds the issuers of a certificate by name, without verifying them, in order to report their dates."""
 
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from etcdpy.net.tls import der
+lazy from etcdpy.net.tls import der
 
 
 def with_issuers(first: der.Certificate, candidates: tuple[der.Certificate, ...]) -> list[der.Certificate]:

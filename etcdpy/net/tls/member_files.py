@@ -1,7 +1,8 @@
 """Checks the TLS files in a member's configuration, without opening a port or writing anything."""
 
+from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+lazy import datetime
 
 from etcdpy.net.tls.certificates import BadCertificate, FlawedChain
 from etcdpy.net.tls.chains import Usage, find_path
@@ -10,12 +11,7 @@ from etcdpy.net.tls.host_names import matches_host
 from etcdpy.net.tls.identity import RevocationLists, common_name, has_name
 from etcdpy.net.tls.settings import BadTls
 from etcdpy.net.tls.signatures import check_hash
-
-if TYPE_CHECKING:
-    import datetime
-    from collections.abc import Iterator, Sequence
-
-    from etcdpy.config.settings import Config
+lazy from etcdpy.config.settings import Config
 
 
 def find_file_problems(config: Config, now: datetime.datetime) -> tuple[list[str], list[str]]:

@@ -6,14 +6,11 @@ addresses and URIs. Malformed constraints and names raise `ValueError`.
 
 import ipaddress
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 from urllib.parse import urlsplit
 
 from etcdpy.net.tls import der
 from etcdpy.net.tls.certificates import BadCertificate
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 NAME_CONSTRAINTS_OID = b"\x55\x1d\x1e"
 KINDS = (der.DNS_NAME, der.IP_ADDRESS, der.EMAIL_ADDRESS, der.URI)

@@ -3,19 +3,15 @@
 import contextlib
 import os
 import ssl
+from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from etcdpy.net.tls import der
 from etcdpy.net.tls.certificates import BadCertificate
 from etcdpy.net.tls.files import certificates_pem, read_authorities
 from etcdpy.net.tls.private_file import as_file
 from etcdpy.net.tls.settings import BadTls
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from etcdpy.net.tls.files import KeyPair
+lazy from etcdpy.net.tls.files import KeyPair
 
 
 def load_key_pair(context: ssl.SSLContext, pair: KeyPair) -> None:

@@ -1,12 +1,9 @@
 """Validates certificate policies along a path (RFC 5280, section 6.1). Like etcd, accepts any policy."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 from etcdpy.net.tls import der
 from etcdpy.net.tls.certificates import BadCertificate
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 _ANY = der.POLICIES + b"\0"
 _REQUIRE_POLICY = 0x80

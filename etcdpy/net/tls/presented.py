@@ -1,9 +1,8 @@
 """The name in the certificate that a client has presented."""
 
-from typing import TYPE_CHECKING
+lazy from asyncio import BaseTransport
 
-if TYPE_CHECKING:
-    from asyncio import BaseTransport
+lazy from etcdpy.net.tls.identity import common_name
 
 
 def presented_name(transport: BaseTransport | None) -> str:
@@ -12,6 +11,4 @@ def presented_name(transport: BaseTransport | None) -> str:
     certificate = None if connection is None else connection.getpeercert(binary_form=True)
     if certificate is None:
         return ""
-    from etcdpy.net.tls.identity import common_name  # lazy: avoids loading `cryptography` without TLS
-
     return common_name(certificate)

@@ -3,13 +3,11 @@
 import contextlib
 import os
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.foundation.systems import HAS_PROC, c_function
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 _CLOSE_ON_EXEC: Final = 1  # MFD_CLOEXEC
 

@@ -1,19 +1,15 @@
 """Builds the TLS settings of a member's ports from its flags, and logs certificate reloads and problems."""
 
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
+lazy from pathlib import Path
 
 from etcdpy.net.tls.certificates import BadCertificate, make_self_signed
 from etcdpy.net.tls.contexts import Observer
 from etcdpy.net.tls.settings import BadTls, Setup, path_or_none
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-    from pathlib import Path
-
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
-    from etcdpy.state.cluster.urls import Url
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.state.cluster.urls import Url
 
 
 def client_port_setup(config: Config, protocols: Sequence[str]) -> Setup:

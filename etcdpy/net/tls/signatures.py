@@ -1,6 +1,6 @@
 """Verifies certificate signatures. Accepts the same algorithms and key sizes as Go."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
@@ -8,9 +8,6 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 
 from etcdpy.net.tls import der
 from etcdpy.net.tls.certificates import BadCertificate, FlawedChain
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 # Larger RSA keys and exponents would let an unauthenticated client block the event loop for a long time.
 RSA_BITS_MIN = 1024

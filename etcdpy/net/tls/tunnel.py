@@ -20,12 +20,11 @@ from etcdpy.foundation.systems.sockets import HAS_ABSTRACT_SOCKETS, error_reason
 from etcdpy.net.dialing import dial
 from etcdpy.net.tls.alerts import explain
 from etcdpy.net.tls.contexts import ReloadingContext
+lazy from etcdpy.net.tls.contexts import Observer
+lazy from etcdpy.net.tls.settings import Setup
+lazy from etcdpy.net.web_proxy import WebProxy
 
 if TYPE_CHECKING:
-    from etcdpy.net.tls.contexts import Observer
-    from etcdpy.net.tls.settings import Setup
-    from etcdpy.net.web_proxy import WebProxy
-
     Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 CHUNK_BYTES = 256 * 1024

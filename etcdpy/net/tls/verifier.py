@@ -1,19 +1,15 @@
 """Verifies the certificates of the remote end: chain, revocation and names."""
 
 import datetime
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from etcdpy.net.tls import chains, der
 from etcdpy.net.tls.certificates import BadCertificate
 from etcdpy.net.tls.identity import alternative_names, common_name, decode, has_name
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.net.tls.chains import CertificatePath
-    from etcdpy.net.tls.identity import RevocationLists
-    from etcdpy.net.tls.settings import Setup
+lazy from etcdpy.net.tls.chains import CertificatePath
+lazy from etcdpy.net.tls.identity import RevocationLists
+lazy from etcdpy.net.tls.settings import Setup
 
 # Maximum number of cached verified chains. The cache saves signature checks when a client reconnects.
 CHAINS_MAX = 1024

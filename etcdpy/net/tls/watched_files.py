@@ -9,15 +9,12 @@ import errno
 import threading
 import time
 import weakref
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Sequence
+from typing import NamedTuple
+lazy from pathlib import Path
 
 from etcdpy.net.tls.settings import FileContent, file_stamps
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from pathlib import Path
-
-    from etcdpy.net.tls.settings import Stamps
+lazy from etcdpy.net.tls.settings import Stamps
 
 # Maximum time that handshakes wait for file checks. It limits each wait and also the total per second.
 WAIT_S_MAX = 0.04

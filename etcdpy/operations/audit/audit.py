@@ -1,8 +1,9 @@
 """A member's audit log: opens it, keeps its timers and metrics, and closes it."""
 
 import asyncio
+from collections.abc import Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.api.rpc.grpc.errors import to_rpc_error
 from etcdpy.config.logs.outputs import ROTATED_MEGABYTES_DEFAULT, Rotation
@@ -13,15 +14,11 @@ from etcdpy.operations.audit.lines import id_field
 from etcdpy.operations.audit.output import AuditFile, Writer, open_output
 from etcdpy.operations.audit.recorder import CHANGED, REFUSED, WRITES, Recorder
 from etcdpy.operations.audit.v2 import V2Audit
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.api.rpc.grpc.router import Observe
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
-    from etcdpy.server.base.proposals import Result
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.api.rpc.grpc.router import Observe
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.server.base.proposals import Result
 
 TICK_S: Final = 1.0
 # Repeated failures are summed up, and lost lines reported in the ordinary log, once in this many ticks.

@@ -1,6 +1,7 @@
 """What the audit log records of each RPC. Only the fields that are named here reach a line."""
 
 import json
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.foundation.redaction import hide_in_message
@@ -13,8 +14,6 @@ from etcdpy.server.apply.alarms import name_of
 from etcdpy.server.core.account_log import permission_name
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     Subject = Callable[[Any], str]
 
 URLS_MAX: Final = 8

@@ -1,6 +1,6 @@
 """Follows the requests of the v2 API for the audit log."""
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error
 from etcdpy.api.v2.extension import V2Result
@@ -11,12 +11,10 @@ from etcdpy.operations.audit.calls import outcome_of_failure
 from etcdpy.operations.audit.lines import text_field
 from etcdpy.operations.audit.recorder import ADMIN, ALL, CHANGED, REFUSED, UNCHANGED, WRITES
 from etcdpy.state.cluster.membership import MembershipError
-
-if TYPE_CHECKING:
-    from etcdpy.net.http1.messages import Request as HttpRequest
-    from etcdpy.operations.audit.recorder import Caller, Recorder
-    from etcdpy.proto.etcdserver_pb2 import Request
-    from etcdpy.server.base.proposals import Done, Result
+lazy from etcdpy.net.http1.messages import Request as HttpRequest
+lazy from etcdpy.operations.audit.recorder import Caller, Recorder
+lazy from etcdpy.proto.etcdserver_pb2 import Request
+lazy from etcdpy.server.base.proposals import Done, Result
 
 _VIA: Final = ',"via":"v2"'
 _WRITES: Final = {"PUT": "put", "POST": "put", "DELETE": "delete"}

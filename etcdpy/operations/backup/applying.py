@@ -5,6 +5,7 @@ same apply code as a member, so a request that the members rejected is rejected 
 """
 
 import sys
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
@@ -24,17 +25,14 @@ from etcdpy.state.cluster.member import MalformedMember
 from etcdpy.state.cluster.membership import MembershipError
 from etcdpy.state.mvcc.bulk_compaction import remove_replaced_records
 from etcdpy.storage.backend import Bucket
+lazy from etcdpy.raft.messages import Entry
+lazy from etcdpy.server.base.extension import Extension
+lazy from etcdpy.server.base.proposals import Result
+lazy from etcdpy.server.core.state import State
+lazy from etcdpy.state.auth import AuthInfo, Tokens
+lazy from etcdpy.storage.backend import Backend
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from etcdpy.raft.messages import Entry
-    from etcdpy.server.base.extension import Extension
-    from etcdpy.server.base.proposals import Result
-    from etcdpy.server.core.state import State
-    from etcdpy.state.auth import AuthInfo, Tokens
-    from etcdpy.storage.backend import Backend
-
     # Receives an entry, and the kind, the request and the user that it contains.
     Observer = Callable[[Entry, str, Any, AuthInfo], None]
 

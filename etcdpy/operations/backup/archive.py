@@ -3,10 +3,12 @@
 import hashlib
 import os
 import struct
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import fields
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy import re
 
 from etcdpy.operations.backup import names
 from etcdpy.operations.backup.documents import decode_document, encode_document
@@ -24,12 +26,7 @@ from etcdpy.operations.backup.format import (
 )
 from etcdpy.operations.backup.packing import Packer, import_zstd, pack, unpack
 from etcdpy.raft.messages import Entry, EntryType
-
-if TYPE_CHECKING:
-    import re
-    from collections.abc import Callable, Iterable, Iterator, Sequence
-
-    from etcdpy.operations.backup.store import Store
+lazy from etcdpy.operations.backup.store import Store
 
 READ_BYTES: Final = 4 << 20
 HEADER_BYTES: Final = 32 << 10  # size of the first read of a header; enough for 700 marks

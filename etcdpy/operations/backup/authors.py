@@ -5,20 +5,17 @@ proposed it. Times come from the marks, because the time in a request id is when
 """
 
 from bisect import bisect_left
+from collections.abc import Sequence
 from dataclasses import dataclass
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from etcdpy.foundation.durations import NANOSECONDS
 from etcdpy.proto.entry_ids import request_id
 from etcdpy.state.auth.store import ROOT
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.operations.backup.format import Mark, Period
-    from etcdpy.raft.messages import Entry
-    from etcdpy.server.core.state import State
+lazy from etcdpy.operations.backup.format import Mark, Period
+lazy from etcdpy.raft.messages import Entry
+lazy from etcdpy.server.core.state import State
 
 # The marks of a grant and of its revocation may come from two members, whose clocks and delays differ.
 EXPIRY_MARGIN_S: Final = 10

@@ -5,8 +5,10 @@ It uses the same code as a follower that receives a snapshot from its leader.
 
 import errno
 import gc
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from pathlib import Path
 
 from etcdpy.api.v2.extension import V2Extension
 from etcdpy.operations.backup.applying import finish_compactions, offline_state
@@ -23,15 +25,10 @@ from etcdpy.server.snapshots import (
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import NAMES, Backend, Bucket
 from etcdpy.storage.backend.volume import volume_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from etcdpy.operations.backup.archive import Archive
-    from etcdpy.operations.backup.format import BaseManifest
-    from etcdpy.operations.backup.progress import ShowProgress
-    from etcdpy.server.core.state import State
+lazy from etcdpy.operations.backup.archive import Archive
+lazy from etcdpy.operations.backup.format import BaseManifest
+lazy from etcdpy.operations.backup.progress import ShowProgress
+lazy from etcdpy.server.core.state import State
 
 GC_THRESHOLD: Final = 100_000
 HEAD_BYTES: Final = 32  # enough to recognise a database

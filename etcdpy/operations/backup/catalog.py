@@ -4,10 +4,11 @@ There is one rule. If the chain of segments from a base reaches the point that t
 enough. Otherwise, so for the newest state or at a hole, all headers are read, and `decision` chooses.
 """
 
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.backup import decision, names
@@ -24,14 +25,10 @@ from etcdpy.operations.backup.errors import (
 from etcdpy.operations.backup.format import COPY, Mark, Timeline
 from etcdpy.operations.backup.log import ArchivedLog
 from etcdpy.operations.backup.progress import no_progress
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
-
-    from etcdpy.operations.backup.archive import Archive
-    from etcdpy.operations.backup.format import BaseManifest
-    from etcdpy.operations.backup.log_map import Segment
-    from etcdpy.operations.backup.progress import ShowProgress
+lazy from etcdpy.operations.backup.archive import Archive
+lazy from etcdpy.operations.backup.format import BaseManifest
+lazy from etcdpy.operations.backup.log_map import Segment
+lazy from etcdpy.operations.backup.progress import ShowProgress
 
 # `spans` reads all headers if a log has at most this many segments, which takes a few seconds.
 CHECKED_REMOTE_MAX: Final = 2_000

@@ -1,5 +1,6 @@
 """Replays the log after a base, and reports each change of some keys together with its author."""
 
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -10,20 +11,17 @@ from etcdpy.operations.backup.bases import opened_base
 from etcdpy.operations.backup.errors import MissingError
 from etcdpy.operations.backup.replay import apply_segment, explained_failures
 from etcdpy.operations.backup.workspace import workspace
+lazy from etcdpy.operations.backup.authors import Author
+lazy from etcdpy.operations.backup.catalog import TimelineCatalog
+lazy from etcdpy.operations.backup.format import BaseManifest, Mark, SegmentHeader
+lazy from etcdpy.operations.backup.progress import ShowProgress
+lazy from etcdpy.operations.backup.replay import Replay
+lazy from etcdpy.raft.messages import Entry
+lazy from etcdpy.server.core.state import State
+lazy from etcdpy.state.auth import AuthInfo
+lazy from etcdpy.state.mvcc.records import Event
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from etcdpy.operations.backup.authors import Author
-    from etcdpy.operations.backup.catalog import TimelineCatalog
-    from etcdpy.operations.backup.format import BaseManifest, Mark, SegmentHeader
-    from etcdpy.operations.backup.progress import ShowProgress
-    from etcdpy.operations.backup.replay import Replay
-    from etcdpy.raft.messages import Entry
-    from etcdpy.server.core.state import State
-    from etcdpy.state.auth import AuthInfo
-    from etcdpy.state.mvcc.records import Event
-
     OnChange = Callable[[Event, Author], None]
 
 

@@ -4,8 +4,9 @@
 `Accounts` with the newest accounts, to warn that it brings back old users and passwords.
 """
 
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.api.v2.extension import store_of
 from etcdpy.proto.auth_pb2 import User
@@ -13,11 +14,7 @@ from etcdpy.proto.lease_pb2 import Lease as StoredLease
 from etcdpy.proto.names import decode_name, printable_name
 from etcdpy.state.mvcc.hash import run_job
 from etcdpy.storage.backend import Bucket
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from etcdpy.server.core.state import State
+lazy from etcdpy.server.core.state import State
 
 NAMES_SHOWN_MAX: Final = 10
 # The parts of a state that are equal on all members. Their names appear in the report of `verify`.

@@ -3,16 +3,15 @@
 `bases` is always sorted by index. `catalog` and `log` collect the facts.
 """
 
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup.log_map import later_mark
+lazy from etcdpy.operations.backup.log_map import LogMap, Segment
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
-
     from etcdpy.operations.backup.format import BaseManifest, Mark
-    from etcdpy.operations.backup.log_map import LogMap, Segment
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,18 +2,16 @@
 
 import errno
 import os
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from pathlib import Path
 
 from etcdpy.foundation import fsync
 from etcdpy.foundation.paths import is_directory, is_present
 from etcdpy.foundation.private_files import open_private
 from etcdpy.foundation.systems.files import UNSUPPORTED
 from etcdpy.operations.backup.errors import MissingError, StoreError, UnavailableError
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 # A file that is being written is named NAME + this marker + a random number.
 TEMPORARY_MARK: Final = ".tmp-"

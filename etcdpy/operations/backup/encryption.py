@@ -3,16 +3,14 @@
 Only the streaming functions of `pyrage` are used, because its other functions hold the GIL until they return.
 """
 
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable, Iterable
+from typing import Any, Final
+lazy from pathlib import Path
 
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.text_input import decode_text, split_list
 from etcdpy.operations.backup.errors import SettingError, WrongKeyError
 from etcdpy.operations.backup.location import import_extra
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-    from pathlib import Path
 
 PRIVATE_PREFIX: Final = "AGE-SECRET-KEY-"
 IDENTITY_BYTES_MAX: Final = 1 << 20

@@ -5,6 +5,7 @@ archived. But the parent's log can also go on after the fork, with writes that w
 after that index are replayed, and count only as far as the child's oldest base shows their effects.
 """
 
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
@@ -14,15 +15,13 @@ from etcdpy.operations.backup.errors import DamagedError, WrongKeyError
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.state.mvcc.record_pages import record_pages
 from etcdpy.state.mvcc.records import DELETE, encode_main, main_of
+lazy from etcdpy.operations.backup.catalog import TimelineCatalog
+lazy from etcdpy.operations.backup.change_replay import ChangeReplay
+lazy from etcdpy.operations.backup.progress import ShowProgress
+lazy from etcdpy.state.mvcc import Store
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.operations.backup.catalog import TimelineCatalog
-    from etcdpy.operations.backup.change_replay import ChangeReplay
     from etcdpy.operations.backup.format import BaseManifest, Mark
-    from etcdpy.operations.backup.progress import ShowProgress
-    from etcdpy.state.mvcc import Store
 
 # To bound its memory, the search ends when the parent has written this many keys that the child lacks.
 LACKING_KEYS_MAX: Final = 100_000

@@ -6,14 +6,12 @@ format, and a new field needs a default.
 
 import hashlib
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from etcdpy.operations.backup import names
 from etcdpy.proto.entry_ids import request_id
 from etcdpy.raft.messages import EntryType
-
-if TYPE_CHECKING:
-    from etcdpy.raft.messages import Entry
+lazy from etcdpy.raft.messages import Entry
 
 FORMAT: Final = 1
 # The `reason` of a claim; see `Timeline.is_claim`.

@@ -1,5 +1,6 @@
 """The past of a cluster in an archive: its own timeline, and each ancestor up to its fork."""
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import pairwise
 from typing import TYPE_CHECKING
@@ -7,14 +8,13 @@ from typing import TYPE_CHECKING
 from etcdpy.operations.backup.catalog import time_text
 from etcdpy.operations.backup.errors import NotRestorableError
 from etcdpy.operations.backup.moments import choose_files
+lazy from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
+lazy from etcdpy.operations.backup.forks import find_fork  # requires Unix
+lazy from etcdpy.operations.backup.moments import Moment
+lazy from etcdpy.operations.backup.progress import ShowProgress
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
     from etcdpy.operations.backup.forks import Fork
-    from etcdpy.operations.backup.moments import Moment
-    from etcdpy.operations.backup.progress import ShowProgress
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,8 +59,6 @@ class Lineage:
 
     def ancestors(self) -> Iterator[Ancestor]:
         """Yield the ancestors that have a part of the past, newest first. Raises BackupError."""
-        from etcdpy.operations.backup.forks import find_fork  # requires Unix
-
         child = self.own
         for successor, parent in pairwise(self.timelines):
             if parent.id not in self._forks and parent.bases and child.bases:

@@ -7,8 +7,9 @@ are read. Where that chain has a hole, `scan` reads all headers, once. Later que
 import functools
 from array import array
 from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.operations.backup import decision, names
 from etcdpy.operations.backup.errors import (
@@ -21,14 +22,10 @@ from etcdpy.operations.backup.errors import (
 from etcdpy.operations.backup.log_map import LogMap, Segment, later_mark
 from etcdpy.operations.backup.scan import scan_headers
 from etcdpy.operations.backup.threads import ReadAhead
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
-
-    from etcdpy.operations.backup.archive import Archive
-    from etcdpy.operations.backup.format import BaseManifest, Mark, SegmentHeader
-    from etcdpy.operations.backup.progress import ShowProgress
-    from etcdpy.raft.messages import Entry
+lazy from etcdpy.operations.backup.archive import Archive
+lazy from etcdpy.operations.backup.format import BaseManifest, Mark, SegmentHeader
+lazy from etcdpy.operations.backup.progress import ShowProgress
+lazy from etcdpy.raft.messages import Entry
 
 CACHED_HEADERS_MAX: Final = 64
 

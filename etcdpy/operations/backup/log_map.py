@@ -6,16 +6,15 @@ first index, so any segment may be the one that ends last.
 """
 
 from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import accumulate
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.operations.backup.errors import StoreError
+lazy from etcdpy.operations.backup.errors import BackupError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
-
-    from etcdpy.operations.backup.errors import BackupError
     from etcdpy.operations.backup.format import Mark, SegmentHeader
 
 _FIRST_INDEX: Final = attrgetter("first_index")

@@ -9,14 +9,11 @@ import re
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING
 
 from etcdpy.config.value_types import BadValue, parse_long_duration
 from etcdpy.operations.backup.decision import Choice
 from etcdpy.operations.backup.errors import DamagedError, NotRestorableError, SettingError
-
-if TYPE_CHECKING:
-    from etcdpy.operations.backup.catalog import TimelineCatalog
+lazy from etcdpy.operations.backup.catalog import TimelineCatalog
 
 
 @dataclass(frozen=True, slots=True)

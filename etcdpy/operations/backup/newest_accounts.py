@@ -4,7 +4,7 @@ Users and roles depend only on auth entries, so keys and leases are not replayed
 """
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.operations.backup.applying import apply_entries, offline_state
 from etcdpy.operations.backup.bases import temporary_backend, unpacked_base
@@ -14,11 +14,9 @@ from etcdpy.raft.messages import Entry, EntryType
 from etcdpy.server.apply.requests import kind_of
 from etcdpy.server.base.errors import UnreadableEntry
 from etcdpy.storage.backend import NAMES, Bucket
-
-if TYPE_CHECKING:
-    from etcdpy.operations.backup.progress import ShowProgress
-    from etcdpy.operations.backup.replay import Replay
-    from etcdpy.storage.backend import Backend
+lazy from etcdpy.operations.backup.progress import ShowProgress
+lazy from etcdpy.operations.backup.replay import Replay
+lazy from etcdpy.storage.backend import Backend
 
 BUCKETS: Final = (Bucket.AUTH, Bucket.AUTH_USERS, Bucket.AUTH_ROLES)
 

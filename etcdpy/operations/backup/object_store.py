@@ -4,11 +4,12 @@ import os
 import re
 import ssl
 from base64 import b64decode
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from urllib.parse import quote
 
 from etcdpy.foundation.escaping import printable
@@ -23,11 +24,7 @@ from etcdpy.operations.backup.errors import (
 )
 from etcdpy.operations.backup.location import import_extra
 from etcdpy.operations.backup.threads import Feeder
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from etcdpy.operations.backup.location import Location
+lazy from etcdpy.operations.backup.location import Location
 
 # Stores accept up to 10,000 parts of at least 5 MiB each. This part size allows files of up to 78 GiB.
 PART_BYTES: Final = 8 << 20

@@ -1,15 +1,12 @@
 """Compresses the files of an archive with zstd, and encrypts them with age if there are recipients."""
 
+from collections.abc import Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from etcdpy.operations.backup.errors import SettingError
 from etcdpy.operations.backup.threads import Feeder
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from etcdpy.operations.backup.encryption import Identities, Recipients
+lazy from etcdpy.operations.backup.encryption import Identities, Recipients
 
 LEVEL: Final = 1  # the fastest level, because members compress while they serve requests
 BLOCK_BYTES: Final = 1 << 20

@@ -5,9 +5,11 @@ a time), the entries after a base have to be applied again. Entries have no time
 also has *marks*, which give the time and the revision at some of its indexes.
 """
 
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
+lazy from pathlib import Path
 
 from etcdpy.operations.backup.applying import NO_LIMIT, Replayer
 from etcdpy.operations.backup.bases import opened_base
@@ -17,18 +19,15 @@ from etcdpy.operations.backup.progress import no_progress
 from etcdpy.operations.backup.workspace import workspace
 from etcdpy.server.base.errors import UnreadableEntry
 from etcdpy.storage.backend import BackendError
+lazy from etcdpy.operations.backup.decision import Choice
+lazy from etcdpy.operations.backup.progress import ShowProgress
+lazy from etcdpy.raft.messages import Entry
+lazy from etcdpy.server.core.state import State
+lazy from etcdpy.state.mvcc import Store
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
     from etcdpy.operations.backup.catalog import TimelineCatalog
-    from etcdpy.operations.backup.decision import Choice
     from etcdpy.operations.backup.format import BaseManifest, Mark, SegmentHeader
-    from etcdpy.operations.backup.progress import ShowProgress
-    from etcdpy.raft.messages import Entry
-    from etcdpy.server.core.state import State
-    from etcdpy.state.mvcc import Store
 
 
 @dataclass(frozen=True, slots=True)

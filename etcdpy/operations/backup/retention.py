@@ -1,22 +1,18 @@
 """Prunes a timeline: deletes files that are not needed to restore any moment in the retention period."""
 
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import accumulate
-from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup import names
 from etcdpy.operations.backup.catalog import TimelineCatalog
 from etcdpy.operations.backup.decision import first_kept_segment
 from etcdpy.operations.backup.errors import DamagedError, NewerFormatError
 from etcdpy.operations.backup.threads import ReadAhead
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
-
-    from etcdpy.operations.backup.archive import Archive
-    from etcdpy.operations.backup.format import BaseManifest
+lazy from etcdpy.operations.backup.archive import Archive
+lazy from etcdpy.operations.backup.format import BaseManifest
 
 # The last index of segments, by file name and size.
 KnownEnds = dict[tuple[str, int], int]

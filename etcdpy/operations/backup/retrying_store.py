@@ -3,17 +3,13 @@
 import sys
 import threading
 import time
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterator
+from typing import Final
 
 from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.backup.errors import UnavailableError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from etcdpy.operations.backup.store import Store, Upload
-
+lazy from etcdpy.operations.backup.store import Store, Upload
 
 RETRY_S: Final = 120.0
 PAUSE_S_MIN: Final = 0.1

@@ -1,16 +1,13 @@
 """Reads the headers of all segments of a timeline into a `LogMap`."""
 
+from collections.abc import Callable, Sequence
 from contextlib import closing
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.operations.backup.errors import BackupError, DamagedError, MissingError, UnavailableError
 from etcdpy.operations.backup.log_map import LogMap, Segment
 from etcdpy.operations.backup.threads import ReadAhead
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from etcdpy.operations.backup.archive import Archive
+lazy from etcdpy.operations.backup.archive import Archive
 
 # Bounds the duration of a scan during an outage. One timeout is no outage: a bad disk block causes it too.
 TIMEOUTS_MAX: Final = 3

@@ -1,15 +1,13 @@
 """The interface of all stores: immutable files with names like `a/b/c`. Threads may share a store."""
 
+from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 from etcdpy.operations.backup.directory_store import DirectoryStore
 from etcdpy.operations.backup.errors import StoreError
 from etcdpy.operations.backup.location import parse_url
 from etcdpy.operations.backup.object_store import ObjectStore
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 PROBE_NAME: Final = "probe"
 PROBE_TEXT: Final = b"etcdpy checks with this file that the store does not overwrite files.\n"

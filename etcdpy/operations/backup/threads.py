@@ -4,13 +4,10 @@ import queue
 import threading
 from bisect import bisect_left
 from collections import deque
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
-
+from typing import Final
 
 # At 30 ms per request, this many concurrent reads fetch about 1,000 small files per second.
 AHEAD_FILES_MAX: Final = 32

@@ -4,21 +4,17 @@ A recorded gap is not an error. A lost manifest can go unnoticed, because no oth
 """
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+lazy from pathlib import Path
 
 from etcdpy.operations.backup.applying import Replayer
 from etcdpy.operations.backup.bases import opened_base
 from etcdpy.operations.backup.comparison import Summary, summarize
 from etcdpy.operations.backup.errors import DamagedError, MissingError, NewerFormatError, WrongKeyError
 from etcdpy.operations.backup.replay import apply_segment
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from etcdpy.operations.backup.catalog import TimelineCatalog
-    from etcdpy.operations.backup.format import BaseManifest
-    from etcdpy.operations.backup.progress import ShowProgress
-    from etcdpy.server.core.state import State
+lazy from etcdpy.operations.backup.catalog import TimelineCatalog
+lazy from etcdpy.operations.backup.format import BaseManifest
+lazy from etcdpy.operations.backup.progress import ShowProgress
+lazy from etcdpy.server.core.state import State
 
 
 @dataclass(slots=True)

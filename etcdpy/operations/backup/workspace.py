@@ -9,17 +9,15 @@ the same place.
 import os
 import shutil
 import tempfile
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.foundation.interruption import DeferredSignals
 from etcdpy.foundation.paths import is_present, list_directory
 from etcdpy.foundation.systems.locks import lock
 from etcdpy.storage.backend.volume import volume_of
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 PREFIX: Final = "etcdpy-replay-"
 # Cleanup requires both the prefix and this suffix, because a user's directory may have the prefix alone.

@@ -1,15 +1,12 @@
 """Samples the member's metrics over the last few minutes, for the console's charts."""
 
 from collections import deque
+from collections.abc import Callable
 from itertools import accumulate
-from typing import TYPE_CHECKING, Final, NamedTuple, TypedDict
+from typing import Final, NamedTuple, TypedDict
 
 from etcdpy.server.core.counters import REQUEST_BOUNDS
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
 
 INTERVAL_S = 5.0
 SAMPLES_MAX = 180

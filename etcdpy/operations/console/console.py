@@ -2,8 +2,9 @@
 
 import json
 from base64 import b64decode
+from collections.abc import Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from etcdpy.api.rpc.grpc.backpressure import UNLIMITED
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error
@@ -29,17 +30,13 @@ from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.kv_requests import DecodedRange
 from etcdpy.state.auth import InvalidAuthToken
 from etcdpy.state.cluster.urls import is_loopback
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.api.rpc.grpc.router import Router
-    from etcdpy.api.rpc.port.listeners import Listeners
-    from etcdpy.config.settings import Config
-    from etcdpy.foundation.metrics import Family
-    from etcdpy.net.http1.messages import Handler, Request
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.api.rpc.grpc.router import Router
+lazy from etcdpy.api.rpc.port.listeners import Listeners
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.foundation.metrics import Family
+lazy from etcdpy.net.http1.messages import Handler, Request
 
 PREFIX: Final = "/console/"
 BODY_BYTES_MAX = 1 << 20

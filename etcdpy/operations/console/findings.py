@@ -7,18 +7,21 @@ connect to its own advertised URL.
 import asyncio
 import math
 import time
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterable
+from typing import Final
 
 from etcdpy.operations.console.member_calls import client_tls
 from etcdpy.operations.doctor import threads
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.config.settings import Config
-    from etcdpy.foundation.metrics import Family
-    from etcdpy.operations.doctor.observations import TlsPort
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.client.settings import Settings
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.foundation.metrics import Family
+lazy from etcdpy.operations.console.local_source import LocalSource
+lazy from etcdpy.operations.doctor.gathering import gather
+lazy from etcdpy.operations.doctor.observations import TlsPort
+lazy from etcdpy.operations.doctor.report import report_json
+lazy from etcdpy.operations.doctor.rules import judge
+lazy from etcdpy.operations.doctor.sources import Access
 
 STEP_S: Final = 2.0
 EXAMINATIONS_MAX: Final = 2
@@ -65,14 +68,6 @@ class Findings:
             return await asyncio.wrap_future(threads.start(self._examine, asyncio.get_running_loop(), token))
 
     def _examine(self, loop: asyncio.AbstractEventLoop, token: str | None) -> dict[str, object]:
-        # Import lazily: these modules take about 0.2 s to load.
-        from etcdpy.client.settings import Settings
-        from etcdpy.operations.console.local_source import LocalSource
-        from etcdpy.operations.doctor.gathering import gather
-        from etcdpy.operations.doctor.report import report_json
-        from etcdpy.operations.doctor.rules import judge
-        from etcdpy.operations.doctor.sources import Access
-
         local = LocalSource(self._config, self._member, self._families, loop, STEP_S)
         tls = client_tls(self._config)
         settings = Settings(endpoints=(local.url,), token=token, tls=tls, timeout=STEP_S, dial_timeout=STEP_S)

@@ -1,10 +1,13 @@
 """Lets the doctor checks, which run in another thread, read the local member through its event loop."""
 
+from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy import asyncio
 
 import grpc
+lazy from google.protobuf.message import Message
 
 from etcdpy.api.rpc.grpc.errors import to_rpc_error
 from etcdpy.client.errors import DeadlineExceeded, EtcdError, Unavailable, error_from_status
@@ -14,19 +17,11 @@ from etcdpy.operations.doctor.metrics import parse_metrics
 from etcdpy.operations.doctor.observations import ClockOffset, Contact, TlsPort
 from etcdpy.operations.doctor.threads import complete
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    import asyncio
-    from collections.abc import Callable, Iterable
-
-    from google.protobuf.message import Message
-
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.client.rpcs import UnaryRpc
-    from etcdpy.config.settings import Config
-    from etcdpy.foundation.metrics import Family
-    from etcdpy.server.base.proposals import Result
-
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.client.rpcs import UnaryRpc
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.foundation.metrics import Family
+lazy from etcdpy.server.base.proposals import Result
 
 # Timeout for calls into the event loop, so that the thread exits if the loop has stopped.
 LOOP_WAIT_S: Final = 30.0

@@ -8,7 +8,9 @@ takes about 0.2 s.
 import asyncio
 import time
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+
+lazy import grpc
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.permissions import GATEWAY_MARK
@@ -16,12 +18,13 @@ from etcdpy.api.rpc.http.gateway_json import decode
 from etcdpy.net.http1.responses import JSON
 from etcdpy.proto.load import TOP
 from etcdpy.proto.top_pb2 import TopRequest, TopResponse
-
-if TYPE_CHECKING:
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.client import Tls
-    from etcdpy.client.transport.async_transport import AsyncTransport
-    from etcdpy.config.settings import Config
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.client import EtcdError, Settings, Tls, rpcs
+lazy from etcdpy.client.errors import NotSent, error_from_rpc
+lazy from etcdpy.client.settings import Endpoint
+lazy from etcdpy.client.transport.async_transport import AsyncTransport
+lazy from etcdpy.client.transport.routes import TunneledTls
+lazy from etcdpy.config.settings import Config
 
 # Maps JSON gateway paths to RPC names in `etcdpy.client.rpcs`.
 METHODS: Final = {
@@ -81,12 +84,6 @@ class MemberCalls:
 
     async def _call(self, url: str, method: str, body: bytes, token: str | None) -> Any:
         """Send the RPC to `url` and return the response. Raises RpcError."""
-        import grpc
-
-        from etcdpy.client import EtcdError, rpcs
-        from etcdpy.client.errors import NotSent, error_from_rpc
-        from etcdpy.client.settings import Endpoint
-
         rpc = rpcs.UnaryRpc(TOP, TopRequest, TopResponse) if method == TOP else getattr(rpcs, METHODS[method])
         request = rpc.request()
         decode(body, request)
@@ -109,9 +106,6 @@ class MemberCalls:
         raise RpcError(Code(error.code.value[0]), text)
 
     def _transport(self, url: str) -> AsyncTransport:
-        from etcdpy.client import Settings
-        from etcdpy.client.transport.async_transport import AsyncTransport
-
         if url not in self._transports:
             tls = client_tls(self._config)
             self._transports[url] = AsyncTransport(Settings(endpoints=(url,), tls=tls))
@@ -120,8 +114,6 @@ class MemberCalls:
 
 def client_tls(config: Config) -> Tls:
     """Return the TLS settings that this member uses to connect to other members' client ports."""
-    from etcdpy.client.transport.routes import TunneledTls
-
     return TunneledTls(
         # --trusted-ca-file is set only if clients need certificates, so fall back to the peer CA.
         ca=config.trusted_ca_file or config.peer_trusted_ca_file or None,

@@ -10,14 +10,12 @@ therefore cannot extend a session.
 
 import asyncio
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
 from etcdpy.proto.rpc_pb2 import AuthenticateResponse
-
-if TYPE_CHECKING:
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.server.base.proposals import Result
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.server.base.proposals import Result
 
 # Beyond this, the oldest is dropped, and its user is logged in once more when needed.
 TOKENS_MAX: Final = 256

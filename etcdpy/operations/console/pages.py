@@ -1,15 +1,13 @@
 """Serves the console's static files with browser security headers."""
 
+from collections.abc import Mapping
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.foundation.paths import list_tree
 from etcdpy.net.http1.messages import Response
 from etcdpy.net.http1.responses import not_found
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 _STATIC = Path(__file__).parent / "static"
 _CONTENT_TYPES: Final = {

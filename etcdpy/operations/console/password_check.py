@@ -5,17 +5,14 @@ Authenticate checks no password before authentication is enabled.
 """
 
 import asyncio
-from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import check_admin
 from etcdpy.api.rpc.http.gateway_json import MalformedJson, decode
 from etcdpy.proto.rpc_pb2 import AuthenticateRequest
 from etcdpy.state.auth.passwords import password_matches
-
-if TYPE_CHECKING:
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
 
 
 async def check_password(member: MemberView, call: Call, body: bytes) -> dict[str, object]:

@@ -1,7 +1,8 @@
 """Lets all members count their traffic, and sums it for the console, as `etcdpyctl top` does."""
 
 import asyncio
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.permissions import check_admin
@@ -10,13 +11,9 @@ from etcdpy.api.rpc.http.gateway_json import MalformedJson, decode
 from etcdpy.operations.top_report import CANNOT_COUNT, MemberCount, format_report, report_json
 from etcdpy.proto.load import TOP, check_request
 from etcdpy.proto.top_pb2 import TopRequest, TopResponse
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.api.rpc.grpc.router import Router
-    from etcdpy.proto.rpc_pb2 import Member
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.api.rpc.grpc.router import Router
+lazy from etcdpy.proto.rpc_pb2 import Member
 
 ROWS_MAX: Final = 10
 # A count goes on if the browser disconnects, so it must be short.

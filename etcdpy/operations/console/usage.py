@@ -1,7 +1,6 @@
 """Exposes the Usage service to the console. etcd's JSON gateway has no route for this service."""
 
 import asyncio
-from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.http.gateway_json import MalformedJson, decode
@@ -10,11 +9,9 @@ from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.net.hang_ups import HALF_CLOSED_S
 from etcdpy.proto.usage_pb2 import UsageRequest, UsageResponse
 from etcdpy.state.usage.json_report import report_json
-
-if TYPE_CHECKING:
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.api.rpc.http.gateway_call import GatewayCall
-    from etcdpy.net.http1.messages import Request
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.api.rpc.http.gateway_call import GatewayCall
+lazy from etcdpy.net.http1.messages import Request
 
 
 async def scan_usage(

@@ -4,6 +4,7 @@ Each request goes through the raft log, and the member that receives it answers 
 """
 
 import time
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -12,13 +13,10 @@ from etcdpy.client.errors import EtcdError
 from etcdpy.operations.doctor import threads
 from etcdpy.operations.doctor.visits import NO_RESPONSE, error_text
 from etcdpy.proto import rpc_pb2 as pb
+lazy from etcdpy.operations.doctor.observations import Accounts
+lazy from etcdpy.operations.doctor.visits import Visit
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from etcdpy.operations.doctor.observations import Accounts
-    from etcdpy.operations.doctor.visits import Visit
-
     Facts = Iterator[tuple[str, object]]
 
 CHANGED: Final = "they changed during the examination"

@@ -2,7 +2,7 @@
 
 import datetime
 import ssl
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
 from etcdpy.net.tls import der, openssl
 from etcdpy.net.tls.certificates import BadCertificate
@@ -13,12 +13,8 @@ from etcdpy.net.tls.settings import BadTls, Setup
 from etcdpy.net.tls.verifier import Verifier
 from etcdpy.operations.doctor.causes import Cause, ConnectionFailed
 from etcdpy.operations.doctor.observations import Certificate
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from etcdpy.client.settings import Tls
-    from etcdpy.net.tls.settings import Source
+lazy from etcdpy.client.settings import Tls
+lazy from etcdpy.net.tls.settings import Source
 
 
 def unverified_context(tls: Tls | None) -> ssl.SSLContext:

@@ -4,18 +4,15 @@ grpcio reports most of these causes with the same message, or as a timeout.
 """
 
 import ssl
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy import socket
 
 from etcdpy.net.tls.der import name_text
 from etcdpy.net.tls.issuers import with_issuers
 from etcdpy.net.tls.settings import BadTls
 from etcdpy.operations.doctor.causes import Cause, ConnectionFailed, Failure, error_reason
 from etcdpy.operations.doctor.certificates import bad_dates, read_if_possible
-
-if TYPE_CHECKING:
-    import socket
-
-    from etcdpy.operations.doctor.sockets import Dialer
+lazy from etcdpy.operations.doctor.sockets import Dialer
 
 # The HTTP/2 preface and an empty SETTINGS frame. A server responds with its own SETTINGS frame.
 _PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0"

@@ -9,9 +9,10 @@ only after a check.
 """
 
 import time
+from collections.abc import Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client.errors import (
     TEXT_INVALID_TOKEN,
@@ -40,15 +41,11 @@ from etcdpy.operations.doctor.sources import AUTH_ERRORS, RemoteSource
 from etcdpy.operations.doctor.urls import WITHHELD, is_local, may_receive_token
 from etcdpy.operations.doctor.visits import Visit, error_text, hash_all, hash_if_cheap
 from etcdpy.server.report.container import has_container_network
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.client.settings import Settings
-    from etcdpy.operations.doctor.observations import Accounts, Hash, TlsPort
-    from etcdpy.operations.doctor.sockets import Dialer
-    from etcdpy.operations.doctor.sources import Access, Source
-    from etcdpy.proto import rpc_pb2 as pb
+lazy from etcdpy.client.settings import Settings
+lazy from etcdpy.operations.doctor.observations import Accounts, Hash, TlsPort
+lazy from etcdpy.operations.doctor.sockets import Dialer
+lazy from etcdpy.operations.doctor.sources import Access, Source
+lazy from etcdpy.proto import rpc_pb2 as pb
 
 # Members can disagree for a moment in a healthy cluster, for example while one reconnects. So they are
 # examined again after this delay. Members retry a failed dial every 100 ms.

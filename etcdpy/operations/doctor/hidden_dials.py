@@ -13,13 +13,11 @@ were being dropped silently.
 import time
 from dataclasses import replace
 from itertools import permutations
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.operations.doctor import threads
-
-if TYPE_CHECKING:
-    from etcdpy.operations.doctor.observations import Metrics
-    from etcdpy.operations.doctor.visits import Visit
+lazy from etcdpy.operations.doctor.observations import Metrics
+lazy from etcdpy.operations.doctor.visits import Visit
 
 # Each stream carries a link heartbeat every 1.7 s.
 HEARTBEAT_WINDOW_S: Final = 2.0

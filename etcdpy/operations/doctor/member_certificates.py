@@ -5,9 +5,10 @@ presents when it connects to others.
 """
 
 import datetime
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from etcdpy.foundation.metrics import labels
 from etcdpy.net.tls import der
@@ -18,13 +19,9 @@ from etcdpy.net.tls.settings import BadTls
 from etcdpy.net.tls.setups import self_signed_directory
 from etcdpy.net.tls.watched_files import WatchedFiles
 from etcdpy.server.report.metric_names import family
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from etcdpy.config.settings import Config
-    from etcdpy.foundation.metrics import Family
-    from etcdpy.net.tls.settings import FileContent
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.foundation.metrics import Family
+lazy from etcdpy.net.tls.settings import FileContent
 
 
 class MemberCertificates:

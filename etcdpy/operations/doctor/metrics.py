@@ -4,14 +4,13 @@ import json
 import math
 import re
 from collections import defaultdict
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.config.shared_flags import SHARED_FLAGS
 from etcdpy.operations.doctor.observations import Backup, Certificate, Durations, Integrity, Metrics, Volume
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
     Series = list[tuple[dict[str, str], float]]
 
 # The flags that the rules use. All other flags are dropped immediately, because they may contain secrets.

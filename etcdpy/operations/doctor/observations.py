@@ -1,6 +1,7 @@
 """Raw observations of a cluster, before any rule is applied. Durations are seconds, dates are Unix times."""
 
 import math
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -8,8 +9,6 @@ from etcdpy.server.repair.obstacles import UNDECIDED
 from etcdpy.server.report.status_codes import StatusCode, code_of
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
-
     from etcdpy.operations.doctor.causes import Failure
     from etcdpy.proto import rpc_pb2 as pb
     from etcdpy.proto.overload_pb2 import SlowedClient

@@ -1,15 +1,11 @@
 """Finds out what runs at a member's peer URLs, without sending the client's credentials."""
 
-from typing import TYPE_CHECKING
-
 from etcdpy.operations.doctor import threads
 from etcdpy.operations.doctor.observations import PeerAnswer
 from etcdpy.operations.doctor.sockets import PageNotFound
 from etcdpy.state.cluster.founding import FOUNDING_PATH
-
-if TYPE_CHECKING:
-    from etcdpy.operations.doctor.observations import Metrics
-    from etcdpy.operations.doctor.sockets import Dialer
+lazy from etcdpy.operations.doctor.observations import Metrics
+lazy from etcdpy.operations.doctor.sockets import Dialer
 
 
 def ask_peer_port(dialers: list[Dialer]) -> PeerAnswer | None:

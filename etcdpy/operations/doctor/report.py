@@ -1,17 +1,15 @@
 """The result of an examination: findings with their remedies, and their JSON representation."""
 
 import shlex
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from enum import IntEnum
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_message
 from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.operations.doctor.pages import MANUAL, page_of
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 _BEFORE_COMMAND: Final = ": etcdpyctl "
 

@@ -10,10 +10,11 @@ import re
 import socket
 import ssl
 import time
+from collections.abc import Sequence
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from email.utils import mktime_tz, parsedate_tz
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client.settings import Endpoint, Tls, proxy_for
 from etcdpy.foundation.systems.sockets import dialed_host
@@ -23,13 +24,9 @@ from etcdpy.operations.doctor.causes import Cause, ConnectionFailed, error_reaso
 from etcdpy.operations.doctor.certificates import server_certificates, unverified_context, verify
 from etcdpy.operations.doctor.observations import ClockOffset, TlsPort
 from etcdpy.operations.doctor.urls import full_url
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.client.settings import Settings
-    from etcdpy.net.dialing import AddressInfo
-    from etcdpy.net.web_proxy import WebProxy
+lazy from etcdpy.client.settings import Settings
+lazy from etcdpy.net.dialing import AddressInfo
+lazy from etcdpy.net.web_proxy import WebProxy
 
 # Even with --metrics=extensive, etcd's metrics are smaller than 1 MB.
 PAGE_BYTES_MAX: Final = 8 << 20

@@ -2,9 +2,10 @@
 
 import time
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 import grpc
+lazy from google.protobuf.message import Message
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import (
@@ -26,13 +27,8 @@ from etcdpy.operations.doctor.metrics import parse_command_line, parse_metrics
 from etcdpy.operations.doctor.observations import ClockOffset, Contact
 from etcdpy.operations.doctor.sockets import Dialer
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from google.protobuf.message import Message
-
-    from etcdpy.client.settings import Settings
-    from etcdpy.operations.doctor.observations import TlsPort
-
+lazy from etcdpy.client.settings import Settings
+lazy from etcdpy.operations.doctor.observations import TlsPort
 
 # With this metadata, a member does not treat the client certificate's common name as the user.
 WITHOUT_CERTIFICATE_USER: Final = (("grpcgateway-accept", "application/json"),)

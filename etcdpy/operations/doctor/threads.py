@@ -1,12 +1,9 @@
 """Runs blocking work in daemon threads, so that a hung member cannot block other queries or process exit."""
 
 import threading
+from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from functools import partial
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
 
 
 def start[T](work: Callable[..., T], *arguments: object) -> Future[T]:

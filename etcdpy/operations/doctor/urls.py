@@ -1,14 +1,11 @@
 """Decides which advertised URLs may be called with a token. `etcdpyctl top` follows the same rules."""
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Sequence
+from typing import Final
 
 from etcdpy.client.settings import Endpoint
 from etcdpy.state.cluster.urls import is_loopback
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.client.settings import Tls
+lazy from etcdpy.client.settings import Tls
 
 WITHHELD: Final = "its URL is less protected than the given endpoints, so the login was not sent there"
 

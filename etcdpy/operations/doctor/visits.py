@@ -2,9 +2,10 @@
 
 import math
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import Cancelled, DeadlineExceeded, EtcdError, Unavailable
@@ -14,12 +15,8 @@ from etcdpy.operations.doctor.sources import AUTH_ERRORS
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.overload_pb2 import SlowedClientsRequest, SlowedClientsResponse
 from etcdpy.proto.sizes import human_bytes
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.operations.doctor.observations import Contact
-    from etcdpy.operations.doctor.sources import Source
+lazy from etcdpy.operations.doctor.observations import Contact
+lazy from etcdpy.operations.doctor.sources import Source
 
 SLOWED_CLIENTS: Final = rpcs.UnaryRpc(
     "/etcdpy.Overload/SlowedClients", SlowedClientsRequest, SlowedClientsResponse

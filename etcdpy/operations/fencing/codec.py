@@ -1,14 +1,12 @@
 """Converts the classes of `records` to JSON values and back. Unknown fields are ignored."""
 
 import json
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import fields
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from etcdpy.operations.fencing.records import History, LogTail, MemberReport, Record
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 Fields = dict[str, Any]
 

@@ -1,15 +1,12 @@
 """Logs and metrics about a recovered cluster and a rival that both go on. They decide nothing."""
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Iterator
+from typing import Final, NamedTuple
 
 from etcdpy.foundation.metrics import labels
 from etcdpy.server.report.metric_names import family
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.foundation.metrics import Family
-    from etcdpy.server.core.member import Member
+lazy from etcdpy.foundation.metrics import Family
+lazy from etcdpy.server.core.member import Member
 
 # Members dial their peers ten times a second, so one that is silent for this long has stopped.
 SILENCE_S: Final = 5.0

@@ -5,8 +5,10 @@ Earlier releases ignore them, and may replace the data beside them. So the recor
 
 import json
 import zlib
+from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
+lazy from pathlib import Path
 
 from etcdpy.foundation.paths import is_present, read_file
 from etcdpy.operations.fencing import codec
@@ -14,14 +16,8 @@ from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, LogTail
 from etcdpy.server.startup.fence import RECORD_NAME
 from etcdpy.server.startup.unfinished_recovery import RESUME_NAME
 from etcdpy.storage import wal
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
-    from pathlib import Path
-
-    from etcdpy.operations.fencing.records import Record
-    from etcdpy.server.startup.bootstrap import Layout
-
+lazy from etcdpy.operations.fencing.records import Record
+lazy from etcdpy.server.startup.bootstrap import Layout
 
 # This is in the data directory itself, because `recover` exchanges the member's files after writing it.
 SET_ASIDE_NAME: Final = "set-aside"

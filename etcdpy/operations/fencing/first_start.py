@@ -1,6 +1,7 @@
 """The checks before the first start of a member that was recovered or set aside."""
 
 import asyncio
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
@@ -15,15 +16,12 @@ from etcdpy.server.startup.bootstrap import layout
 from etcdpy.server.startup.fence import Cause
 from etcdpy.server.startup.unfinished_recovery import read_resume_command
 from etcdpy.state.cluster.bootstrap import BootstrapError
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.net.http1.client import HttpClient
+lazy from etcdpy.operations.fencing.records import Record
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Collection, Mapping
-
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
-    from etcdpy.net.http1.client import HttpClient
-    from etcdpy.operations.fencing.records import Record
-
     # Returns the last revision of each of these timelines that it can read.
     ReadRevisions = Callable[[Collection[str]], Awaitable[Mapping[str, int]]]
 

@@ -6,7 +6,9 @@ again, for as long as it dials that peer.
 """
 
 import asyncio
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterator
+from typing import Final
+lazy from pathlib import Path
 
 from etcdpy.foundation.metrics import labels
 from etcdpy.foundation.paths import is_present
@@ -18,17 +20,12 @@ from etcdpy.operations.fencing.writes import read_tail
 from etcdpy.server.report.metric_names import family
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM, layout
 from etcdpy.server.startup.fence import Cause
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
-
-    from etcdpy.foundation.metrics import Family
-    from etcdpy.net.http1.client import HttpClient
-    from etcdpy.operations.fencing.first_start import ReadRevisions
-    from etcdpy.operations.fencing.records import Record
-    from etcdpy.server.runtime import Runtime
-    from etcdpy.storage import wal
+lazy from etcdpy.foundation.metrics import Family
+lazy from etcdpy.net.http1.client import HttpClient
+lazy from etcdpy.operations.fencing.first_start import ReadRevisions
+lazy from etcdpy.operations.fencing.records import Record
+lazy from etcdpy.server.runtime import Runtime
+lazy from etcdpy.storage import wal
 
 # Each question decodes the end of the log. A member that has had a leader asks only for the report.
 PAUSE_S: Final = 0.5

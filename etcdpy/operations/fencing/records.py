@@ -1,10 +1,8 @@
 """The record of a recovery, and what members report to each other. Nothing here reads a file or a clock."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, NamedTuple
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
+from typing import Final, NamedTuple
 
 # Describing the end of a log decodes its entries.
 DESCRIBED_ENTRIES_MAX: Final = 5000

@@ -9,16 +9,12 @@ A recovery leaves a `Record` of what it has replaced. Clusters with the same fla
 so only a *history*, which adds a unique id, identifies a cluster well enough for a fence.
 """
 
+from collections.abc import Iterable, Mapping
 from enum import Enum, auto
-from typing import TYPE_CHECKING
 
 from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, UNKNOWN_WRITE, MemberReport
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from etcdpy.operations.fencing.records import LogTail, Record
+lazy from etcdpy.operations.fencing.records import LogTail, Record
 
 
 class Verdict(Enum):

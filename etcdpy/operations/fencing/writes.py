@@ -1,16 +1,14 @@
 """Finds the clients' writes in a log."""
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.operations.fencing.records import DESCRIBED_ENTRIES_MAX, UNKNOWN_WRITE, History, LogTail
 from etcdpy.proto.entry_ids import request_id
 from etcdpy.server.apply import old_requests
 from etcdpy.server.apply.requests import kind_of
-
-if TYPE_CHECKING:
-    from etcdpy.raft.messages import Entry
-    from etcdpy.raft.raw_node import RawNode
+lazy from etcdpy.raft.messages import Entry
+lazy from etcdpy.raft.raw_node import RawNode
 
 # A cluster that nobody uses still publishes and compacts, and monitoring logs in and lists the alarms.
 # An expiry is not listed here, because it looks like a client's revocation.

@@ -3,15 +3,12 @@
 import ipaddress
 import socket
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from etcdpy.client.settings import BadEndpoint, Endpoint
 from etcdpy.net.http1.listening import is_local
 from etcdpy.net.name_lookups import find_addresses
 from etcdpy.state.cluster.urls import is_loopback
-
-if TYPE_CHECKING:
-    from etcdpy.state.cluster.urls import Url
+lazy from etcdpy.state.cluster.urls import Url
 
 PORT_MAX = 65_535
 

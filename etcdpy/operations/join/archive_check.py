@@ -5,6 +5,7 @@ and queries its peers afterwards.
 """
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -16,15 +17,12 @@ from etcdpy.foundation.systems.shells import POSIX_SHELL
 from etcdpy.operations.join.decision import Refuse, Wait
 from etcdpy.server.startup.advice import archive_source, in_place_flags
 from etcdpy.state.cluster.bootstrap import BootstrapError
+lazy from etcdpy.api.peer.tls import PeerTls
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.state.cluster.bootstrap import Cluster
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
-    from etcdpy.api.peer.tls import PeerTls
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
-    from etcdpy.state.cluster.bootstrap import Cluster
-
     # Returns the id of a timeline that has data, "" if there is none, or the error of the store.
     FindData = Callable[[], Awaitable[str | Exception]]
 

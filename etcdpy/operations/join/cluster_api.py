@@ -1,8 +1,8 @@
 """Lists, adds and removes members through a cluster's client ports, with the credentials of `--join`."""
 
 import asyncio
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
 
 from etcdpy.client import AsyncClient, Tls, rpcs
 from etcdpy.client.errors import AuthFailed, DeadlineExceeded, EtcdError, PermissionDenied, Unavailable
@@ -21,12 +21,8 @@ from etcdpy.operations.join.login_check import read_join_password
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.cluster import MemberRecord
 from etcdpy.state.cluster.urls import Url, valid_urls
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
 
 CONNECT_TIMEOUT_S = 2.0
 LIST_TIMEOUT_S = 3.0

@@ -28,20 +28,16 @@ A member that would harm the cluster is rejected before any change is made. A me
 would raise NOSPACE for the whole cluster, and an unreachable learner would block later joins.
 """
 
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING
 
 from etcdpy.foundation.advice import SEE_RECOVERY
 from etcdpy.operations.join.addresses import find_flaw, means_own_machine
 from etcdpy.state.cluster.bootstrap import Cluster
 from etcdpy.state.cluster.founding import Stage
 from etcdpy.state.cluster.urls import Url
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from etcdpy.state.cluster import MemberRecord
-    from etcdpy.state.cluster.founding import FoundingReport
+lazy from etcdpy.state.cluster import MemberRecord
+lazy from etcdpy.state.cluster.founding import FoundingReport
 
 # The quota must exceed the database size by this margin, because writes continue during the join and etcd
 # counts pages differently.

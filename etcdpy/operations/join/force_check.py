@@ -7,7 +7,6 @@ members may also have the flag set and be running the same check.
 import asyncio
 import ssl
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from etcdpy.api.peer.headers import HISTORY_ID_MISMATCH, identity_headers
 from etcdpy.api.peer.initial_cluster import fetch_members
@@ -18,14 +17,12 @@ from etcdpy.server.startup.bootstrap import layout
 from etcdpy.server.startup.force_flag import FORCED_NAME
 from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.state.cluster.founding import FOUNDING_PATH, FoundingReport, Stage
-
-if TYPE_CHECKING:
-    from etcdpy.api.peer.tls import PeerTls
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
-    from etcdpy.net.http1.client import HttpClient
-    from etcdpy.server.startup.bootstrap import StoredCluster
-    from etcdpy.state.cluster import MemberRecord
+lazy from etcdpy.api.peer.tls import PeerTls
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.net.http1.client import HttpClient
+lazy from etcdpy.server.startup.bootstrap import StoredCluster
+lazy from etcdpy.state.cluster import MemberRecord
 
 WAIT_S = 30.0
 REQUEST_TIMEOUT_S = 2.0

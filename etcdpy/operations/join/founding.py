@@ -1,13 +1,9 @@
 """The cluster that a member with `--join` may bootstrap."""
 
-from typing import TYPE_CHECKING
-
 from etcdpy.config.validation import check_initial_cluster
 from etcdpy.state.cluster.bootstrap import new_cluster
-
-if TYPE_CHECKING:
-    from etcdpy.config.settings import Config
-    from etcdpy.state.cluster.bootstrap import Cluster
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.state.cluster.bootstrap import Cluster
 
 
 def founding_cluster(config: Config) -> Cluster | None:

@@ -4,7 +4,6 @@ import asyncio
 import secrets
 from contextlib import AsyncExitStack
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from etcdpy.api.peer.initial_cluster import is_version_reported, resolve_url
 from etcdpy.api.peer.port import peer_client
@@ -32,16 +31,14 @@ from etcdpy.server.apply.quota import QUOTA_BYTES_DEFAULT
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.cluster.bootstrap import BootstrapError, check_advertised_urls
 from etcdpy.state.cluster.founding import FoundingReport, Stage
-
-if TYPE_CHECKING:
-    from etcdpy.api.peer.tls import PeerTls
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
-    from etcdpy.net.http1.client import HttpClient
-    from etcdpy.operations.join.archive_check import FindData
-    from etcdpy.operations.join.decision import Seen
-    from etcdpy.server.core.member import Member
-    from etcdpy.state.cluster.bootstrap import Cluster
+lazy from etcdpy.api.peer.tls import PeerTls
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.net.http1.client import HttpClient
+lazy from etcdpy.operations.join.archive_check import FindData
+lazy from etcdpy.operations.join.decision import Seen
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.state.cluster.bootstrap import Cluster
 
 PAUSE_S_MIN = 0.05
 PAUSE_S_MAX = 0.5

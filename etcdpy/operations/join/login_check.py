@@ -4,17 +4,15 @@ A member needs that login only after it has lost its data. A stale password woul
 """
 
 import asyncio
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.deployment import own_deployment
 from etcdpy.foundation.text_input import read_password_file
 from etcdpy.state.auth import AuthError, passwords
 from etcdpy.state.auth.store import ROOT
-
-if TYPE_CHECKING:
-    from etcdpy.config.settings import Config
-    from etcdpy.server.core.member import Member
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.server.core.member import Member
 
 CHECK_INTERVAL_S: Final = 2.0
 

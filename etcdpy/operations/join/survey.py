@@ -6,6 +6,7 @@ because every release of etcd and etcdpy performs a linearizable read for it.
 """
 
 import asyncio
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import quote
@@ -19,17 +20,14 @@ from etcdpy.operations.join.decision import MemberList, Seen
 from etcdpy.operations.join.waiting_port import EMPTY_URLS
 from etcdpy.state.cluster.founding import FOUNDING_PATH, FoundingReport, Stage
 from etcdpy.state.cluster.urls import valid_urls
+lazy from etcdpy.net.http1.client import HttpClient
+lazy from etcdpy.operations.join.cluster_api import ClusterApi
+lazy from etcdpy.operations.join.decision import Applicant
+lazy from etcdpy.operations.join.waiting_port import WaitingPort
+lazy from etcdpy.state.cluster import MemberRecord
+lazy from etcdpy.state.cluster.urls import Url
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
-
-    from etcdpy.net.http1.client import HttpClient
-    from etcdpy.operations.join.cluster_api import ClusterApi
-    from etcdpy.operations.join.decision import Applicant
-    from etcdpy.operations.join.waiting_port import WaitingPort
-    from etcdpy.state.cluster import MemberRecord
-    from etcdpy.state.cluster.urls import Url
-
     Urls = tuple[str, ...]
 
 PEER_TIMEOUT_S = 2.0

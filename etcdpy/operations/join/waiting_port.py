@@ -6,9 +6,9 @@ peers treat this member as down. Incoming raft streams reveal which peers expect
 
 import asyncio
 import errno
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING
 from urllib.parse import unquote
 
 from etcdpy.api.peer.headers import CLUSTER_ID, RAFT_TO, SERVER_FROM, parse_id
@@ -21,16 +21,12 @@ from etcdpy.net.http1.server import HttpServer
 from etcdpy.operations.join.decision import Dial
 from etcdpy.server.process.descriptors import peer_connections_max
 from etcdpy.state.cluster.founding import FOUNDING_PATH
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
-
-    from etcdpy.api.peer.tls import PeerTls
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
-    from etcdpy.net.http1.messages import Request
-    from etcdpy.state.cluster.bootstrap import Cluster
-    from etcdpy.state.cluster.founding import FoundingReport
+lazy from etcdpy.api.peer.tls import PeerTls
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.net.http1.messages import Request
+lazy from etcdpy.state.cluster.bootstrap import Cluster
+lazy from etcdpy.state.cluster.founding import FoundingReport
 
 # Members retry a failed dial every 100 ms, so this is long enough for every running peer to dial.
 LISTEN_S = 1.0

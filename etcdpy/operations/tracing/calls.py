@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import deque
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
@@ -13,8 +14,6 @@ from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.proto import rpc_pb2 as pb
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
     StartSpan = Callable[[str, dict[str, str | int | bool]], Span]
 
 # Status codes that count as server errors. All other codes leave the span status unset.

@@ -1,5 +1,6 @@
 """Defines which operations get a child span under the RPC span, and the attributes of those spans."""
 
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
@@ -8,8 +9,6 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.request_checks import is_txn_read_only
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
     Attributes = dict[str, str | int | bool]
 
 

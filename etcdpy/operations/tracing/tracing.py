@@ -1,11 +1,12 @@
 """Starts the spans of a member and exports them to an OpenTelemetry collector."""
 
 import asyncio
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import partial
 from random import Random
 from threading import Thread
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import urlsplit
 
 from opentelemetry.context import Context
@@ -16,6 +17,7 @@ from opentelemetry.sdk.trace.export import BatchSpanProcessor
 from opentelemetry.sdk.trace.sampling import ALWAYS_ON
 from opentelemetry.trace import SpanKind, get_current_span, set_span_in_context
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
+lazy from opentelemetry.trace import Span
 
 from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.api.rpc.grpc.router import Method, Router
@@ -34,17 +36,11 @@ from etcdpy.server.base.errors import (
 )
 from etcdpy.state.auth import AuthError
 from etcdpy.state.cluster.urls import is_loopback
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from opentelemetry.trace import Span
-
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.config.settings import Config
-    from etcdpy.server.base.proposals import Done, Result
-    from etcdpy.server.requests.member_api import MemberApi
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.server.base.proposals import Done, Result
+lazy from etcdpy.server.requests.member_api import MemberApi
 
 # The instrumentation scopes that etcd 3.7 reports. Its RPC spans come from the otelgrpc library.
 CALL_SCOPE = ("go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc", "0.68.0")

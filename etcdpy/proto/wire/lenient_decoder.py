@@ -5,18 +5,16 @@ etcd 3.5 and 3.6 do not check that strings are UTF-8. They also limit the nestin
 has to apply it. The decoder is not recursive, so deep nesting cannot exhaust the stack.
 """
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import DecodeError
 from google.protobuf.message_factory import GetMessageClass
+lazy from google.protobuf.message import Message
 
 from etcdpy.proto.names import decode_name
 from etcdpy.proto.rpc_pb2 import RequestOp, TxnRequest
 from etcdpy.proto.wire.protobuf import FIXED_SIZES, LENGTH_DELIMITED, VARINT, decode_varint, read_field
-
-if TYPE_CHECKING:
-    from google.protobuf.message import Message
 
 # Mutually recursive types. Trying protobuf on them would reparse the rest of the request at every level.
 _NESTING: Final = (TxnRequest, RequestOp)

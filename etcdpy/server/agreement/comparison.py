@@ -13,8 +13,10 @@ Under light but steady writes, and while nothing is in doubt, every second one o
 """
 
 import math
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Final
+lazy from pathlib import Path
 
 from etcdpy.server.agreement.disagreement import KEYS, Difference, Disagreement
 from etcdpy.server.agreement.hashes import HashRound
@@ -23,17 +25,13 @@ from etcdpy.server.agreement.standing import Standing
 from etcdpy.server.agreement.sum_scans import SumScans
 from etcdpy.server.agreement.trail import Trail
 from etcdpy.server.base.comparison_messages import Answer, DataReport, Found, Question, Span
+lazy from etcdpy.server.agreement.hashes import ComputeHash
+lazy from etcdpy.server.base.comparison_messages import Mark, Sums
+lazy from etcdpy.server.base.peers import Peers
+lazy from etcdpy.server.base.platform import Platform
+lazy from etcdpy.server.core.member import Member
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-    from pathlib import Path
-
-    from etcdpy.server.agreement.hashes import ComputeHash
-    from etcdpy.server.base.comparison_messages import Mark, Sums
-    from etcdpy.server.base.peers import Peers
-    from etcdpy.server.base.platform import Platform
-    from etcdpy.server.core.member import Member
-
     Done = Callable[[], None]
 
 INTERVAL_S: Final = 1.0

@@ -4,20 +4,18 @@ All records are compared before the snapshot is opened, which may take a while. 
 entries that were applied in between.
 """
 
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.server.agreement.copy_decision import Copy, find_copy_obstacle
 from etcdpy.server.base.comparison_messages import Found
+lazy from etcdpy.server.agreement.comparison import Comparison
+lazy from etcdpy.server.agreement.peer import Peer
+lazy from etcdpy.server.base.platform import Timer
+lazy from etcdpy.server.core.member import Member
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.server.agreement.comparison import Comparison
-    from etcdpy.server.agreement.peer import Peer
-    from etcdpy.server.base.platform import Timer
-    from etcdpy.server.core.member import Member
-
     # Called with why the database must not be sent, or with "".
     Checked = Callable[[str], None]
 

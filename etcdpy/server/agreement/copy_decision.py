@@ -1,13 +1,10 @@
 """The pure function that decides whether a member may send its database. A copy has its source's faults."""
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from etcdpy.server.agreement.disagreement import Difference
 from etcdpy.server.agreement.votes import explains, is_confirmed
-
-if TYPE_CHECKING:
-    from etcdpy.server.agreement.votes import Evidence
+lazy from etcdpy.server.agreement.votes import Evidence
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -4,16 +4,13 @@ The differences are stored beside the database, because a restart must not make 
 """
 
 import json
+from collections.abc import Mapping
 from dataclasses import asdict, dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from pathlib import Path
 
 from etcdpy.storage import wal
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-    from pathlib import Path
-
-    from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.logs.logger import Logger
 
 DISAGREEMENT_NAME: Final = "disagreement"
 KEYS: Final = "keys"

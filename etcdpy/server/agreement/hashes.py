@@ -1,19 +1,17 @@
 """Compares all keys with peers through `/members/hashkv`, which etcd serves too."""
 
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.state.mvcc.hash import KeepSet
 from etcdpy.storage.backend import READ_ERRORS
+lazy from etcdpy.server.base.peers import PeerHash, PeerRequests
+lazy from etcdpy.server.base.platform import Timer
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.state.mvcc import HashKV
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
-
-    from etcdpy.server.base.peers import PeerHash, PeerRequests
-    from etcdpy.server.base.platform import Timer
-    from etcdpy.server.core.member import Member
-    from etcdpy.state.mvcc import HashKV
-
     ComputeHash = Callable[[int, Callable[[HashKV | None, Exception | None], None]], None]
     PeerHashes = Mapping[int, PeerHash | None]
 

@@ -1,12 +1,11 @@
 """The state of the comparison with each peer, and a way to wait for several of them."""
 
 import math
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from etcdpy.server.base.comparison_messages import Answer, Mark
 
     Done = Callable[[], None]

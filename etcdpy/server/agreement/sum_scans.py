@@ -6,6 +6,7 @@ digest of their own.
 """
 
 from collections import deque
+from collections.abc import Callable, Generator
 from typing import TYPE_CHECKING, Final
 
 from google_crc32c import extend
@@ -14,16 +15,13 @@ from etcdpy.server.base.comparison_messages import Sums
 from etcdpy.state.mvcc.hash import joined
 from etcdpy.state.mvcc.records import REVISION_BYTES, encode_main, main_of
 from etcdpy.storage.backend import READ_ERRORS, Bucket
+lazy from etcdpy.server.base.comparison_messages import Span
+lazy from etcdpy.server.base.platform import Timer
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.state.mvcc import Store
+lazy from etcdpy.storage.backend import BackendError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
-
-    from etcdpy.server.base.comparison_messages import Span
-    from etcdpy.server.base.platform import Timer
-    from etcdpy.server.core.member import Member
-    from etcdpy.state.mvcc import Store
-    from etcdpy.storage.backend import BackendError
-
     Done = Callable[[Sums | None], None]
 
 # Each peer asks for about one scan at a time. Further requests get no digests.

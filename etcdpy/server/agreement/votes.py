@@ -1,17 +1,16 @@
 """Pure functions that decide whose data counts as right when members differ."""
 
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import combinations
 from typing import TYPE_CHECKING, NamedTuple
 
 from etcdpy.server.base.comparison_messages import Found
+lazy from etcdpy.server.base.comparison_messages import DataReport
+lazy from etcdpy.state.mvcc.errors import Finding
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping, Sequence
-
     from etcdpy.server.agreement.disagreement import Difference
-    from etcdpy.server.base.comparison_messages import DataReport
-    from etcdpy.state.mvcc.errors import Finding
 
 
 @dataclass(frozen=True, slots=True)

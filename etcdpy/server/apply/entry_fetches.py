@@ -6,9 +6,10 @@ fetched in parts, each shortly before the steps that need it.
 """
 
 from collections import deque
+from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.server.apply.lookups import lookups_of_entry
 from etcdpy.server.apply.stepped_write import STAGED_ROWS_MAX
@@ -16,13 +17,9 @@ from etcdpy.server.base.scheduler import ROWS_MAX
 from etcdpy.storage.backend.budget import UNLIMITED, StepBudget
 from etcdpy.storage.backend.fetching import THREADS_MAX, Queue
 from etcdpy.storage.backend.lookups import FETCHED_BYTES_MAX
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from etcdpy.raft.messages import Entry
-    from etcdpy.state.mvcc.key_lookups import KeyLookups
-    from etcdpy.storage.backend import Backend, Reader
+lazy from etcdpy.raft.messages import Entry
+lazy from etcdpy.state.mvcc.key_lookups import KeyLookups
+lazy from etcdpy.storage.backend import Backend, Reader
 
 # Limits on how far the fetches run ahead. Pages that wait too long are evicted again.
 BATCH_ENTRIES_MAX: Final = 64

@@ -1,14 +1,12 @@
 """Lists the keys that a request may look up, so that their pages can be fetched before it runs."""
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.proto.wire.kv_requests import TARGET_VALUE, DecodedDelete, DecodedPut, DecodedRange
 from etcdpy.server.apply.requests import decode_entry
 from etcdpy.state.mvcc.key_lookups import KeyLookups
-
-if TYPE_CHECKING:
-    from etcdpy.proto.rpc_pb2 import RangeRequest
-    from etcdpy.proto.wire.kv_requests import Operation
+lazy from etcdpy.proto.rpc_pb2 import RangeRequest
+lazy from etcdpy.proto.wire.kv_requests import Operation
 
 # A Txn may have 100,000 operations, and converting them all would keep the event loop waiting for the GIL.
 OPERATIONS_MAX: Final = 4096

@@ -7,17 +7,12 @@ Requests that set member attributes or the cluster version are converted to the 
 others are handled by the extension (`server.base.extension`).
 """
 
-from typing import TYPE_CHECKING
-
 from google.protobuf.message import DecodeError
+lazy from google.protobuf.message import Message
 
 from etcdpy.proto.etcdserver_pb2 import Request
 from etcdpy.proto.membership_pb2 import ClusterMemberAttrSetRequest, ClusterVersionSetRequest
 from etcdpy.state.cluster.v2_format import MalformedStore, PublishedAttributes, decode_request
-
-if TYPE_CHECKING:
-    from google.protobuf.message import Message
-
 
 METHODS = frozenset({"PUT", "POST", "DELETE", "QGET", "SYNC", "GET"})
 # The request kind that the extension applies. It is also the name of the field in InternalRaftRequest.

@@ -6,12 +6,9 @@ checks every five minutes. Only the leader starts a compaction, which it propose
 """
 
 from collections import deque
-from typing import TYPE_CHECKING
 
 from etcdpy.state.mvcc.errors import Compacted
-
-if TYPE_CHECKING:
-    from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.logs.logger import Logger
 
 HOUR_S = 3600.0
 REVISION_CHECK_S = 300.0

@@ -4,19 +4,15 @@ This is much cheaper than sending a snapshot of a large database, and the follow
 If the WAL does not have the entries either, the follower gets a snapshot.
 """
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from etcdpy.raft import codec as raft_codec
 from etcdpy.storage.wal import EntryUnavailable
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.raft.raw_node import RawNode
-    from etcdpy.server.base.scheduler import Scheduler
-    from etcdpy.server.disk.log_writer import RaftStorage
-    from etcdpy.storage.wal import EntryReader
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.raft.raw_node import RawNode
+lazy from etcdpy.server.base.scheduler import Scheduler
+lazy from etcdpy.server.disk.log_writer import RaftStorage
+lazy from etcdpy.storage.wal import EntryReader
 
 
 class _Follower:

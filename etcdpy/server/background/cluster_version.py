@@ -12,18 +12,14 @@ An etcd 3.5.1 leader announces the version in a form that 3.7 members ignore. Wh
 3.5 members, each new leader therefore announces the version again, even if it has not changed.
 """
 
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
 
 from etcdpy.proto.membership_pb2 import ClusterVersionSetRequest, DowngradeInfoSetRequest
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.state.cluster.version import Version, decide_cluster_version, minimum_version
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from etcdpy.server.base.peers import Connections, PeerRequests
-    from etcdpy.server.base.proposals import Result
-    from etcdpy.server.core.member import Member
+lazy from etcdpy.server.base.peers import Connections, PeerRequests
+lazy from etcdpy.server.base.proposals import Result
+lazy from etcdpy.server.core.member import Member
 
 CHECK_INTERVAL_S = 4.0
 # The longest pause, in case a proxy between the members hides a restart.

@@ -1,7 +1,7 @@
 """Runs store compactions as a scheduler job, and proposes automatic compactions."""
 
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from etcdpy.foundation.advice import RECOVER_LAST_COPY, SEE_RECOVERY, fit_to_place
 from etcdpy.proto import rpc_pb2 as pb
@@ -9,16 +9,12 @@ from etcdpy.server.background.auto_compaction import AutoCompactor
 from etcdpy.server.background.compaction_holds import CompactionHolds
 from etcdpy.server.base.errors import DataLoss
 from etcdpy.storage.backend.fetching import Queue
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.server.base.platform import Timer
-    from etcdpy.server.base.proposals import Result
-    from etcdpy.server.core.member import Member
-    from etcdpy.server.space.volumes import VolumeMonitor
-    from etcdpy.state.mvcc.compaction import Compactor
-    from etcdpy.storage.backend import BackendError
+lazy from etcdpy.server.base.platform import Timer
+lazy from etcdpy.server.base.proposals import Result
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.space.volumes import VolumeMonitor
+lazy from etcdpy.state.mvcc.compaction import Compactor
+lazy from etcdpy.storage.backend import BackendError
 
 # If there are more unflushed operations than this, a compaction waits for a flush before its next step.
 COMPACTION_OPERATIONS_MAX = 10_000

@@ -1,11 +1,9 @@
 """Decides how long a compaction waits for the reads that still need its revisions."""
 
 from collections import Counter, deque
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from etcdpy.server.core.member import Member
-    from etcdpy.state.mvcc.compaction import HeldResponse
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.state.mvcc.compaction import HeldResponse
 
 # How long reads may delay one compaction. Without this limit, a slow client would let the database grow.
 HOLD_S_MAX = 60.0

@@ -13,19 +13,17 @@ Members that do not respond, or that have a different compact revision, are igno
 of damage in its database gives no hash and raises no alarm, because the alarm would stop the healthy members.
 """
 
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.alarms import CORRUPT
+lazy from etcdpy.server.background.hashing import Hashing
+lazy from etcdpy.server.base.peers import PeerHash, PeerRequests
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.state.mvcc import HashKV
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
-
-    from etcdpy.server.background.hashing import Hashing
-    from etcdpy.server.base.peers import PeerHash, PeerRequests
-    from etcdpy.server.core.member import Member
-    from etcdpy.state.mvcc import HashKV
-
     PeerHashes = Mapping[int, PeerHash | None]
 
 

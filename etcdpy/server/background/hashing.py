@@ -1,19 +1,17 @@
 """Hashes a member's data for `Hash` and `HashKV`, in short steps interleaved with other work."""
 
 from collections import deque
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.server.base.errors import DataLoss, ServerError, Stopped, TooManyRequests
 from etcdpy.server.repair.damage_guard import DamageGuard
 from etcdpy.state.mvcc import HashAllJob, MvccError
 from etcdpy.storage.backend import READ_ERRORS, BackendError
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.state.mvcc import HashJob, HashKV, Store
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.server.core.member import Member
-    from etcdpy.state.mvcc import HashJob, HashKV, Store
-
     Done = Callable[[Any, Exception | None], None]
 
 # Maximum number of queued hash requests. Identical requests count as one.

@@ -1,18 +1,14 @@
 """Lease maintenance on the leader: revokes expired leases and proposes checkpoints."""
 
 import math
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.repair.damage_guard import DamageGuard
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.server.base.platform import Timer
-    from etcdpy.server.base.proposals import Result
-    from etcdpy.server.core.member import Member
+lazy from etcdpy.server.base.platform import Timer
+lazy from etcdpy.server.base.proposals import Result
+lazy from etcdpy.server.core.member import Member
 
 # Maximum number of revocations in flight. There is a limit because client writes queue behind them.
 REVOKES_MAX = 1024

@@ -1,14 +1,10 @@
 """Publishes this member's name and client URLs to the cluster each time the member starts."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from etcdpy.proto.membership_pb2 import ClusterMemberAttrSetRequest
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.server.base.proposals import Result
-    from etcdpy.server.core.member import Member
+lazy from etcdpy.server.base.proposals import Result
+lazy from etcdpy.server.core.member import Member
 
 
 class Publishing:

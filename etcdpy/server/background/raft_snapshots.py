@@ -1,22 +1,18 @@
 """Writes Raft snapshots, and removes entries from the in-memory log when they are covered or in the WAL."""
 
+from collections.abc import Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from etcdpy.foundation.memory import scale_to_memory
 from etcdpy.proto.raft_pb2 import Snapshot
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.tracker import ProgressState
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.raft.messages import Snapshot as RaftSnapshot
-    from etcdpy.server.base.platform import Limits
-    from etcdpy.server.core.member import Member
-    from etcdpy.server.disk.log_writer import Disk, RaftStorage
-    from etcdpy.server.snapshots.sending import SnapshotTransfers
-    from etcdpy.storage.backend import BackendError
+lazy from etcdpy.raft.messages import Snapshot as RaftSnapshot
+lazy from etcdpy.server.base.platform import Limits
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.disk.log_writer import Disk, RaftStorage
+lazy from etcdpy.server.snapshots.sending import SnapshotTransfers
+lazy from etcdpy.storage.backend import BackendError
 
 # When the in-memory log exceeds this size, a Raft snapshot is written and the log's older half is dropped.
 # Evicted entries count too.

@@ -1,7 +1,7 @@
 """Runs the scans for `etcdpyctl usage` and the console in short steps, as a scheduler job."""
 
 from collections import deque
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 from etcdpy.foundation.deployment import own_deployment_label
 from etcdpy.proto.usage_pb2 import UsageAlarm
@@ -13,11 +13,9 @@ from etcdpy.state.mvcc.usage_scan import UsageScan
 from etcdpy.state.usage.sums import UsageSums
 from etcdpy.storage.backend import READ_ERRORS, BackendError
 from etcdpy.storage.backend.volume import volume_of
-
-if TYPE_CHECKING:
-    from etcdpy.proto.usage_pb2 import DatabaseUsage, UsageReport, UsageRequest
-    from etcdpy.server.core.member import Member
-    from etcdpy.storage.backend.volume import Volume
+lazy from etcdpy.proto.usage_pb2 import DatabaseUsage, UsageReport, UsageRequest
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.storage.backend.volume import Volume
 
 # Maximum number of concurrent scans. They run round-robin, so that a short scan does not have to wait for a
 # long scan to finish. Each scan needs up to 4 MiB.

@@ -4,17 +4,13 @@ The data is stored in the member's backend, modified by log entries, and sent to
 snapshots. `Runtime` receives the extension class; nothing else in `server` depends on what it stores.
 """
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from etcdpy.server.base.errors import NotSupported
 from etcdpy.server.base.proposals import Result
 from etcdpy.state.cluster.v2_format import dump_store
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.proto.etcdserver_pb2 import Request
-    from etcdpy.state.cluster.membership import BucketWriter, Membership
+lazy from etcdpy.proto.etcdserver_pb2 import Request
+lazy from etcdpy.state.cluster.membership import BucketWriter, Membership
 
 
 class CorruptExtension(Exception):

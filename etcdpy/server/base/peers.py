@@ -1,18 +1,18 @@
 """The interfaces that a member needs from its peer port. `etcdpy.api.peer` implements them."""
 
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Mapping, Sequence
+lazy from etcdpy.proto import rpc_pb2 as pb
+lazy from etcdpy.raft.messages import Message
+lazy from etcdpy.server.base.comparison_messages import Answer, Question
+lazy from etcdpy.server.base.proposals import Done, Proposer
+lazy from etcdpy.server.base.space_report import SpaceReport
+lazy from etcdpy.state.cluster.version import Version
 
-    from etcdpy.proto import rpc_pb2 as pb
-    from etcdpy.raft.messages import Message
-    from etcdpy.server.base.comparison_messages import Answer, Question
+if TYPE_CHECKING:
     from etcdpy.server.base.damage import Health
-    from etcdpy.server.base.proposals import Done, Proposer
-    from etcdpy.server.base.space_report import SpaceReport
-    from etcdpy.state.cluster.version import Version
 
 
 @dataclass(frozen=True, slots=True)

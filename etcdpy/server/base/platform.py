@@ -5,9 +5,13 @@
 """
 
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
+lazy import asyncio
+lazy from concurrent.futures import Executor
+lazy from pathlib import Path
 
 from etcdpy.foundation.memory import scale_to_memory
 from etcdpy.foundation.systems import BOOT_CLOCK
@@ -16,18 +20,13 @@ from etcdpy.server.base.extension import Extension
 from etcdpy.state.lease.lessor import CHECKPOINT_INTERVAL_S
 from etcdpy.storage import wal
 from etcdpy.storage.backend.volume import volume_of
+lazy from etcdpy.storage.backend import Backend
+lazy from etcdpy.storage.backend.metrics import BackendMetrics
+lazy from etcdpy.storage.backend.volume import Volume
 
 if TYPE_CHECKING:
-    import asyncio
-    from collections.abc import Callable
-    from concurrent.futures import Executor
-    from pathlib import Path
-
     from etcdpy.server.base.scheduler import Scheduler
     from etcdpy.state.auth import Tokens
-    from etcdpy.storage.backend import Backend
-    from etcdpy.storage.backend.metrics import BackendMetrics
-    from etcdpy.storage.backend.volume import Volume
 
 
 @dataclass(frozen=True, slots=True)

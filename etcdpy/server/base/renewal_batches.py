@@ -5,10 +5,8 @@ All numbers are signed 64-bit big-endian integers. etcd responds to this request
 """
 
 import struct
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
+from collections.abc import Sequence
+from typing import Final
 
 PATH: Final = "/etcdpy/leases"
 # Maximum batch size. The leader renews a whole batch in one step.

@@ -4,18 +4,15 @@ Messages and field names are etcd's, so that alerts written for it work. Every m
 applies it. No line has a password, a hash or a token.
 """
 
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable
+from typing import Any, Final
 
 from etcdpy.foundation.addresses import host_of
 from etcdpy.foundation.redaction import hide_in_user
 from etcdpy.foundation.repeats import Repeats
 from etcdpy.proto.auth_pb2 import Permission
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.state.auth import AuthStore
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.state.auth import AuthStore
 
 NAME_LENGTH_MAX: Final = 1024
 # Within a period, each address may cause this many lines about failures, and all together ten times as many.

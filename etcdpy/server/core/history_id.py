@@ -14,20 +14,16 @@ show equal data, the remedy is to stop the member and delete the file.
 """
 
 import hashlib
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Collection, Iterable
+lazy from pathlib import Path
 
 from etcdpy.foundation.advice import REPLACE_OTHERS, fit_to_place
 from etcdpy.raft.messages import EntryType
 from etcdpy.server.core.origin import NO_ORIGIN, ORIGIN_NAME, UNKNOWN_LINEAGE, Lineage
 from etcdpy.server.core.stored_id import StoredId
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable
-    from pathlib import Path
-
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.raft.messages import Entry
-    from etcdpy.storage import wal
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.raft.messages import Entry
+lazy from etcdpy.storage import wal
 
 HISTORY_ID_NAME = "history"
 NO_HISTORY_ID = 0

@@ -4,15 +4,11 @@ They are in a separate module because `Member` is compiled. The logger finds its
 the call stack, where compiled functions do not appear.
 """
 
-from typing import TYPE_CHECKING
-
 from etcdpy.config.logs.logger import error_text
 from etcdpy.foundation.durations import duration_text
-
-if TYPE_CHECKING:
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.raft.messages import SoftState
-    from etcdpy.state.mvcc.errors import Finding
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.raft.messages import SoftState
+lazy from etcdpy.state.mvcc.errors import Finding
 
 
 def failed(log: Logger, message: str, error: Exception) -> None:

@@ -5,14 +5,10 @@ CRC-32. Any failure leaves the member without an ID, never with a wrong one.
 """
 
 import zlib
-from typing import TYPE_CHECKING
+lazy from pathlib import Path
 
 from etcdpy.storage import wal
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.logs.logger import Logger
 
 
 class StoredId:

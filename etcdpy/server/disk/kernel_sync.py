@@ -14,13 +14,12 @@ import errno
 import os
 import platform
 import struct
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.foundation.systems import linux_syscall
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     AddReader = Callable[[int, Callable[[], None]], None]
     RemoveReader = Callable[[int], bool]
 

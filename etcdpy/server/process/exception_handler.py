@@ -8,13 +8,11 @@ member that is down. No data is lost, because every acknowledged write is in the
 import logging
 import os
 import warnings
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from asyncio import AbstractEventLoop
 
-if TYPE_CHECKING:
-    from asyncio import AbstractEventLoop
-
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.server.core.member import Member
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.server.core.member import Member
 
 # Emergency memory reserve. It is released when an allocation fails, to leave enough memory for closing the
 # connection and logging. `bytes` does not touch the pages, so the reserve only costs address space.

@@ -12,6 +12,7 @@ reads such records before it proposes a write. Once damage is known, it also loo
 index, which may have unreadable pages. A single member always checks the index entries that a write needs.
 """
 
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING
@@ -29,15 +30,12 @@ from etcdpy.state.mvcc.records import REVISION_BYTES, main_of
 from etcdpy.storage.backend import READ_ERRORS, Bucket, DamagedRecord
 from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.reader import PIECE_ROWS_MIN
+lazy from etcdpy.proto.wire.kv_requests import KeyRange, KeyRead, Operation
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.state.mvcc import Store
+lazy from etcdpy.storage.backend import Backend
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
-
-    from etcdpy.proto.wire.kv_requests import KeyRange, KeyRead, Operation
-    from etcdpy.server.core.member import Member
-    from etcdpy.state.mvcc import Store
-    from etcdpy.storage.backend import Backend
-
     Checked = Callable[[Exception | None], None]
 
 HALTED = (

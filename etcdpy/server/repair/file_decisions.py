@@ -1,14 +1,11 @@
 """Pure functions that decide whether a repair installs, keeps or deletes a database file."""
 
+from collections.abc import Collection
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.server.agreement.votes import are_agreeing_quorum
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from etcdpy.server.agreement.votes import Evidence
+lazy from etcdpy.server.agreement.votes import Evidence
 
 # The old file is kept while this much is free besides the room for a copy of the database.
 FREE_BYTES_MIN: Final = 1 << 30

@@ -1,12 +1,10 @@
 """The pure function that decides whether a damaged, outvoted or stalled leader hands over, and to whom."""
 
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.server.base.damage import Health
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping
 
 # The bounds of the time for which a stalled leader waits, if it has a reason to doubt that a hand-over helps.
 # The wait doubles with each recent hand-over, so that equally slow disks do not pass the leadership around.

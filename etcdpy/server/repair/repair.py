@@ -5,8 +5,9 @@ any other. So the damaged member asks a healthy one, which need not be the leade
 special mark. It applies no entries meanwhile, so that the database cannot be older than what it has served.
 """
 
+from collections.abc import Callable, Mapping
 from functools import partial
-from typing import TYPE_CHECKING
+lazy from pathlib import Path
 
 from etcdpy.foundation.advice import fit_to_place
 from etcdpy.foundation.systems.files import PINS_MAPPED_FILES
@@ -39,16 +40,11 @@ from etcdpy.server.repair.source_decisions import (
 from etcdpy.server.repair.stalls import RecentStalls
 from etcdpy.storage import wal
 from etcdpy.storage.backend import BackendError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
-    from pathlib import Path
-
-    from etcdpy.raft.messages import Snapshot
-    from etcdpy.server.agreement.standing import Standing
-    from etcdpy.server.base.peers import PeerHealth, PeerRequests
-    from etcdpy.server.base.platform import Platform
-    from etcdpy.server.core.member import Member
+lazy from etcdpy.raft.messages import Snapshot
+lazy from etcdpy.server.agreement.standing import Standing
+lazy from etcdpy.server.base.peers import PeerHealth, PeerRequests
+lazy from etcdpy.server.base.platform import Platform
+lazy from etcdpy.server.core.member import Member
 
 POLL_INTERVAL_S = 0.5
 SPACE_CHECK_S = 1.0

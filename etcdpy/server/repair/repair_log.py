@@ -1,14 +1,11 @@
 """Limits the rate of repairs, because a disk or memory that keeps failing needs a person."""
 
+from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING
+lazy from pathlib import Path
 
 from etcdpy.foundation.durations import NANOSECONDS
 from etcdpy.storage import wal
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
 
 # The file in the WAL directory that lists the Unix times of the recent repairs.
 REPAIRS_NAME = "repairs"

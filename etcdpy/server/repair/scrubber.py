@@ -1,8 +1,9 @@
 """Reads the whole database slowly, to find damage before a client needs the data."""
 
+from collections.abc import Callable
 from enum import Enum, auto
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.state.mvcc.errors import FINDINGS_MAX, Finding
 from etcdpy.state.mvcc.scrub import CrossCheck, check_small_buckets
@@ -10,15 +11,11 @@ from etcdpy.storage.backend import BackendCorrupt
 from etcdpy.storage.backend.errors import READ_ERRORS
 from etcdpy.storage.backend.fetching import Queue
 from etcdpy.storage.backend.lookups import fetch_small_buckets
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.server.base.platform import Platform
-    from etcdpy.server.core.member import Member
-    from etcdpy.state.mvcc.scrub import Steps
-    from etcdpy.storage.backend import Backend
-    from etcdpy.storage.backend.fetching import Lookups
+lazy from etcdpy.server.base.platform import Platform
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.state.mvcc.scrub import Steps
+lazy from etcdpy.storage.backend import Backend
+lazy from etcdpy.storage.backend.fetching import Lookups
 
 # The delay of a pass after a start, or after the database was replaced.
 START_DELAY_S: Final = 1.0

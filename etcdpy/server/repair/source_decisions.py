@@ -4,20 +4,17 @@ No repair is possible if the only healthy member needs entries that the damaged 
 The damaged members then serve as last copies.
 """
 
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.server.agreement.votes import may_be_replaced_by
 from etcdpy.server.base.damage import Health
 from etcdpy.server.repair import obstacles
 from etcdpy.server.repair.repair_log import REPAIRS_MAX
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping, Sequence
-
-    from etcdpy.server.agreement.votes import Evidence
-    from etcdpy.server.repair.obstacles import Obstacle
+lazy from etcdpy.server.agreement.votes import Evidence
+lazy from etcdpy.server.repair.obstacles import Obstacle
 
 # How long clients are sent away while the only healthy members are behind. Usually they catch up at once.
 CATCH_UP_S: Final = 5.0

@@ -7,17 +7,14 @@ peer port uses the URLs that each member sends with its requests (`PeerApi.repor
 """
 
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from etcdpy.raft import codec as raft_codec
 from etcdpy.state.cluster.member import MalformedMember, MemberRecord
 from etcdpy.state.cluster.membership import Membership, MembershipError
 from etcdpy.state.cluster.v2_format import ClusterState, load_store
-
-if TYPE_CHECKING:
-    from etcdpy.proto.raft_pb2 import Snapshot
-    from etcdpy.storage import wal
-    from etcdpy.storage.backend import Backend
+lazy from etcdpy.proto.raft_pb2 import Snapshot
+lazy from etcdpy.storage import wal
+lazy from etcdpy.storage.backend import Backend
 
 
 def fill_stand_in(

@@ -4,19 +4,16 @@ This module is outside the `backup` package because a member without `--backup-u
 package. The settings are stored in the `identity` bucket, which is excluded from snapshots and hashes.
 """
 
+from collections.abc import Container, Iterator
 from struct import Struct
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from etcdpy.foundation.metrics import labels
 from etcdpy.server.report.metric_names import family
 from etcdpy.storage.backend import Bucket
-
-if TYPE_CHECKING:
-    from collections.abc import Container, Iterator
-
-    from etcdpy.config.settings import Config
-    from etcdpy.foundation.metrics import Family
-    from etcdpy.storage.backend import Backend
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.foundation.metrics import Family
+lazy from etcdpy.storage.backend import Backend
 
 PLACE_KEY: Final = b"backup_place"  # see `backup.archiver.notes`
 ORIGIN_KEY: Final = b"backup_origin"

@@ -3,12 +3,8 @@
 Most `etcdpy_backup_` metrics exist only with `--backup-url`.
 """
 
-from typing import TYPE_CHECKING
-
 from etcdpy.foundation.metrics import Family
-
-if TYPE_CHECKING:
-    from etcdpy.foundation.metrics import Histogram
+lazy from etcdpy.foundation.metrics import Histogram
 
 COUNTERS = {
     "etcd_debugging_lease_granted_total": "The total number of granted leases.",

@@ -6,7 +6,7 @@ a duration of zero.
 """
 
 import platform
-from typing import TYPE_CHECKING
+from collections.abc import Iterator, Mapping
 
 from etcdpy.config.feature_gates import GATES, STAGES, enabled_stages
 from etcdpy.config.logs.line_queue import dropped_lines
@@ -17,17 +17,13 @@ from etcdpy.proto.version import ETCD_VERSION, __version__
 from etcdpy.server.apply.alarms import name_of
 from etcdpy.server.report.container import has_container_network
 from etcdpy.server.report.metric_names import family, single, times
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from etcdpy.config.settings import Config
-    from etcdpy.foundation.metrics import Family
-    from etcdpy.server.background.tasks import BackgroundTasks
-    from etcdpy.server.core.member import Member
-    from etcdpy.server.disk.log_writer import RaftStorage
-    from etcdpy.server.space.space import Space
-    from etcdpy.server.startup.force_flag import ForceFlag
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.foundation.metrics import Family
+lazy from etcdpy.server.background.tasks import BackgroundTasks
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.disk.log_writer import RaftStorage
+lazy from etcdpy.server.space.space import Space
+lazy from etcdpy.server.startup.force_flag import ForceFlag
 
 _COMMIT_BOUNDS = doubling(0.001, 14)
 _INDEX_BOUNDS = doubling(0.5, 14)

@@ -1,11 +1,7 @@
 """A member's Raft status, in the format of etcd's debug variable `raft.status`."""
 
-from typing import TYPE_CHECKING
-
 from etcdpy.raft.messages import Role
-
-if TYPE_CHECKING:
-    from etcdpy.raft.raw_node import RawNode
+lazy from etcdpy.raft.raw_node import RawNode
 
 GO_STATES = {
     Role.FOLLOWER: "StateFollower",

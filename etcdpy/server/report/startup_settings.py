@@ -1,7 +1,6 @@
 """The settings in a member's "starting an etcd server" log line. The field names match etcd's."""
 
 import os
-from typing import TYPE_CHECKING
 
 from etcdpy.config.feature_gates import parse_gates
 from etcdpy.config.help import build_info
@@ -11,9 +10,7 @@ from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.server.apply.quota import QUOTA_BYTES_DEFAULT
 from etcdpy.server.process.processors import processor_count
 from etcdpy.state.cluster.urls import BadUrl, format_initial_cluster
-
-if TYPE_CHECKING:
-    from etcdpy.config.settings import Config
+lazy from etcdpy.config.settings import Config
 
 
 def settings(config: Config, *, is_initialized: bool, local_address: str | None) -> dict[str, object]:

@@ -5,7 +5,7 @@ therefore cached until one of its input values changes.
 """
 
 import json
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.version import ETCD_VERSION
@@ -13,10 +13,8 @@ from etcdpy.server.apply.alarms import name_of
 from etcdpy.server.repair.damage_guard import quoted
 from etcdpy.server.report.status_codes import StatusCode, with_code
 from etcdpy.state.cluster.version import Version
-
-if TYPE_CHECKING:
-    from etcdpy.server.core.member import Member
-    from etcdpy.server.core.state import State
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.core.state import State
 
 # The storage version reported for etcd 3.5 and earlier clusters, which do not store one.
 FIRST_SCHEMA: Final = Version(3, 5)

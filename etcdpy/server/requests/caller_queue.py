@@ -10,11 +10,8 @@ do not starve.
 """
 
 from collections import OrderedDict
-from typing import TYPE_CHECKING, cast
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Hashable
-
+from collections.abc import Callable, Hashable
+from typing import cast
 
 # The queue counts as overloaded after being non-empty for this long. Few clients have a shorter timeout.
 OVERLOAD_S = 0.5

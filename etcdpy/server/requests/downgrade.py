@@ -7,7 +7,6 @@ linearizable read.
 """
 
 from functools import partial
-from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.membership_pb2 import DowngradeInfoSetRequest
@@ -20,11 +19,9 @@ from etcdpy.server.base.errors import (
 )
 from etcdpy.server.base.proposals import Result, on_success
 from etcdpy.state.cluster.version import BadVersion, Version
-
-if TYPE_CHECKING:
-    from etcdpy.server.base.proposals import Done
-    from etcdpy.server.core.member import Member
-    from etcdpy.state.cluster.membership import Membership
+lazy from etcdpy.server.base.proposals import Done
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.state.cluster.membership import Membership
 
 
 def handle_downgrade(member: Member, request: pb.DowngradeRequest, done: Done) -> None:

@@ -5,20 +5,18 @@ Each list is a point-in-time view: the first step copies the references, and lat
 
 import heapq
 from collections import deque
+from collections.abc import Callable, Iterable
 from itertools import islice, repeat
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.server.base.errors import ServerError
 from etcdpy.state.auth import AuthError
 from etcdpy.storage.backend import READ_ERRORS
+lazy from etcdpy.server.apply.steps import Steps
+lazy from etcdpy.server.base.scheduler import Scheduler
+lazy from etcdpy.state.lease import Lease
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from etcdpy.server.apply.steps import Steps
-    from etcdpy.server.base.scheduler import Scheduler
-    from etcdpy.state.lease import Lease
-
     Listed = Callable[[Exception | None], None]
 
 # Checking the permissions for a lease reads its keys from the database.

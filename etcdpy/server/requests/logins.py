@@ -11,9 +11,10 @@ already ended. The queue needs no size limit, because the client port limits the
 """
 
 from collections import Counter
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
 from etcdpy.foundation.addresses import host_of
 from etcdpy.foundation.text_input import BOM
@@ -21,14 +22,10 @@ from etcdpy.proto.raft_internal_pb2 import InternalAuthenticateRequest
 from etcdpy.server.base.proposals import Result, on_success
 from etcdpy.server.requests.caller_queue import CallerQueue
 from etcdpy.state.auth import AuthError, AuthFailed, passwords
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Hashable
-
-    from etcdpy.proto import rpc_pb2 as pb
-    from etcdpy.server.base.platform import Worker
-    from etcdpy.server.base.proposals import Done
-    from etcdpy.server.core.member import Member
+lazy from etcdpy.proto import rpc_pb2 as pb
+lazy from etcdpy.server.base.platform import Worker
+lazy from etcdpy.server.base.proposals import Done
+lazy from etcdpy.server.core.member import Member
 
 
 class Caller(Protocol):

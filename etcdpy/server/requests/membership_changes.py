@@ -5,6 +5,7 @@ connected, so they only run locally. Checks that depend only on the member list 
 when the entry is applied.
 """
 
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -27,14 +28,11 @@ from etcdpy.state.cluster.bootstrap import new_member
 from etcdpy.state.cluster.member import ChangeContext, MemberRecord, encode_context
 from etcdpy.state.cluster.membership import MemberNotFound, MemberNotLearner, MembershipError, quorum
 from etcdpy.state.cluster.urls import BadUrl, parse_urls
+lazy from etcdpy.server.base.peers import Connections
+lazy from etcdpy.server.base.proposals import Done, Proposer
+lazy from etcdpy.server.core.member import Member
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from etcdpy.server.base.peers import Connections
-    from etcdpy.server.base.proposals import Done, Proposer
-    from etcdpy.server.core.member import Member
-
     MemberChange = (
         pb.MemberAddRequest | pb.MemberRemoveRequest | pb.MemberUpdateRequest | pb.MemberPromoteRequest
     )

@@ -1,22 +1,19 @@
 """Builds the contents of a snapshot from a backend view: the Raft snapshot and etcd's buckets."""
 
 import json
-from typing import TYPE_CHECKING, Protocol, cast
+from collections.abc import Iterator
+from typing import Protocol, cast
 
 from etcdpy.raft.messages import Snapshot
 from etcdpy.state.cluster.membership import Membership
 from etcdpy.state.cluster.version import Version
 from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Bucket
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.raft.messages import ConfState
-    from etcdpy.server.base.extension import Extension
-    from etcdpy.state.cluster.membership import BucketWriter
-    from etcdpy.storage import bolt
-    from etcdpy.storage.backend import Reader
-    from etcdpy.storage.backend.long_keys import Row
+lazy from etcdpy.raft.messages import ConfState
+lazy from etcdpy.server.base.extension import Extension
+lazy from etcdpy.state.cluster.membership import BucketWriter
+lazy from etcdpy.storage import bolt
+lazy from etcdpy.storage.backend import Reader
+lazy from etcdpy.storage.backend.long_keys import Row
 
 CONSISTENT_INDEX = b"consistent_index"
 TERM = b"term"

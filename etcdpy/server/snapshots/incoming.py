@@ -13,10 +13,12 @@ import errno
 import mmap
 import sys
 import tempfile
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from itertools import chain
 from threading import Condition
-from typing import TYPE_CHECKING, Self
+from typing import Self
+lazy from pathlib import Path
 
 from etcdpy.foundation.systems.files import PINS_MAPPED_FILES, map_file, punch_hole
 from etcdpy.proto.sizes import human_bytes
@@ -24,12 +26,7 @@ from etcdpy.storage import bolt
 from etcdpy.storage.backend import NAMES, Bucket
 from etcdpy.storage.backend.volume import volume_of
 from etcdpy.storage.bolt.page import META_PAGES, Meta, decode_meta
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from etcdpy.storage.backend.long_keys import Row
+lazy from etcdpy.storage.backend.long_keys import Row
 
 # Disk space that a transfer leaves free: this fraction of the volume, capped at `RESERVE_BYTES_MAX`. Both
 # values exceed the reserve in `space.volumes`, below which the member would raise NOSPACE.

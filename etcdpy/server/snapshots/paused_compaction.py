@@ -8,13 +8,10 @@ A snapshot uses no other disk space. While no compaction is pending, a full data
 aborts none.
 """
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.server.core.state import State
-    from etcdpy.server.snapshots.stream import OpenSnapshot
+lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.snapshots.stream import OpenSnapshot
 
 # A snapshot that has not been read for this long may be aborted to let a compaction or a new snapshot start.
 IDLE_S_MAX = 30.0

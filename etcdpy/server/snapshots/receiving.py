@@ -7,8 +7,9 @@ installs the new database at its next startup.
 A transfer fails rather than filling the volume, because the member needs free space to keep running.
 """
 
+from collections.abc import Iterator
 from itertools import chain
-from typing import TYPE_CHECKING
+lazy from pathlib import Path
 
 from etcdpy.foundation.fsync import sync_path
 from etcdpy.foundation.paths import is_present, list_directory
@@ -21,14 +22,9 @@ from etcdpy.state.mvcc import CorruptStore
 from etcdpy.state.mvcc.record_import import import_records
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Backend, Bucket
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from etcdpy.raft.messages import Snapshot
-    from etcdpy.server.base.extension import Extension
-    from etcdpy.storage.backend.long_keys import Row
+lazy from etcdpy.raft.messages import Snapshot
+lazy from etcdpy.server.base.extension import Extension
+lazy from etcdpy.storage.backend.long_keys import Row
 
 LOCK_SUFFIX = "-lock"
 

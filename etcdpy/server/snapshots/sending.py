@@ -1,6 +1,7 @@
 """Opens snapshots for clients and followers, and aborts snapshots that block a compaction for too long."""
 
 import math
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -11,16 +12,13 @@ from etcdpy.server.snapshots.paused_compaction import IDLE_S_MAX, PausedCompacti
 from etcdpy.server.snapshots.stream import CopiedRows, OpenSnapshot, SnapshotAborted, SnapshotReader
 from etcdpy.storage.backend import READ_ERRORS
 from etcdpy.storage.bolt.errors import KeyTooLong
+lazy from etcdpy.raft.messages import Snapshot
+lazy from etcdpy.server.apply.steps import Steps
+lazy from etcdpy.server.base.platform import Timer, Worker
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.storage.backend import BackendError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.raft.messages import Snapshot
-    from etcdpy.server.apply.steps import Steps
-    from etcdpy.server.base.platform import Timer, Worker
-    from etcdpy.server.core.member import Member
-    from etcdpy.storage.backend import BackendError
-
     Done = Callable[[SnapshotReader | None, Exception | None], None]
 
 # Limits on concurrent client snapshots: their number, and the total memory for their copies of the small

@@ -7,7 +7,7 @@ are paused. The header must state the file's size and last page ID, so a first p
 The second pass reads the records, and compares each with its checksum before it is encoded.
 """
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterator
 
 from etcdpy.server.base.extension import Extension
 from etcdpy.server.snapshots.contents import describe, meta_rows
@@ -17,17 +17,12 @@ from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, READ_ERRORS, Bucket
 from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.outlines import read_outlines
 from etcdpy.storage.backend.reader import AFTER
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from etcdpy.raft.messages import Snapshot
-    from etcdpy.server.apply.steps import Steps
-    from etcdpy.server.repair.damage_guard import Guard
-    from etcdpy.state.mvcc import Store
-    from etcdpy.storage.backend.long_keys import Row
-    from etcdpy.storage.backend.outlines import Outline
-
+lazy from etcdpy.raft.messages import Snapshot
+lazy from etcdpy.server.apply.steps import Steps
+lazy from etcdpy.server.repair.damage_guard import Guard
+lazy from etcdpy.state.mvcc import Store
+lazy from etcdpy.storage.backend.long_keys import Row
+lazy from etcdpy.storage.backend.outlines import Outline
 
 # Approximate bytes of values read per step. Each reader buffers this much until the receiver consumes it.
 STEP_BYTES = 256 * 1024

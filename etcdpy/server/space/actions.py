@@ -3,13 +3,10 @@
 The counts are exported as `etcdpy_maintenance_actions_total`.
 """
 
+from collections.abc import Callable
 from enum import Enum
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.logs.logger import Logger
 
 
 class Action(Enum):

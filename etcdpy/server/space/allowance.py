@@ -4,16 +4,14 @@ etcd applies their changes regardless of the alarm, so all members must. They ca
 are proposed. Some are needed to end the alarm, such as the right to delete keys, so there is an allowance.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.apply.requests import decode_body
 from etcdpy.server.base.errors import NoSpace
-
-if TYPE_CHECKING:
-    from etcdpy.server.base.proposals import Done, Result
-    from etcdpy.server.core.member import Member
-    from etcdpy.state.auth import AuthInfo
+lazy from etcdpy.server.base.proposals import Done, Result
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.state.auth import AuthInfo
 
 ALLOWED_BYTES: Final = 1 << 20
 _CHANGE_PASSWORD: Final = "auth_user_change_password"

@@ -6,7 +6,7 @@ their starts, with the leader last. A member does not start while another one is
 """
 
 import math
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
 
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.server.apply.alarms import NOSPACE
@@ -14,18 +14,14 @@ from etcdpy.server.base.space_report import ROOM_SHARE, has_room
 from etcdpy.server.space.actions import Action
 from etcdpy.server.space.defragmentation import defragment
 from etcdpy.server.space.own_alarm import Cause
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from etcdpy.server.base.peers import PeerRequests
-    from etcdpy.server.base.space_report import SpaceReport
-    from etcdpy.server.core.member import Member
-    from etcdpy.server.snapshots.sending import SnapshotTransfers
-    from etcdpy.server.space.actions import Actions
-    from etcdpy.server.space.own_alarm import OwnAlarm
-    from etcdpy.server.space.volumes import VolumeMonitor
-    from etcdpy.storage.backend import BackendError
+lazy from etcdpy.server.base.peers import PeerRequests
+lazy from etcdpy.server.base.space_report import SpaceReport
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.snapshots.sending import SnapshotTransfers
+lazy from etcdpy.server.space.actions import Actions
+lazy from etcdpy.server.space.own_alarm import OwnAlarm
+lazy from etcdpy.server.space.volumes import VolumeMonitor
+lazy from etcdpy.storage.backend import BackendError
 
 # A defragmentation is due if it would free at least this fraction of the file and at least this many bytes.
 FILE_SHARE_MIN = 0.45

@@ -1,15 +1,11 @@
 """Defragments the backend. Writes the same log lines as etcd, because maintenance scripts wait for them."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from etcdpy.foundation.durations import duration_text
 from etcdpy.proto.sizes import human_bytes
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.storage.backend import Backend, BackendError
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.storage.backend import Backend, BackendError
 
 MEGABYTE = 1024 * 1024
 

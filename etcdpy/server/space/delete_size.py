@@ -3,19 +3,17 @@
 A delete initially uses more space: it adds a tombstone and a link for each key, and copies index pages.
 """
 
+from collections.abc import Iterator
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.mvcc.index_scan import OPEN_END, range_bound
 from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES
+lazy from etcdpy.server.core.state import State
+lazy from etcdpy.state.mvcc import Store
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.server.core.state import State
-    from etcdpy.state.mvcc import Store
-
     DeletingRequest = pb.DeleteRangeRequest | pb.TxnRequest | pb.LeaseRevokeRequest
 
 # Deleting a key grows the file by `KEY_COPIES` times the key length, plus `KEY_OVERHEAD_BYTES`.

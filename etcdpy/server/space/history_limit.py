@@ -6,15 +6,11 @@ grow into the last third of the volume. The limit does not apply to current valu
 not free them.
 """
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from etcdpy.server.space.quota_compaction import HistorySearch
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.server.base.scheduler import Job, Scheduler
-    from etcdpy.state.mvcc import Store
+lazy from etcdpy.server.base.scheduler import Job, Scheduler
+lazy from etcdpy.state.mvcc import Store
 
 # Fraction of the volume kept free. It leaves room for the reserve, file system overhead, and a database copy
 # that takes a quarter of the volume.

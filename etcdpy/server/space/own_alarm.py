@@ -8,8 +8,8 @@ leader, the cause is unknown, because an operator may have cleared the alarm and
 A repair keeps the log, which shows whether that has happened.
 """
 
+from collections.abc import Callable
 from enum import IntEnum
-from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
@@ -18,12 +18,8 @@ from etcdpy.proto.rpc_pb2 import AlarmRequest
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.apply.requests import decode_entry, encode_request
 from etcdpy.storage.backend import READ_ERRORS, Bucket
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.server.base.proposals import Done, Result
-    from etcdpy.server.core.member import Member
+lazy from etcdpy.server.base.proposals import Done, Result
+lazy from etcdpy.server.core.member import Member
 
 CAUSE_KEY = b"no_space_cause"
 # The cause is stored above this many low bits of the request ID. If such an ID is read as a timestamp (see

@@ -8,7 +8,6 @@ reads only the history, not the current values.
 from bisect import bisect_left
 from collections import deque
 from operator import itemgetter
-from typing import TYPE_CHECKING
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.sizes import human_bytes
@@ -20,13 +19,11 @@ from etcdpy.storage.backend import READ_ERRORS, Bucket
 from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.reader import AFTER
 from etcdpy.storage.backend.tally import record_bytes
-
-if TYPE_CHECKING:
-    from etcdpy.server.base.proposals import Result
-    from etcdpy.server.core.member import Member
-    from etcdpy.server.space.actions import Actions
-    from etcdpy.state.mvcc import Store
-    from etcdpy.storage.backend import BackendError
+lazy from etcdpy.server.base.proposals import Result
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.space.actions import Actions
+lazy from etcdpy.state.mvcc import Store
+lazy from etcdpy.storage.backend import BackendError
 
 # Fractions of the quota at which a compaction starts. The leader compacts if the data will reach
 # `START_SHARE` within `AHEAD_S`. Followers use a higher threshold, as a fallback: the leader may be a Go

@@ -1,6 +1,6 @@
 """Creates a member's space management tasks and runs those that its flags enable."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from etcdpy.server.base.space_report import SpaceReport
 from etcdpy.server.space.actions import Actions
@@ -10,16 +10,12 @@ from etcdpy.server.space.auto_defragmentation import AutoDefragmentation
 from etcdpy.server.space.own_alarm import OwnAlarm
 from etcdpy.server.space.quota_compaction import QuotaCompaction
 from etcdpy.server.space.volumes import VolumeMonitor
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.server.base.peers import Peers
-    from etcdpy.server.base.platform import Platform
-    from etcdpy.server.core.member import Member
-    from etcdpy.server.disk.log_writer import RaftStorage
-    from etcdpy.server.snapshots.sending import SnapshotTransfers
-    from etcdpy.server.space.actions import Action
+lazy from etcdpy.server.base.peers import Peers
+lazy from etcdpy.server.base.platform import Platform
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.disk.log_writer import RaftStorage
+lazy from etcdpy.server.snapshots.sending import SnapshotTransfers
+lazy from etcdpy.server.space.actions import Action
 
 # While space is ample, the volumes are measured only after this time, or this growth of the log.
 QUIET_MEASURE_S = 1.0

@@ -14,7 +14,8 @@ Before any of this happens, old WAL segments are removed. `HistoryLimit` reserve
 
 import mmap
 import sys
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Mapping
+lazy from pathlib import Path
 
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.server.apply.alarms import NOSPACE
@@ -28,20 +29,15 @@ from etcdpy.server.space.thresholds import PEER_BYTES_MIN, PLENTY_BYTES, is_volu
 from etcdpy.server.space.waiting_flush import WaitingFlush
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.storage.backend.volume import SPARE_BYTES
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
-    from pathlib import Path
-
-    from etcdpy.server.apply.quota import SizedRequest
-    from etcdpy.server.base.peers import Peers
-    from etcdpy.server.base.space_report import SpaceReport
-    from etcdpy.server.core.member import Member
-    from etcdpy.server.disk.log_writer import RaftStorage
-    from etcdpy.server.space.actions import Actions
-    from etcdpy.server.space.delete_size import DeletingRequest
-    from etcdpy.server.space.own_alarm import OwnAlarm
-    from etcdpy.storage.backend.volume import Volume
+lazy from etcdpy.server.apply.quota import SizedRequest
+lazy from etcdpy.server.base.peers import Peers
+lazy from etcdpy.server.base.space_report import SpaceReport
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.disk.log_writer import RaftStorage
+lazy from etcdpy.server.space.actions import Actions
+lazy from etcdpy.server.space.delete_size import DeletingRequest
+lazy from etcdpy.server.space.own_alarm import OwnAlarm
+lazy from etcdpy.storage.backend.volume import Volume
 
 DATA = "data"
 WAL = "wal"

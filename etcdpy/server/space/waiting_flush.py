@@ -4,13 +4,9 @@ Until the flush succeeds, the member keeps all applied changes in memory. The NO
 use by blocking new writes. A member that is not needed for the quorum raises no alarm, so it has to exit.
 """
 
-from typing import TYPE_CHECKING
-
 from etcdpy.storage.backend.volume import SPARE_BYTES
-
-if TYPE_CHECKING:
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.storage.backend import Backend
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.storage.backend import Backend
 
 # A flush is retried whenever more disk space becomes free. It is also retried at this interval, because it
 # may fit into pages freed inside the database file.

@@ -3,20 +3,16 @@
 A restore begins a new cluster, so it is the wrong remedy for one member of several.
 """
 
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from etcdpy.foundation.advice import ADD_ARCHIVE, REPLACE, SEE_RECOVERY
 from etcdpy.foundation.paths import is_present, list_directory
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.foundation.systems.features import HAS_UNIX_FEATURES
 from etcdpy.foundation.systems.shells import POSIX_SHELL
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.server.startup.fence import Cause
+lazy from etcdpy.server.startup.fence import Cause
 
 _RECOVER = "etcdpyutl recover"
 # Both `way_out` and the advice about a damaged log have these words.

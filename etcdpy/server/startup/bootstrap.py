@@ -12,10 +12,11 @@ node.
 import glob
 import os
 import stat
+from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from struct import Struct
-from typing import TYPE_CHECKING
+lazy from pathlib import Path
 
 from etcdpy.foundation.fsync import sync_name
 from etcdpy.foundation.paths import is_directory, is_present, list_directory
@@ -63,16 +64,11 @@ from etcdpy.state.mvcc.watch import WatchHub
 from etcdpy.storage import bolt, wal
 from etcdpy.storage.backend import BackendCorrupt, Bucket, explained
 from etcdpy.storage.backend.replacement import finish_replacement
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
-    from etcdpy.server.base.platform import Databases, Limits, Platform, StatePlatform
-    from etcdpy.state.cluster.member import MemberRecord
-    from etcdpy.storage.backend import Backend
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.server.base.platform import Databases, Limits, Platform, StatePlatform
+lazy from etcdpy.state.cluster.member import MemberRecord
+lazy from etcdpy.storage.backend import Backend
 
 BOOTSTRAP_TERM = 1
 PRIVATE_MODE = 0o700

@@ -8,16 +8,14 @@ signal handler overwrites it and the disk may be full. A power cut or SIGKILL le
 import faulthandler
 import os
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from pathlib import Path
 
 from etcdpy.foundation.systems.files import posix_files
 from etcdpy.server.base.errors import PermanentlyRemoved, UnreadableEntry
 from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.storage.backend import BackendCorrupt, BackendError
 from etcdpy.storage.wal import WalError
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 NAME: Final = "crash-note"
 NOTE_BYTES: Final = 4096

@@ -1,7 +1,9 @@
 """Opens a member's database, and replaces it with a database received in a snapshot."""
 
+from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from typing import TYPE_CHECKING
+lazy from pathlib import Path
 
 from etcdpy.foundation.memory import memory_bytes
 from etcdpy.foundation.paths import is_present, size_of
@@ -19,15 +21,11 @@ from etcdpy.storage.backend.flush_schedule import INTERVAL_S, SMALL_BATCH_WAIT_S
 from etcdpy.storage.backend.replacement import can_rename_over_open, remove_leftovers
 from etcdpy.storage.backend.residency import Residency
 from etcdpy.storage.backend.structure import check_structure
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.storage.backend.metrics import BackendMetrics
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
-
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
-    from etcdpy.storage.backend.metrics import BackendMetrics
-
     CallSoon = Callable[[Callable[[], None]], None]
 
 # How long startup waits for a cold database file to load into memory. The rest loads in the background.

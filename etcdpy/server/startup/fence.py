@@ -6,7 +6,8 @@ new cluster is unreachable. So a member also leaves a marker, which only an oper
 
 import json
 from contextlib import suppress
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
+lazy from pathlib import Path
 
 from google.protobuf.message import DecodeError
 
@@ -15,12 +16,8 @@ from etcdpy.server.startup.advice import gave_way, replaced_by_recovery
 from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.storage import wal
 from etcdpy.storage.wal.recovery import read_metadata
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
 
 # Files in the WAL directory. The marker holds a `Cause` as JSON, or nothing.
 FENCED_NAME = "fenced"

@@ -7,16 +7,12 @@ member checks with the other voters before it forces a new cluster again (`join.
 The first start with the flag is not checked, so that it works on a copy of a running member's directory.
 """
 
-from typing import TYPE_CHECKING
+lazy from pathlib import Path
 
 from etcdpy.foundation.advice import SEE_RECOVERY
 from etcdpy.storage import wal
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
 
 # Marker file in the WAL directory: the previous startup used the flag.
 FORCED_NAME = "forced"

@@ -8,20 +8,16 @@ That index is saved lazily, so the later entries may have been acknowledged to a
 would commit them too.
 """
 
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import ConfChange, ConfChangeType, Entry, EntryType, HardState
 from etcdpy.state.cluster.member import ChangeContext, MalformedMember, MemberRecord, encode_context
 from etcdpy.state.cluster.membership import MembershipError
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.proto.raft_pb2 import Entry as WireEntry
-    from etcdpy.proto.raft_pb2 import HardState as WireHardState
-    from etcdpy.state.cluster.membership import Membership
+lazy from etcdpy.proto.raft_pb2 import Entry as WireEntry
+lazy from etcdpy.proto.raft_pb2 import HardState as WireHardState
+lazy from etcdpy.state.cluster.membership import Membership
 
 _ADDS = (ConfChangeType.ADD_NODE, ConfChangeType.ADD_LEARNER_NODE)
 

@@ -4,14 +4,12 @@ The flag counts only at the first start. Afterwards, the members dial the URLs i
 that is restarted at a new address is unreachable, although its settings look right.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.config.flags import PEER_URL_DEFAULT
 from etcdpy.foundation.systems.shells import SHELL
-
-if TYPE_CHECKING:
-    from etcdpy.config.settings import Config
-    from etcdpy.state.cluster.member import MemberRecord
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.state.cluster.member import MemberRecord
 
 IGNORED: Final = "--initial-advertise-peer-urls is ignored, because the cluster has stored other peer URLs"
 

@@ -6,7 +6,7 @@ from its flags. But the restored log has the new cluster's IDs and its origin, s
 
 import filecmp
 import shutil
-from typing import TYPE_CHECKING
+lazy from pathlib import Path
 
 from etcdpy.foundation.fsync import sync_path
 from etcdpy.foundation.paths import is_present, list_directory
@@ -15,14 +15,10 @@ from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM, DataDirectoryError, 
 from etcdpy.storage import wal
 from etcdpy.storage.backend import BackendError
 from etcdpy.storage.backend.errors import explained
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
-    from etcdpy.server.startup.bootstrap import Layout
-    from etcdpy.server.startup.databases import DatabaseFiles
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.server.startup.bootstrap import Layout
+lazy from etcdpy.server.startup.databases import DatabaseFiles
 
 
 def has_restored_log(config: Config) -> bool:

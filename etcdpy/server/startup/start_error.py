@@ -1,6 +1,6 @@
 """Completes the error of a failed start with the advice that fits this member."""
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.config.logs.logger import error_text
 from etcdpy.config.value_types import ConfigError
@@ -13,10 +13,8 @@ from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.auth import CorruptAuth
 from etcdpy.state.cluster.membership import CorruptMembership
 from etcdpy.storage.backend import BackendCorrupt
-
-if TYPE_CHECKING:
-    from etcdpy.config.settings import Config
-    from etcdpy.foundation.deployment import Deployment
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.foundation.deployment import Deployment
 
 # The startup errors that are caused by damaged data, so that every later start fails too.
 _DAMAGED_DATA: Final = (BackendCorrupt, MalformedMessage, CorruptMembership, CorruptExtension, CorruptAuth)

@@ -1,12 +1,10 @@
 """Recognises a data directory in which `etcdpyutl recover --in-place` is running or was interrupted."""
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.foundation.paths import is_present
 from etcdpy.server.startup.advice import in_place_flags
-
-if TYPE_CHECKING:
-    from etcdpy.server.startup.bootstrap import Layout
+lazy from etcdpy.server.startup.bootstrap import Layout
 
 # The phase follows after a dot. See `commands.utl.recover.exchange`.
 JOURNAL_NAME: Final = "recovery-in-progress"

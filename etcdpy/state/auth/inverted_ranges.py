@@ -6,12 +6,9 @@ determines whether the search finds the permission that contains the start key. 
 result when they apply a request, so this tree has the same shape as etcd's.
 """
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterable
 
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from etcdpy.state.auth.ranges import RangeEnd
+lazy from etcdpy.state.auth.ranges import RangeEnd
 
 
 class _Node:

@@ -14,9 +14,10 @@ of etcd's JWT library: only `exp` and `nbf` are checked, and only if present.
 
 import json
 import math
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import jwt
 from cryptography import x509
@@ -26,9 +27,6 @@ from jwt.algorithms import HMACAlgorithm
 
 from etcdpy.state.auth.errors import BadTokenOptions, TokenNotSigned, VerifyOnlyKey
 from etcdpy.state.auth.tokens import AuthInfo, Tokens
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
 
 TTL_DEFAULT: Final = "5m"
 

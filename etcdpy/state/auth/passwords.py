@@ -7,6 +7,8 @@ from base64 import b64decode, b64encode
 from hashlib import sha256
 from typing import Final
 
+lazy import bcrypt
+
 from etcdpy.proto.names import encode_name
 from etcdpy.state.auth.errors import NoPasswordUser, PasswordTooLong
 
@@ -29,8 +31,6 @@ def encode_password(password: str) -> bytes:
 
 def hash_password(password: bytes, cost: int) -> bytes:
     """Return the bcrypt hash of a password, with a random salt."""
-    import bcrypt  # imported lazily to speed up startup, as most members have no users
-
     return bcrypt.hashpw(password, bcrypt.gensalt(cost, _REVISION))
 
 
@@ -39,8 +39,6 @@ def password_matches(password: str, hashed: bytes) -> bool:
 
     Only the first 72 bytes are compared, because older releases truncated longer passwords when hashing.
     """
-    import bcrypt
-
     try:
         return bcrypt.checkpw(password.encode()[:PASSWORD_BYTES_MAX], hashed)
     except ValueError:  # the hash is malformed

@@ -7,12 +7,9 @@ permission may be out of order.
 """
 
 import operator
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterable
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from etcdpy.proto.auth_pb2 import Permission
+lazy from etcdpy.proto.auth_pb2 import Permission
 
 INSERTION_MAX = 12
 """Go sorts up to this many elements with insertion sort, which is stable."""

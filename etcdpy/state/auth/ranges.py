@@ -6,12 +6,9 @@ all following keys.
 """
 
 from bisect import bisect_right
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Iterator
 
 from etcdpy.state.auth.inverted_ranges import PermissionTree
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
 
 TO_THE_END = b"\0"
 

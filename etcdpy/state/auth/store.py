@@ -8,8 +8,9 @@ The state is stored in three backend buckets in etcd's format: `auth` (enabled, 
 `authRoles`. It is also kept in memory, because every authenticated request needs it.
 """
 
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 from zlib import crc32
 
 from google.protobuf.message import DecodeError
@@ -43,12 +44,8 @@ from etcdpy.state.auth.permission_order import sort_permissions
 from etcdpy.state.auth.ranges import TO_THE_END, KeyRanges, is_valid_range
 from etcdpy.state.auth.tokens import NO_USER, AuthInfo
 from etcdpy.storage.backend import Bucket
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from etcdpy.state.auth.tokens import Session, Tokens
-    from etcdpy.state.cluster.membership import BucketWriter
+lazy from etcdpy.state.auth.tokens import Session, Tokens
+lazy from etcdpy.state.cluster.membership import BucketWriter
 
 ROOT: Final = "root"
 """The name of the admin user and of the role with all permissions. The user must exist while auth is on."""

@@ -14,13 +14,12 @@ recognise a token whose log entry it has not applied yet (`required_index`).
 import secrets
 import string
 from collections import OrderedDict
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.state.auth.errors import AuthFailed, BadTokenOptions
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
+lazy from etcdpy.state.auth.jwt_tokens import make_jwt_tokens
 
 TTL_DEFAULT_S: Final = 300
 PREFIX_LETTERS: Final = 16
@@ -228,9 +227,6 @@ def make_tokens(
     if kind == "simple":
         return SimpleTokens(simple_ttl_s, clock)
     if kind == "jwt":
-        # Imported only here, because most members do not use PyJWT.
-        from etcdpy.state.auth.jwt_tokens import make_jwt_tokens
-
         return make_jwt_tokens(values, parse_duration, unix_clock)
     if kind == "":
         return NoTokens()

@@ -5,6 +5,7 @@ entries from the same `--initial-cluster`. A joining member fetches the member l
 (`peer.initial_cluster`), and checks that its own flags describe the same cluster, including itself.
 """
 
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
@@ -14,8 +15,6 @@ from etcdpy.state.cluster.member import ChangeContext, MemberRecord, encode_cont
 from etcdpy.state.cluster.urls import BadUrl, format_initial_cluster, url_difference
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
-
     Resolve = Callable[[str], str]
 
 

@@ -6,10 +6,7 @@ therefore gets a new id, which matters because the id of a removed member cannot
 """
 
 import hashlib
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
+from collections.abc import Iterable
 
 ID_MAX = 2**64 - 1
 

@@ -6,13 +6,10 @@ escaped.
 """
 
 import json
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from etcdpy.state.cluster.ids import ID_MAX
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
 
 _GO_ESCAPES = str.maketrans(
     {"<": "\\u003c", ">": "\\u003e", "&": "\\u0026", "\u2028": "\\u2028", "\u2029": "\\u2029"}

@@ -11,8 +11,9 @@ the entry that is being applied.
 """
 
 import json
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from etcdpy.proto.names import printable_name
 from etcdpy.proto.version import ETCD_VERSION
@@ -31,11 +32,7 @@ from etcdpy.state.cluster.member import (
 from etcdpy.state.cluster.v2_format import ClusterState
 from etcdpy.state.cluster.version import BadVersion, Version
 from etcdpy.storage.backend import Bucket
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from etcdpy.raft.messages import ConfChange
+lazy from etcdpy.raft.messages import ConfChange
 
 CLUSTER_VERSION_KEY = b"clusterVersion"
 DOWNGRADE_KEY = b"downgrade"

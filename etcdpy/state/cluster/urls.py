@@ -7,12 +7,9 @@ does not use DNS: functions that compare addresses take a resolver as an argumen
 """
 
 import ipaddress
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from etcdpy.foundation.redaction import HIDDEN, hide_in_setting
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
 
 HTTP_SCHEMES = ("http", "https")
 UNIX_SCHEMES = ("unix", "unixs")

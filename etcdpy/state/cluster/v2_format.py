@@ -8,8 +8,8 @@ version.
 The dump is a tree of nodes. Members are under `/0/members`, with one JSON leaf per group of attributes.
 """
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from etcdpy.state.cluster.ids import format_id, parse_id
 from etcdpy.state.cluster.member import (
@@ -21,9 +21,6 @@ from etcdpy.state.cluster.member import (
     string_list,
 )
 from etcdpy.state.cluster.version import Version
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
 
 MEMBERS = "members"
 REMOVED = "removed_members"

@@ -5,16 +5,14 @@ compaction's hash. A replay needs none of that. This module first sorts all obso
 files, so that each page is written only once.
 """
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from typing import Final
 
 from etcdpy.state.mvcc.key_index import replaced_record
 from etcdpy.state.mvcc.records import encode_main
 from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.storage.backend.reader import PIECE_ROWS_MAX
 from etcdpy.storage.backend.row_sorter import RowSorter
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 _KEY: Final = Bucket.KEY.value
 _LINKS: Final = Bucket.LINKS.value

@@ -16,8 +16,9 @@ computed are then lost. A restart loses all hashes.
 
 from bisect import bisect_left
 from collections import deque
+from collections.abc import Iterator
 from heapq import merge
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from google_crc32c import extend
 
@@ -27,12 +28,8 @@ from etcdpy.state.mvcc.hash import DIGEST, STEP_ROWS, HashKV, hash_bucket_name, 
 from etcdpy.state.mvcc.record_pages import PAGE_BYTES, record_pages
 from etcdpy.state.mvcc.records import REVISION_BYTES, encode_main, main_of
 from etcdpy.storage.backend import Backend, Bucket
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.state.mvcc.compaction import ReadHold
-    from etcdpy.state.mvcc.key_index import Row
+lazy from etcdpy.state.mvcc.compaction import ReadHold
+lazy from etcdpy.state.mvcc.key_index import Row
 
 HASHES_MAX: Final = 10
 # Maximum number of digests in memory (26 bytes each).

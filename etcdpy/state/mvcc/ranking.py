@@ -8,19 +8,17 @@ for descending order), the key's position in the range, the key, the index entry
 two. Keys with equal sort fields therefore stay in key order in both directions, as in etcd.
 """
 
+from collections.abc import Iterator
 from heapq import merge
 from itertools import islice
 from struct import Struct
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.parts import total_size
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.state.mvcc.values import STEP_BYTES, Values
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 _KEY: Final[int] = RangeRequest.KEY
 _VALUE: Final[int] = RangeRequest.VALUE

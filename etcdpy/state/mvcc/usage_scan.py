@@ -5,7 +5,7 @@ in its state at the time the scan reaches it. Between steps it keeps only a key 
 no compaction and can continue after a snapshot replaces the store.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES, decode_live_entry, replaced_entry
 from etcdpy.state.mvcc.records import REVISION_BYTES, encode_main
@@ -13,10 +13,8 @@ from etcdpy.state.mvcc.values import STEP_BYTES
 from etcdpy.storage.backend import Bucket
 from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.reader import AFTER
-
-if TYPE_CHECKING:
-    from etcdpy.state.mvcc.store import Store
-    from etcdpy.state.usage.sums import UsageSums
+lazy from etcdpy.state.mvcc.store import Store
+lazy from etcdpy.state.usage.sums import UsageSums
 
 _KEY: Final = Bucket.KEY.value
 _INDEX: Final = Bucket.INDEX.value

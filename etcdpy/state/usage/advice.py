@@ -1,15 +1,12 @@
 """Derive advice on freeing space from a usage report, and list the report's limitations."""
 
+from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.foundation.deployment import find_deployment
 from etcdpy.state.usage.labels import key_label
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.proto.usage_pb2 import DatabaseUsage, PrefixUsage, UsageReport
+lazy from etcdpy.proto.usage_pb2 import DatabaseUsage, PrefixUsage, UsageReport
 
 GIB: Final = 1 << 30
 # The quota to assume for etcd before 3.6, which does not report its quota.

@@ -4,15 +4,11 @@ Unknown values are null.
 """
 
 from base64 import b64encode
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from etcdpy.state.usage.advice import advise, has_sizes, limitations
 from etcdpy.state.usage.labels import key_label
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.proto.usage_pb2 import DatabaseUsage, KeyUsage, PrefixUsage, UsageReport
+lazy from etcdpy.proto.usage_pb2 import DatabaseUsage, KeyUsage, PrefixUsage, UsageReport
 
 
 def report_json(report: UsageReport, program: Callable[..., str]) -> dict[str, object]:

@@ -8,15 +8,13 @@ On Windows, LMDB makes the file as long as its map. py-lmdb marks the file as sp
 programs that copy it would allocate all of it. There the map starts small, and grows whenever it is full.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from pathlib import Path
 
 from etcdpy.foundation.memory import address_used_bytes
 from etcdpy.foundation.paths import size_of
 from etcdpy.foundation.systems.limits import address_limit_bytes
 from etcdpy.storage.backend.errors import BackendError
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 MIB: Final = 1 << 20
 # Address space reserved for the interpreter, its libraries and its thread stacks.

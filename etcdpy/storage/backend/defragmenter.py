@@ -1,8 +1,11 @@
 """Run a backend's defragmentations one at a time. `defragment.Copy` does the copying."""
 
+from collections.abc import Callable
 from functools import partial
 from time import perf_counter
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from pathlib import Path
+lazy from threading import Thread
 
 from etcdpy.foundation.systems.files import PINS_MAPPED_FILES
 from etcdpy.storage.backend.committer import Committer, Done, ignore
@@ -11,14 +14,8 @@ from etcdpy.storage.backend.deletion import start_deletion
 from etcdpy.storage.backend.environment import Database, remove_file
 from etcdpy.storage.backend.errors import BackendError, explained
 from etcdpy.storage.backend.replacement import COPY_SUFFIX, finish_replacement
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-    from pathlib import Path
-    from threading import Thread
-
-    from etcdpy.storage.backend.backend import Backend
-    from etcdpy.storage.backend.exclusive import ExclusiveChanges
+lazy from etcdpy.storage.backend.backend import Backend
+lazy from etcdpy.storage.backend.exclusive import ExclusiveChanges
 
 # Minimum free space that a defragmentation leaves on the volume.
 KEEP_FREE_BYTES_MIN: Final = 1 << 18

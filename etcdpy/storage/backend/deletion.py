@@ -12,16 +12,14 @@ Truncating the wrong file would lose the database. So a file is truncated only i
 """
 
 import os
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from threading import Thread
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from pathlib import Path
 
 from etcdpy.foundation.systems.files import check_sole_user, posix_files
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from pathlib import Path
 
 PIECE_BYTES: Final = 4 << 20
 # Freeing a smaller file at once delays nobody.

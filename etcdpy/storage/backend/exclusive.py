@@ -5,16 +5,12 @@ last view is closed and while the committer is idle. Views last for one hash at 
 flush. No fetch starts meanwhile, because overlapping fetches could keep a view open forever.
 """
 
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from etcdpy.storage.backend.errors import BackendError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.storage.backend.backend import Backend
-    from etcdpy.storage.backend.committer import Committer, Done
+lazy from etcdpy.storage.backend.backend import Backend
+lazy from etcdpy.storage.backend.committer import Committer, Done
 
 
 class ExclusiveChanges:

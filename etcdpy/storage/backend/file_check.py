@@ -7,16 +7,14 @@ the free list.
 """
 
 import os
+from collections.abc import Iterator
 from struct import Struct
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from pathlib import Path
 
 from etcdpy.foundation.read_errors import is_unreadable
 from etcdpy.foundation.systems.files import posix_files
 from etcdpy.storage.backend.errors import damaged
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 # Page header: page number, padding, flags, end of the offset array, start of the nodes. The array of node
 # offsets follows the header. All numbers in the file are in native byte order.

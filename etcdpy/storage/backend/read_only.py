@@ -5,8 +5,10 @@ would crash on such a file or return wrong rows, so all pages of the needed tabl
 """
 
 import os
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+lazy from pathlib import Path
 
 import lmdb
 
@@ -18,10 +20,6 @@ from etcdpy.storage.backend.file_check import BadPages
 from etcdpy.storage.backend.reader import Reader
 from etcdpy.storage.backend.seal import Seal, stored_seal
 from etcdpy.storage.backend.structure import TableCheck
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator
-    from pathlib import Path
 
 _NAMES: Final = (*(NAMES[bucket] for bucket in sorted(ETCD_BUCKETS)), TAILS_NAME)
 _SUMS_NAME: Final = NAMES[Bucket.SUMS]

@@ -8,15 +8,13 @@ complete, and the next start finishes the replacement.
 
 import os
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from pathlib import Path
 
 from etcdpy.foundation.fsync import sync_path
 from etcdpy.foundation.paths import is_present, list_directory
 from etcdpy.foundation.systems.files import posix_files
 from etcdpy.storage.backend.environment import Database, readers_of
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 COMPLETE_SUFFIX: Final = ".defragmented"
 # Suffix of the file that a defragmentation is writing. No file that begins like it is needed after a restart.

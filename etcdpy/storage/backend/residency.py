@@ -3,15 +3,11 @@
 This continues as flushes grow the file, and as defragmentations and received snapshots replace it.
 """
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from etcdpy.storage.backend.mapping import Mapping
 from etcdpy.storage.backend.warming import Warmer
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.storage.backend.environment import Database
+lazy from etcdpy.storage.backend.environment import Database
 
 
 class Residency:

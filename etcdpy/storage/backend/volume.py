@@ -2,12 +2,10 @@
 
 import tempfile
 from threading import Lock
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
+lazy from pathlib import Path
 
 from etcdpy.foundation.systems.files import volume_bytes
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 # Size of the reserve. Unless flushes are large, it lasts from the disk filling up until the NOSPACE alarm.
 SPARE_BYTES: Final = 1 << 20

@@ -11,12 +11,10 @@ lookups of a list would otherwise read many times their size, and evict the inde
 import os
 from threading import Event, Thread
 from time import monotonic
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.foundation.systems.usage import major_faults, read_blocks
-
-if TYPE_CHECKING:
-    from etcdpy.storage.backend.mapping import Mapping
+lazy from etcdpy.storage.backend.mapping import Mapping
 
 # Bytes read per system call. Closing the database has to wait for at most one such read.
 CHUNK_BYTES: Final = 4 << 20

@@ -4,8 +4,10 @@ A database's size is a multiple of 512 bytes, so a file with 32 bytes more than 
 """
 
 import hashlib
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+from typing import BinaryIO, Final, NamedTuple, Protocol
+lazy from pathlib import Path
 
 from google.protobuf.message import DecodeError
 from google_crc32c import extend
@@ -13,14 +15,8 @@ from google_crc32c import extend
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.storage.bolt.errors import CorruptFile
 from etcdpy.storage.bolt.writer import measure, stream_pages
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
-    from pathlib import Path
-    from typing import BinaryIO
-
-    from etcdpy.storage.bolt.reader import BoltFile
-    from etcdpy.storage.bolt.writer import Buckets, DatabaseLayout
+lazy from etcdpy.storage.bolt.reader import BoltFile
+lazy from etcdpy.storage.bolt.writer import Buckets, DatabaseLayout
 
 DIGEST_BYTES: Final = 32
 MISSING_DIGEST: Final = "snapshot missing hash but --skip-hash-check=false"  # etcdutl's message

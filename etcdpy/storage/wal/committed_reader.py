@@ -5,7 +5,8 @@ snapshot from the leader. The reader therefore scans up to an entry that is know
 log matching property, the contiguous entries before that entry are committed too.
 """
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterator, Sequence
+lazy from pathlib import Path
 
 from google.protobuf.message import DecodeError, Message
 
@@ -14,13 +15,8 @@ from etcdpy.storage.wal.entry_reader import EntryReader, EntryUnavailable, Runs,
 from etcdpy.storage.wal.record import BadRecord, RecordKind, RecordReader
 from etcdpy.storage.wal.replacements import Replacements
 from etcdpy.storage.wal.segment import contiguous_end, list_segments
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-    from pathlib import Path
-
-    from etcdpy.storage.wal.files import Files
-    from etcdpy.storage.wal.segment import SegmentName
+lazy from etcdpy.storage.wal.files import Files
+lazy from etcdpy.storage.wal.segment import SegmentName
 
 _RECORDS_MAX = 4096
 

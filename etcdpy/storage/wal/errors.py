@@ -1,13 +1,10 @@
 """Errors of the write-ahead log. Each message names the file and says what the operator can do."""
 
-from typing import TYPE_CHECKING
+lazy from pathlib import Path
 
 from etcdpy.foundation.advice import RECOVER, REPLACE
 from etcdpy.foundation.fsync import NO_ROOM
 from etcdpy.foundation.read_errors import is_unreadable
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 # The log does not know the size of the cluster. A restored member would not fit the others' history.
 WAY_OUT = f"If the cluster has other members, {REPLACE}. If it is the only member, {RECOVER}."

@@ -7,15 +7,13 @@ disk should model exactly these losses.
 
 import errno
 import os
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
+lazy from pathlib import Path
 
 from etcdpy.foundation.fsync import sync_data, sync_path
 from etcdpy.foundation.paths import is_directory, read_file
 from etcdpy.foundation.systems.files import posix_files, reserve
 from etcdpy.foundation.systems.locks import try_range_lock
-
-if TYPE_CHECKING:
-    from pathlib import Path
 
 SECTOR_BYTES: Final = 512
 

@@ -13,8 +13,9 @@ ones of this log can still pass. The bytes are then the same as those of a damag
 """
 
 import re
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from google.protobuf.message import DecodeError, Message
 
@@ -33,9 +34,6 @@ from etcdpy.storage.wal.record import (
     read_length,
     read_sizes,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
 
 # A record's kind, its data, and the end of its frame.
 _Record = tuple[RecordKind, bytes, int]

@@ -6,10 +6,7 @@ Every reader that also wants earlier entries uses this rule.
 """
 
 from bisect import bisect_left
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from collections.abc import Callable
 
 
 class Replacements:

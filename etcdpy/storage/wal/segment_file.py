@@ -4,16 +4,13 @@ A segment has 64 MB, which is more than a small member needs for everything else
 because an unreadable block would then kill the process with SIGBUS.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from pathlib import Path
 
 from etcdpy.foundation.read_errors import is_unreadable
 from etcdpy.storage.wal.errors import UnreadableSegment
 from etcdpy.storage.wal.files import write_all
-
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    from etcdpy.storage.wal.files import Files
+lazy from etcdpy.storage.wal.files import Files
 
 BLOCK_BYTES: Final = 1 << 18
 

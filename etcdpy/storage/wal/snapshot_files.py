@@ -7,9 +7,11 @@ A file that the disk cannot read keeps its name, because the next read may succe
 """
 
 import re
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from time import perf_counter
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from pathlib import Path
 
 from google.protobuf.message import DecodeError
 from google_crc32c import extend
@@ -19,12 +21,7 @@ from etcdpy.proto import raft_pb2, snap_pb2
 from etcdpy.storage.wal.errors import WAY_OUT, CorruptSnapshot, MissingSegment, SnapshotFailed, WalError
 from etcdpy.storage.wal.files import Files, RealFiles, write_all
 from etcdpy.storage.wal.metrics import SnapshotFilesMetrics
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-    from pathlib import Path
-
-    from etcdpy.storage.wal.recovery import SnapshotRecord
+lazy from etcdpy.storage.wal.recovery import SnapshotRecord
 
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.snap")
 

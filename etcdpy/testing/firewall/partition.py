@@ -2,6 +2,7 @@
 
 import itertools
 import os
+from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final, Self
 
@@ -9,8 +10,6 @@ from etcdpy.testing.firewall.delay import PacketDelay
 from etcdpy.testing.firewall.rule import Rule, checked
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-
     from etcdpy.testing.firewall.table import Firewall
 
 _numbers: Final = itertools.count(1)

@@ -4,14 +4,12 @@ import contextlib
 import os
 import re
 import subprocess
+from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cache
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.foundation.systems import locks
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 COMMAND_SECONDS_MAX: Final = 30.0
 WAIT_SECONDS: Final = 10

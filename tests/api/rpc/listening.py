@@ -4,6 +4,7 @@ import asyncio
 import socket
 import ssl
 import sys
+from annotationlib import Format
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from functools import wraps
@@ -70,7 +71,7 @@ def on_both_loops(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..
 
     import inspect
 
-    own = inspect.signature(test)
+    own = inspect.signature(test, annotation_format=Format.FORWARDREF)
     name = inspect.Parameter("loop_name", inspect.Parameter.POSITIONAL_OR_KEYWORD)
     run.__signature__ = own.replace(parameters=[name, *own.parameters.values()])  # type: ignore[attr-defined]
     return run

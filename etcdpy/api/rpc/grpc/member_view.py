@@ -5,29 +5,27 @@ if the client has disconnected, and may do so before they return. A `Result` hol
 response. The response has no header yet; the `Result` carries the revision to put in the header.
 """
 
-from typing import TYPE_CHECKING, Protocol
+from collections.abc import Callable
+from typing import Protocol
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.config.settings import Config
-    from etcdpy.proto import rpc_pb2
-    from etcdpy.proto.usage_pb2 import UsageRequest
-    from etcdpy.server.apply.quota import SizedRequest
-    from etcdpy.server.background.usage_scans import UsageCaller
-    from etcdpy.server.base.damage import Damage
-    from etcdpy.server.base.proposals import Done, Proposer, RequestIds
-    from etcdpy.server.base.scheduler import Scheduler
-    from etcdpy.server.core.account_log import FailureLog
-    from etcdpy.server.core.counters import MemberMetrics
-    from etcdpy.server.core.state import State
-    from etcdpy.server.repair.damage_guard import Guard
-    from etcdpy.server.requests.logins import Caller
-    from etcdpy.server.requests.membership_changes import MemberChange
-    from etcdpy.server.snapshots import SnapshotReader
-    from etcdpy.server.space.delete_size import DeletingRequest
-    from etcdpy.state.auth import AuthInfo
-    from etcdpy.state.mvcc import HashKV
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.proto import rpc_pb2
+lazy from etcdpy.proto.usage_pb2 import UsageRequest
+lazy from etcdpy.server.apply.quota import SizedRequest
+lazy from etcdpy.server.background.usage_scans import UsageCaller
+lazy from etcdpy.server.base.damage import Damage
+lazy from etcdpy.server.base.proposals import Done, Proposer, RequestIds
+lazy from etcdpy.server.base.scheduler import Scheduler
+lazy from etcdpy.server.core.account_log import FailureLog
+lazy from etcdpy.server.core.counters import MemberMetrics
+lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.repair.damage_guard import Guard
+lazy from etcdpy.server.requests.logins import Caller
+lazy from etcdpy.server.requests.membership_changes import MemberChange
+lazy from etcdpy.server.snapshots import SnapshotReader
+lazy from etcdpy.server.space.delete_size import DeletingRequest
+lazy from etcdpy.state.auth import AuthInfo
+lazy from etcdpy.state.mvcc import HashKV
 
 
 class AuthView(Protocol):

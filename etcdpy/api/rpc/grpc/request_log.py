@@ -4,9 +4,10 @@ Timing every RPC costs CPU time. Unlike etcd, a member therefore logs slow ones 
 """
 
 import time
+from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from math import inf
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from google.protobuf import text_encoding
 from google.protobuf.message import Message
@@ -16,14 +17,10 @@ from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.config.logs.logger import Level
 from etcdpy.foundation.durations import duration_text
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.api.rpc.grpc.router import Router
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.api.rpc.grpc.router import Router
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
 
 # The default of --warning-unary-request-duration.
 UNARY_WARNING_S: Final = 0.3

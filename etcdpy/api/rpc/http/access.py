@@ -5,17 +5,13 @@ makes its own name resolve to this server's address (CVE-2018-5702). The gateway
 client certificates, so it rejects certificates that have one while auth is enabled.
 """
 
-from typing import TYPE_CHECKING
-
 from etcdpy.api.rpc.http.gateway import OLD_PREFIX, PREFIX
 from etcdpy.api.rpc.http.web_pages import WILDCARD, WebPages
 from etcdpy.net.http1.responses import error_response
 from etcdpy.net.tls.presented import presented_name
-
-if TYPE_CHECKING:
-    from etcdpy.api.rpc.grpc.member_view import RoutedMember
-    from etcdpy.config.settings import Config
-    from etcdpy.net.http1.messages import Request, Response
+lazy from etcdpy.api.rpc.grpc.member_view import RoutedMember
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.net.http1.messages import Request, Response
 
 _GATEWAYS = (PREFIX, OLD_PREFIX)
 _CORS = {

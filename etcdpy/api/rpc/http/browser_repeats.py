@@ -6,15 +6,12 @@ once.
 """
 
 from collections import OrderedDict
-from typing import TYPE_CHECKING, Final
+from collections.abc import Mapping
+from typing import Final
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.http.gateway import rpc_error_response
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from etcdpy.net.http1.messages import Response
+lazy from etcdpy.net.http1.messages import Response
 
 HEADER: Final = "x-console-request"
 # Number of request IDs kept. A page sends a few requests per second, and duplicates arrive immediately.

@@ -3,7 +3,7 @@
 import asyncio
 import json
 import sys
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterator, Mapping
 
 from etcdpy.api.rpc.http import profiles
 from etcdpy.config.logs.logger import Level
@@ -12,12 +12,8 @@ from etcdpy.config.sources import hide_secrets
 from etcdpy.foundation.systems.limits import descriptor_limit
 from etcdpy.net.http1.messages import Response
 from etcdpy.net.http1.responses import JSON, allow_method, error_response
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
-
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.net.http1.messages import Handler, Request
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.net.http1.messages import Handler, Request
 
 PPROF = "/debug/pprof/"
 PROFILE_SECONDS = 30.0

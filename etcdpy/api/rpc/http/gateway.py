@@ -10,10 +10,14 @@ Unread responses count as `pending_bytes`, and backpressure applies as it does i
 
 import asyncio
 import json
+from collections.abc import AsyncIterator, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 from time import perf_counter
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+lazy from google.protobuf.descriptor import FileDescriptor
+lazy from google.protobuf.message import Message
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, message_too_large
 from etcdpy.api.rpc.grpc.request_headers import parse_timeout
@@ -37,15 +41,8 @@ from etcdpy.net.http1.messages import BodyTooLarge, Response
 from etcdpy.net.http1.responses import JSON
 from etcdpy.proto import election_pb2, lock_pb2, rpc_pb2
 from etcdpy.server.base.scheduler import SLICE_S
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterator, Mapping
-
-    from google.protobuf.descriptor import FileDescriptor
-    from google.protobuf.message import Message
-
-    from etcdpy.api.rpc.grpc.router import Method, Router
-    from etcdpy.net.http1.messages import Request
+lazy from etcdpy.api.rpc.grpc.router import Method, Router
+lazy from etcdpy.net.http1.messages import Request
 
 PREFIX = "/v3/"
 # The path prefix that etcd used before 3.4. We still serve it.

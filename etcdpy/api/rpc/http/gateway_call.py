@@ -3,20 +3,16 @@
 import asyncio
 import time
 from collections import deque
+from collections.abc import Callable, Sequence
 from io import BytesIO
-from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.backpressure import SMALL_BYTES, Need
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES, Call
 from etcdpy.api.rpc.grpc.errors import CALLER_CANCELED, CALLER_DEADLINE, Code, RpcError
 from etcdpy.api.rpc.http.gateway_range import RangeJson
 from etcdpy.foundation.collector import drop_tracebacks
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from etcdpy.api.rpc.grpc.backpressure import Client
-    from etcdpy.net.http1.messages import Request
+lazy from etcdpy.api.rpc.grpc.backpressure import Client
+lazy from etcdpy.net.http1.messages import Request
 
 # Queued stream messages are batched into one write until they reach this size.
 WRITE_BYTES_MAX = 256 * 1024

@@ -15,21 +15,18 @@ import re
 from base64 import b64decode
 from binascii import Error as Base64Error
 from binascii import b2a_base64
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from decimal import Decimal
 from functools import cache
 from json.encoder import encode_basestring
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor
+lazy from google.protobuf.message import Message
 
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.field_runs import FieldRun, field_runs
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from google.protobuf.message import Message
 
 
 class MalformedJson(Exception):

@@ -7,19 +7,17 @@ etcd waits until the client closes the connection.
 """
 
 import asyncio
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.router import Kind
 from etcdpy.api.rpc.http.gateway_json import JsonSplitter, MalformedJson
 from etcdpy.net.http1.messages import Response
-
-if TYPE_CHECKING:
-    from etcdpy.api.rpc.http.gateway import Gateway, Route
-    from etcdpy.api.rpc.http.gateway_call import GatewayCall
-    from etcdpy.net.http1.http1_request import Http1Request
-    from etcdpy.net.http1.messages import Request
-    from etcdpy.net.http1.websocket import WebSocket
+lazy from etcdpy.api.rpc.http.gateway import Gateway, Route
+lazy from etcdpy.api.rpc.http.gateway_call import GatewayCall
+lazy from etcdpy.net.http1.http1_request import Http1Request
+lazy from etcdpy.net.http1.messages import Request
+lazy from etcdpy.net.http1.websocket import WebSocket
 
 BEARER = "Bearer"
 COOKIE = "token"
@@ -52,8 +50,6 @@ class WebSocketCall:
 
     async def run(self, request: Http1Request) -> Response | None:
         """Run the RPC until it ends or the client disconnects."""
-        from etcdpy.net.http1.websocket import WebSocket  # imported here because it is rarely needed
-
         socket = WebSocket(request, self._gateway.message_bytes_max, PING_S, CLOSE_S)
         if not socket.accept((BEARER,)):
             return Response(400, "Bad Request\n")

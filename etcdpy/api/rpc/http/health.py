@@ -6,6 +6,7 @@ path. A member is live if it can read its own data, and ready if it can serve cl
 """
 
 import json
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -18,13 +19,10 @@ from etcdpy.server.apply.alarms import CORRUPT, name_of
 from etcdpy.server.base.errors import FlushStalled, NoLeader, ServerError
 from etcdpy.state.mvcc import MvccError
 from etcdpy.storage.backend import READ_ERRORS, BackendError
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.net.http1.messages import Handler, Request
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterator, Sequence
-
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.net.http1.messages import Handler, Request
-
     Check = Callable[[], Awaitable[str]]
 
 LIVEZ = "livez"

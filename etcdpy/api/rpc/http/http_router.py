@@ -1,20 +1,17 @@
 """Routes HTTP requests by path: to the JSON gateway, or to a handler of the route table."""
 
 import re
-from typing import TYPE_CHECKING, Final
+from collections.abc import Mapping
+from typing import Final
 
 from etcdpy.api.rpc.http.browser_repeats import BrowserRepeats
 from etcdpy.api.rpc.http.gateway import PREFIX
 from etcdpy.net.http1.messages import Response
 from etcdpy.net.http1.responses import clean_path, not_found, redirect
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from etcdpy.api.rpc.http.access import HttpAccess
-    from etcdpy.api.rpc.http.gateway import Gateway
-    from etcdpy.api.rpc.http.web_pages import WebPages
-    from etcdpy.net.http1.messages import Handler, Request
+lazy from etcdpy.api.rpc.http.access import HttpAccess
+lazy from etcdpy.api.rpc.http.gateway import Gateway
+lazy from etcdpy.api.rpc.http.web_pages import WebPages
+lazy from etcdpy.net.http1.messages import Handler, Request
 
 _BROKEN_ESCAPE: Final = re.compile("%(?![0-9A-Fa-f]{2})")
 

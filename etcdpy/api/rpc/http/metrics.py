@@ -1,16 +1,14 @@
 """The `/metrics` endpoint: all metrics in the Prometheus text format."""
 
 import zlib
+from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING
 
 from etcdpy.foundation.metrics import CONTENT_TYPE, Family, exposition, labels
 from etcdpy.net.http1.messages import Response
+lazy from etcdpy.net.http1.messages import Request
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
-
-    from etcdpy.net.http1.messages import Request
-
     Source = Callable[[], Iterable[Family]]
 
 # zlib's default level takes four times as long and saves only another 10%.

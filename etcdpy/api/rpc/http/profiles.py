@@ -12,15 +12,12 @@ import threading
 import time
 import tracemalloc
 from collections import Counter
+from collections.abc import Iterator
 from contextlib import contextmanager
 from io import StringIO
-from typing import TYPE_CHECKING
+from types import FrameType
 
 from etcdpy.foundation.systems.usage import peak_memory_bytes
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from types import FrameType
 
 SAMPLE_INTERVAL_S = 0.01
 SECONDS_MAX = 300.0

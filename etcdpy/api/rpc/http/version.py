@@ -1,14 +1,10 @@
 """The `/version` endpoint."""
 
-from typing import TYPE_CHECKING
-
 from etcdpy.net.http1.messages import Response
 from etcdpy.net.http1.responses import JSON, allow_method
 from etcdpy.server.report.status import versions_json
-
-if TYPE_CHECKING:
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.net.http1.messages import Handler, Request
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.net.http1.messages import Handler, Request
 
 
 def version_route(member: MemberView) -> tuple[str, Handler]:

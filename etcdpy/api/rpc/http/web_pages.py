@@ -9,16 +9,14 @@ resolve to this server's address (CVE-2018-5702). So the host must also be one t
 """
 
 from ipaddress import ip_address
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
 from etcdpy.net.http1.listening import join_host_port
 from etcdpy.net.http1.responses import error_response
 from etcdpy.state.cluster.urls import is_loopback
-
-if TYPE_CHECKING:
-    from etcdpy.config.settings import Config
-    from etcdpy.net.http1.messages import Request, Response
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.net.http1.messages import Request, Response
 
 WILDCARD: Final = "*"
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443, "ws": 80, "wss": 443}

@@ -8,11 +8,10 @@ bidirectional stream is counted only if its metadata is large, because its servi
 This module is not compiled, because it relies on `__del__`.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from etcdpy.api.rpc.port.http2_call import Http2Call
-    from etcdpy.api.rpc.port.http2_calls import GrpcConnection
+lazy from etcdpy.api.rpc.port.http2_call import Http2Call
+lazy from etcdpy.api.rpc.port.http2_calls import GrpcConnection
 
 # Calls of a closed connection that are cancelled in one scheduler step.
 CANCELS_PER_STEP: Final = 256

@@ -4,21 +4,17 @@ Over TLS, browsers and curl use HTTP/2 even for /health, /metrics and the JSON g
 """
 
 import asyncio
+from collections.abc import Mapping
 from functools import partial
-from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
 from etcdpy.api.rpc.http.multiplexed import MultiplexedRequest
 from etcdpy.net.http1.messages import Body, head_bytes
 from etcdpy.net.http1.request_heads import escape_non_ascii
 from etcdpy.net.http2 import ErrorCode
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from etcdpy.api.rpc.grpc.backpressure import Client
-    from etcdpy.api.rpc.port.http2_calls import GrpcConnection
-    from etcdpy.net.http2 import RequestHeaders
+lazy from etcdpy.api.rpc.grpc.backpressure import Client
+lazy from etcdpy.api.rpc.port.http2_calls import GrpcConnection
+lazy from etcdpy.net.http2 import RequestHeaders
 
 # Above this many unread body bytes, the stream's window is not replenished until the handler reads them.
 BUFFERED_BYTES = 64 * 1024

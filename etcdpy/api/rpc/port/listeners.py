@@ -7,6 +7,7 @@ that a member serves.
 import asyncio
 import time
 from collections import Counter
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -25,18 +26,18 @@ from etcdpy.net.http1.listening import bind_url, close_listeners, join_host_port
 from etcdpy.net.http1.server import HttpServer
 from etcdpy.net.http2 import Limits
 from etcdpy.server.process.descriptors import client_connections_max
+lazy from etcdpy.api.rpc.grpc.router import Router
+lazy from etcdpy.api.rpc.http.http_router import HttpRouter
+lazy from etcdpy.api.rpc.port.tls import ServerTls
+lazy from etcdpy.api.rpc.port.tls_handshakes import HandshakeThread
+lazy from etcdpy.api.rpc.port.tls_transport import TlsListener
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.foundation.periodic import Periodic
+lazy from etcdpy.net.revoked_connections import close_revoked
+lazy from etcdpy.state.cluster.urls import Url
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from etcdpy.api.rpc.grpc.router import Router
-    from etcdpy.api.rpc.http.http_router import HttpRouter
-    from etcdpy.api.rpc.port.tls_handshakes import HandshakeThread
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
-    from etcdpy.foundation.periodic import Periodic
-    from etcdpy.state.cluster.urls import Url
-
     Factory = Callable[[], asyncio.Protocol]
 
 # gRPC accepts messages up to this much larger than --max-request-bytes, so that the member can reject them
@@ -200,10 +201,6 @@ class Listeners:
         return f"{url.scheme}://{join_host_port(url.host, server.sockets[0].getsockname()[1])}"
 
     def _tls_factory(self, protocols: ServedProtocols, port: Port) -> Factory:
-        # Imported here, because `cryptography` is slow to import and most test members need no TLS.
-        from etcdpy.api.rpc.port.tls import ServerTls
-        from etcdpy.api.rpc.port.tls_transport import TlsListener
-
         tls = ServerTls(self._config, self._log, protocols)
         listener = TlsListener(port, protocols, tls, self._log)
         self._handshake_threads.append(listener.handshakes)
@@ -222,8 +219,6 @@ class Listeners:
             port.tick(now)
         self.port.report_slowed_clients()
         if self._config.client_crl_file and self._handshake_threads:
-            from etcdpy.net.revoked_connections import close_revoked  # see `_tls_factory`
-
             close_revoked(self.port.transports + self._metrics_port.transports, self._log)
 
     async def start(self) -> None:

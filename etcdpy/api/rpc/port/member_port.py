@@ -1,7 +1,7 @@
 """Assembles the client port of a member: its gRPC services, its HTTP endpoints and their listeners."""
 
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.request_log import log_requests
 from etcdpy.api.rpc.http.access import HttpAccess
@@ -15,17 +15,13 @@ from etcdpy.api.rpc.http.web_pages import WebPages
 from etcdpy.api.rpc.port.listeners import DEBUG, EXTENSIVE, Listeners, port_limits
 from etcdpy.api.rpc.services import Health, make_router
 from etcdpy.api.rpc.services.watch_starts import is_restored_without_bump
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping, Sequence
-
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.api.rpc.grpc.router import CallTracing, Method, Observe
-    from etcdpy.api.rpc.port.port import PortLimits
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
-    from etcdpy.foundation.metrics import Family
-    from etcdpy.net.http1.messages import Handler
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.api.rpc.grpc.router import CallTracing, Method, Observe
+lazy from etcdpy.api.rpc.port.port import PortLimits
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.foundation.metrics import Family
+lazy from etcdpy.net.http1.messages import Handler
 
 
 def member_listeners(

@@ -5,21 +5,18 @@ Metrics have no per-client labels, and log lines are rate-limited.
 
 import time
 from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from enum import Enum
 from math import inf
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.api.rpc.grpc.backpressure import Need
 from etcdpy.foundation.metrics import Family, labels
 from etcdpy.proto.overload_pb2 import SlowedClient
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping, Sequence
-
-    from etcdpy.api.rpc.grpc.backpressure import Backpressure, Client
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.api.rpc.grpc.backpressure import Backpressure, Client
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.config.logs.logger import Logger
 
 LOG_INTERVAL_S: Final = 10.0
 # Maximum number of throttled clients reported by name. We name the clients with the most waiting RPCs.

@@ -13,16 +13,14 @@ A stream reset cannot carry the cause. All other clients therefore get the statu
 a retry.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.api.rpc.grpc.request_headers import percent_encode
 from etcdpy.net.http2 import ErrorCode
 from etcdpy.proto.unprocessed import UNPROCESSED_TRAILER
-
-if TYPE_CHECKING:
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.api.rpc.grpc.errors import Unprocessed
-    from etcdpy.net.http2 import Engine
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.api.rpc.grpc.errors import Unprocessed
+lazy from etcdpy.net.http2 import Engine
 
 # Much longer than a busy client needs to start its retry, and well below the 1 s timeout of a health probe.
 PREFACE_DELAY_S: Final = 0.3

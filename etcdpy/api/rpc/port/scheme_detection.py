@@ -5,14 +5,11 @@ only one scheme skip the detection.
 """
 
 import asyncio
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from typing import Any
 
 from etcdpy.api.rpc.port.connection import CONNECTION_BYTES
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.api.rpc.port.port import Port
+lazy from etcdpy.api.rpc.port.port import Port
 
 # The first byte of a TLS handshake record. No HTTP request begins with this control character.
 TLS_HANDSHAKE = 0x16

@@ -1,6 +1,7 @@
 """Builds the TLS context of the client port, extracts user names from certificates, and logs rejections."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+lazy import ssl
 
 from etcdpy.api.rpc.port.connection import ServedProtocols
 from etcdpy.net.http1.listening import join_host_port
@@ -9,13 +10,8 @@ from etcdpy.net.tls.contexts import ReloadingContext
 from etcdpy.net.tls.identity import common_name
 from etcdpy.net.tls.settings import BadTls
 from etcdpy.net.tls.setups import LoggingObserver, client_port_setup
-
-if TYPE_CHECKING:
-    import ssl
-    from collections.abc import Callable
-
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
 
 ALPN_PROTOCOLS = {
     ServedProtocols.ALL: ("h2", "http/1.1"),

@@ -24,8 +24,8 @@
 A method receives a call and the serialized request. It responds before it returns, or later from a callback.
 """
 
+from collections.abc import Iterable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.permissions import busiest_user
 from etcdpy.api.rpc.grpc.router import Router
@@ -43,12 +43,8 @@ from etcdpy.api.rpc.services.overload import Overload
 from etcdpy.api.rpc.services.top import Top
 from etcdpy.api.rpc.services.usage import Usage
 from etcdpy.api.rpc.services.watch import Watch
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.api.rpc.grpc.router import CallTracing, Method
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.api.rpc.grpc.router import CallTracing, Method
 
 
 def make_router(

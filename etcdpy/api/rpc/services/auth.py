@@ -5,7 +5,6 @@ because they are hashed before the request is proposed.
 """
 
 from functools import partial
-from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
@@ -16,10 +15,8 @@ from etcdpy.proto.names import encode_name
 from etcdpy.server.apply.requests import REQUEST_TYPES
 from etcdpy.state.auth import NameTooLong
 from etcdpy.storage.bolt.page import KEY_BYTES_MAX
-
-if TYPE_CHECKING:
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.server.base.proposals import Result
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.server.base.proposals import Result
 
 # Methods whose request is proposed unchanged, each mapped to its field in InternalRaftRequest.
 PROPOSED = {

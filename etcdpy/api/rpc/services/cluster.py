@@ -1,7 +1,7 @@
 """The Cluster service (etcdserverpb.Cluster): lists and changes members. Responses carry no revision."""
 
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from etcdpy.api.rpc.grpc.errors import to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import check_admin, check_user, token_of
@@ -17,10 +17,8 @@ from etcdpy.proto.rpc_pb2 import (
     MemberRemoveRequest,
     MemberUpdateRequest,
 )
-
-if TYPE_CHECKING:
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.server.base.proposals import Result
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.server.base.proposals import Result
 
 
 class Cluster(Service):

@@ -5,8 +5,8 @@ oldest key is the leader, and the key holds the value that the leader proclaims.
 key and the key's create revision, so a former leader cannot use a key that was deleted and recreated.
 """
 
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
@@ -32,12 +32,8 @@ from etcdpy.proto.election_pb2 import (
     ResignRequest,
     ResignResponse,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.api.rpc.services.internal_calls import InternalCall, InternalClient
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.api.rpc.services.internal_calls import InternalCall, InternalClient
 
 MISSING_LEADER = '"leader" field must be provided'
 NO_LEADER = "election: no leader"

@@ -3,16 +3,12 @@
 There is a single status for the whole server, reported under the empty service name.
 """
 
-from typing import TYPE_CHECKING
-
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method
 from etcdpy.proto.health_pb2 import HealthCheckRequest, HealthCheckResponse, HealthListResponse
 from etcdpy.server.repair.damage_guard import Guard
-
-if TYPE_CHECKING:
-    from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.api.rpc.grpc.call import Call
 
 
 class Health:

@@ -8,7 +8,10 @@ Callbacks run while the member is applying an entry, so follow-up work after a w
 to the scheduler. This also spreads the load when one entry wakes thousands of waiters.
 """
 
+from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING
+
+lazy from google.protobuf.message import Message
 
 from etcdpy.api.rpc.grpc.call import Call
 from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError
@@ -17,15 +20,10 @@ from etcdpy.foundation.key_prefixes import prefix_end
 from etcdpy.proto import kv_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.auth import Login
+lazy from etcdpy.api.rpc.grpc.router import Method
+lazy from etcdpy.server.base.scheduler import Scheduler
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
-
-    from google.protobuf.message import Message
-
-    from etcdpy.api.rpc.grpc.router import Method
-    from etcdpy.server.base.scheduler import Scheduler
-
     OnError = Callable[[RpcError], None]
 
 SESSION_TTL_S = 60

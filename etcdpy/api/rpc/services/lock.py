@@ -6,7 +6,6 @@ its lease expires.
 """
 
 from functools import partial
-from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
@@ -20,10 +19,8 @@ from etcdpy.api.rpc.services.internal_calls import (
 )
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.lock_pb2 import LockRequest, LockResponse, UnlockRequest, UnlockResponse
-
-if TYPE_CHECKING:
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.api.rpc.services.internal_calls import InternalClient
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.api.rpc.services.internal_calls import InternalClient
 
 SESSION_EXPIRED = "mutex: session is expired"
 

@@ -7,22 +7,19 @@ A Watch stream has to stop before the very next event, and has its own checks (`
 does nothing between its renewals, so each of those checks the login (`check_renewal`).
 """
 
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.permissions import GATEWAY_MARK, LOGIN_ENDED, token_of
 from etcdpy.api.rpc.grpc.router import CHECKED_STREAMS_MAX, ENDED_STREAMS_MAX, Kind
 from etcdpy.state.auth import InvalidAuthToken, Login
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.api.rpc.grpc.router import Method
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.api.rpc.grpc.router import Method
 
 STEP_CALLS_MAX: Final = 256
 _WAITING: Final = ("/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign")

@@ -3,7 +3,7 @@
 from functools import partial
 from hashlib import sha256
 from time import perf_counter
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import check_admin, check_user
@@ -26,15 +26,13 @@ from etcdpy.proto.rpc_pb2 import (
 from etcdpy.server.base.errors import Stopped, UnknownMethod
 from etcdpy.server.snapshots.stream import SnapshotAborted
 from etcdpy.state.auth import AuthError
-
-if TYPE_CHECKING:
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.api.rpc.services.health import Health
-    from etcdpy.server.base.proposals import Result
-    from etcdpy.server.base.scheduler import Scheduler
-    from etcdpy.server.snapshots import SnapshotReader
-    from etcdpy.state.mvcc import HashKV, Store
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.api.rpc.services.health import Health
+lazy from etcdpy.server.base.proposals import Result
+lazy from etcdpy.server.base.scheduler import Scheduler
+lazy from etcdpy.server.snapshots import SnapshotReader
+lazy from etcdpy.state.mvcc import HashKV, Store
 
 UNKNOWN_ALARM: Final = "etcdserver: unknown alarm type"
 SNAPSHOT_CHUNK_BYTES: Final = 32 * 1024

@@ -1,14 +1,10 @@
 """The Overload service (etcdpy.Overload), an etcdpy extension that lists throttled clients."""
 
-from typing import TYPE_CHECKING
-
 from etcdpy.api.rpc.grpc.permissions import check_admin
 from etcdpy.api.rpc.grpc.router import Kind, Method, OnLearner
 from etcdpy.api.rpc.services.base import Service
 from etcdpy.proto.overload_pb2 import SlowedClientsResponse
-
-if TYPE_CHECKING:
-    from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.api.rpc.grpc.call import Call
 
 
 class Overload(Service):

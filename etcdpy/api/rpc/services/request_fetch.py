@@ -1,7 +1,7 @@
 """Lets an RPC wait for its pages in another thread, if the file is larger than memory."""
 
+from collections.abc import Callable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING
 
 from etcdpy.server.base.errors import Stopped
 from etcdpy.state.mvcc.key_lookups import FIRST_ROWS_MAX
@@ -9,14 +9,10 @@ from etcdpy.storage.backend import BackendClosed
 from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.fetching import Queue
 from etcdpy.storage.backend.lookups import FETCHED_BYTES_MAX
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.state.mvcc.key_lookups import KeyLookups
-    from etcdpy.storage.backend import Reader
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.state.mvcc.key_lookups import KeyLookups
+lazy from etcdpy.storage.backend import Reader
 
 
 def fetch_first(member: MemberView, call: Call, lookups: KeyLookups, then: Callable[[], None]) -> bool:

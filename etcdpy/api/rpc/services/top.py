@@ -1,9 +1,10 @@
 """The Top service (etcdpy.Top), an etcdpy extension that counts a member's traffic for a while."""
 
 import asyncio
+from collections.abc import Callable, Iterator
 from heapq import nlargest
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.permissions import auth_info, check_admin
@@ -17,13 +18,9 @@ from etcdpy.proto.top_pb2 import TopRequest, TopResponse
 from etcdpy.server.base.scheduler import Lane
 from etcdpy.state.auth import NO_USER, PermissionDenied
 from etcdpy.state.mvcc.watch.watcher import WatcherState
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.api.rpc.services.watch_rights import StreamRights
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.api.rpc.services.watch_rights import StreamRights
 
 # Each count has its own tables, and slows all requests down a little.
 COUNTS_MAX: Final = 8

@@ -8,15 +8,12 @@ it on, each shortened list says that there are `more` keys.
 """
 
 from collections import deque
-from typing import TYPE_CHECKING, Final
+from collections.abc import Sequence
+from typing import Final
 
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.api.rpc.grpc.errors import RpcError
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.api.rpc.grpc.errors import RpcError
 
 _MORE: Final = b"\x18\x01"  # RangeResponse.more = 3, true
 # Field 15, of variable length, which RangeResponse does not have.

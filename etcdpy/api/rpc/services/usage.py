@@ -1,7 +1,5 @@
 """The Usage service (etcdpy.Usage), an etcdpy extension that reports what takes up database space."""
 
-from typing import TYPE_CHECKING
-
 from etcdpy.api.rpc.grpc.errors import Code, RpcError, to_rpc_error
 from etcdpy.api.rpc.grpc.permissions import check_read, user_info
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
@@ -13,11 +11,9 @@ from etcdpy.proto.wire.kv_requests import DecodedRange
 from etcdpy.state.auth import PermissionDenied
 from etcdpy.state.auth.store import ROOT
 from etcdpy.state.usage.sums import check_request
-
-if TYPE_CHECKING:
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.state.auth.store import Account
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.state.auth.store import Account
 
 
 class Usage(Service):

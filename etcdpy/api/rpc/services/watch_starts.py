@@ -11,17 +11,15 @@ first minutes after a start that has given up writes without raising the revisio
 
 import asyncio
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.server.core.origin import UNBUMPED_KEY
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
 from etcdpy.state.mvcc.watch.watcher import WatcherState
 from etcdpy.storage.backend import Bucket
-
-if TYPE_CHECKING:
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.server.core.state import State
-    from etcdpy.state.mvcc.watch.watcher import Watcher
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.server.core.state import State
+lazy from etcdpy.state.mvcc.watch.watcher import Watcher
 
 # A program may wait for a revision in the near future. etcd's own tests go up to 100 ahead.
 AHEAD_MAX: Final = 10_000

@@ -8,8 +8,8 @@ a thread, so a password that has passed is remembered for as long as the user's 
 import hmac
 import os
 from base64 import b64decode
+from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from etcdpy.api.callbacks import result_of
 from etcdpy.api.rpc.grpc.errors import to_rpc_error
@@ -18,13 +18,9 @@ from etcdpy.api.v2.store.errors import V2Code, V2Error
 from etcdpy.proto.rpc_pb2 import AuthenticateRequest
 from etcdpy.state.auth import AuthError, Login
 from etcdpy.state.auth.store import FIRST_REVISION, ROOT
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.net.http1.messages import Request
-    from etcdpy.server.base.proposals import Result
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.net.http1.messages import Request
+lazy from etcdpy.server.base.proposals import Result
 
 
 class KeyAccess:

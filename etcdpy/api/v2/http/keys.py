@@ -6,7 +6,6 @@ headers are sent immediately, and the event follows when it happens.
 
 import asyncio
 from functools import partial
-from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.errors import FAULTS, to_rpc_error
 from etcdpy.api.v2.extension import V2Result, encode_entry, store_of
@@ -24,17 +23,15 @@ from etcdpy.server.base.errors import NoSpace
 from etcdpy.server.base.proposals import Result, ignore_result
 from etcdpy.state.auth import PermissionDenied, UserEmpty
 from etcdpy.state.cluster.member import go_json
-
-if TYPE_CHECKING:
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.api.v2.http.key_requests import KeysRequest
-    from etcdpy.api.v2.http.observer import V2Observer
-    from etcdpy.api.v2.raft_statistics import Statistics
-    from etcdpy.api.v2.store import V2Watcher
-    from etcdpy.net.http1.messages import Handler, Request
-    from etcdpy.proto.etcdserver_pb2 import Request as StoreRequest
-    from etcdpy.server.base.proposals import Done
-    from etcdpy.state.auth import Login
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.api.v2.http.key_requests import KeysRequest
+lazy from etcdpy.api.v2.http.observer import V2Observer
+lazy from etcdpy.api.v2.raft_statistics import Statistics
+lazy from etcdpy.api.v2.store import V2Watcher
+lazy from etcdpy.net.http1.messages import Handler, Request
+lazy from etcdpy.proto.etcdserver_pb2 import Request as StoreRequest
+lazy from etcdpy.server.base.proposals import Done
+lazy from etcdpy.state.auth import Login
 
 # A path that ends with a slash also matches all paths below it.
 # The v2 API's own users and roles are not implemented. `/v2/auth` returns 404, so that nobody relies on them.

@@ -2,7 +2,6 @@
 
 import json
 from functools import partial
-from typing import TYPE_CHECKING
 
 from etcdpy.api.v2.http.observer import recorded_result
 from etcdpy.net.http1.messages import BodyTooLarge, Response
@@ -14,13 +13,11 @@ from etcdpy.state.cluster.ids import parse_id
 from etcdpy.state.cluster.member import go_json
 from etcdpy.state.cluster.membership import MemberExists, MemberNotFound, MemberRemoved, PeerUrlExists
 from etcdpy.state.cluster.urls import BadUrl, parse_urls
-
-if TYPE_CHECKING:
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.api.v2.http.observer import V2Observer
-    from etcdpy.net.http1.messages import Request
-    from etcdpy.server.base.proposals import Done
-    from etcdpy.server.requests.membership_changes import MemberChange
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.api.v2.http.observer import V2Observer
+lazy from etcdpy.net.http1.messages import Request
+lazy from etcdpy.server.base.proposals import Done
+lazy from etcdpy.server.requests.membership_changes import MemberChange
 
 PREFIX = "/v2/members"
 MACHINES = "/v2/machines"

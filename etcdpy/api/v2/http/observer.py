@@ -1,16 +1,13 @@
 """The hooks through which the audit log follows requests of the v2 API."""
 
-from typing import TYPE_CHECKING, Protocol
+from collections.abc import Callable
+from typing import Protocol
 
 from etcdpy.api.callbacks import result_of
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.net.http1.messages import Request as HttpRequest
-    from etcdpy.proto.etcdserver_pb2 import Request
-    from etcdpy.server.base.proposals import Done, Result
-    from etcdpy.server.requests.membership_changes import MemberChange
+lazy from etcdpy.net.http1.messages import Request as HttpRequest
+lazy from etcdpy.proto.etcdserver_pb2 import Request
+lazy from etcdpy.server.base.proposals import Done, Result
+lazy from etcdpy.server.requests.membership_changes import MemberChange
 
 
 class V2Observer(Protocol):

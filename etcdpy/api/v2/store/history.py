@@ -4,16 +4,12 @@ There is exactly one event per store index, so an event's position in the histor
 """
 
 from collections import deque
+from collections.abc import Iterable, Iterator
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from etcdpy.api.v2.store.errors import V2Code, V2Error
 from etcdpy.api.v2.store.events import V2Action
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from etcdpy.api.v2.store.events import V2Event
+lazy from etcdpy.api.v2.store.events import V2Event
 
 CAPACITY = 1000
 

@@ -1,11 +1,8 @@
 """Applies v2 requests from the raft log to the v2 store."""
 
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from etcdpy.api.v2.store.events import V2Event
-    from etcdpy.api.v2.store.store import V2Store
-    from etcdpy.proto.etcdserver_pb2 import Request
+lazy from etcdpy.api.v2.store.events import V2Event
+lazy from etcdpy.api.v2.store.store import V2Store
+lazy from etcdpy.proto.etcdserver_pb2 import Request
 
 # The directory of the clients' keys.
 KEYS_ROOT = "/1"

@@ -4,13 +4,10 @@ They match etcd's, including its quirks: a failed compare-and-delete and most at
 count as successes. Each member has its own counters.
 """
 
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
 
 from etcdpy.api.v2.store.errors import V2Error
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 _OPERATIONS = ("gets", "sets", "delete", "update", "create", "compareAndSwap", "compareAndDelete")
 

@@ -8,7 +8,7 @@ same index.
 import heapq
 import itertools
 import posixpath
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from etcdpy.api.v2.store.errors import StoreFault, V2Code, V2Error
 from etcdpy.api.v2.store.events import SECOND_NS, NodeView, V2Action, V2Event
@@ -17,9 +17,6 @@ from etcdpy.api.v2.store.node import Node
 from etcdpy.api.v2.store.rows import CorruptRows, RowWriter, V2Rows, read_rows
 from etcdpy.api.v2.store.stats import Stats
 from etcdpy.api.v2.store.watchers import V2Watcher, Watchers
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 # The root directories for membership data and for client keys.
 ROOTS = ("/0", "/1")

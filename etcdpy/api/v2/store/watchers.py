@@ -6,12 +6,11 @@ deleted, the watchers of all keys in it are notified.
 """
 
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from etcdpy.api.v2.store.events import V2Event
 
 # Maximum number of events queued for a slow client. The watch ends when the queue overflows.

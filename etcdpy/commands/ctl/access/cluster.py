@@ -1,6 +1,7 @@
 """Reads the accounts of a cluster, and turns changes into requests."""
 
 from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from itertools import compress
@@ -16,13 +17,11 @@ from etcdpy.net.tls.der import decode_pem
 from etcdpy.proto import auth_pb2 as auth
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.auth import ROOT
+lazy from etcdpy.client.settings import Settings
+lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.net.tls.identity import common_name
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
-
-    from etcdpy.client.settings import Settings
-    from etcdpy.commands.ctl.client import CommandClient
-
     Request = tuple[rpcs.UnaryRpc[Any, Any], Any]
 
 # Maximum number of reads if other clients keep changing the accounts.
@@ -145,8 +144,6 @@ def find_other_passwords(client: CommandClient, passwords: Mapping[str, str | No
 
 def find_callers(settings: Settings, reading: Reading) -> set[str]:
     """Return the users that may be running this command. With a bare token, that is each administrator."""
-    from etcdpy.net.tls.identity import common_name
-
     name = settings.user
     chain = settings.tls.load().cert if settings.tls else None
     if name is None and not settings.token and isinstance(chain, bytes):

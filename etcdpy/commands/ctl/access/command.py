@@ -2,9 +2,10 @@
 
 import io
 import time
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, NoReturn
+from typing import Final, NoReturn
 
 from etcdpy.client.errors import EtcdError
 from etcdpy.commands.commandline.errors import EXIT_INTERRUPTED, CommandError, check_argument_count
@@ -46,12 +47,8 @@ from etcdpy.commands.ctl.files.source import STANDARD_INPUT
 from etcdpy.commands.ctl.flags import ANY_PREFIX
 from etcdpy.commands.ctl.printer import write
 from etcdpy.state.usage.labels import key_label
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.access.cluster import Request
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.access.cluster import Request
 
 _CONTINUE: Final = "The file is not in force. Run the command again to continue"
 # Each change makes all JWTs stale, so a steady series would starve their clients. A pause after each burst is

@@ -1,16 +1,13 @@
 """Formats accounts as YAML or JSON. Equal accounts give equal text."""
 
 import json
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterator
+from typing import Final
 
 from etcdpy.commands.ctl.access.accounts import RIGHTS_NAMES
 from etcdpy.commands.ctl.files.output import as_base64, as_text
 from etcdpy.commands.ctl.files.yaml_output import END_MARK, begin_line, yaml_line, yaml_name
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.commands.ctl.access.accounts import Accounts, Keys
+lazy from etcdpy.commands.ctl.access.accounts import Accounts, Keys
 
 BEGIN_MARK: Final = "# etcdpyctl auth dump"
 

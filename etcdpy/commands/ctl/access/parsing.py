@@ -1,7 +1,8 @@
 """Reads and validates the file of `auth apply`, and the passwords that it names."""
 
 import os
-from typing import TYPE_CHECKING, Final
+from collections.abc import Collection, Iterable, Iterator
+from typing import Final
 
 from etcdpy.client.keys import UNBOUNDED, prefix_end
 from etcdpy.commands.ctl.access.accounts import ALL_KEYS, RIGHTS, Accounts, Keys, name_label
@@ -26,9 +27,6 @@ from etcdpy.foundation.text_input import read_password_file
 from etcdpy.state.auth import ROOT
 from etcdpy.state.auth.passwords import PASSWORD_BYTES_MAX
 from etcdpy.storage.bolt.page import KEY_BYTES_MAX
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator
 
 _SECTIONS: Final = ("roles", "users")
 _PERMISSION_FIELDS: Final = ("allow", "prefix", "key", "from", "to")

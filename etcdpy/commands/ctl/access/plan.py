@@ -6,15 +6,12 @@ user that leaves a role must not get the role's new permission, nor one that joi
 """
 
 from collections import defaultdict
-from typing import TYPE_CHECKING
+from collections.abc import Collection, Iterator, Sequence
 
 from etcdpy.commands.ctl.access.accounts import ALL_KEYS, READ, WRITE, Accounts, Change, Keys, name_label
 from etcdpy.commands.ctl.changes.problems import Problem
 from etcdpy.state.auth import ROOT
 from etcdpy.state.auth.ranges import KeyRanges, is_valid_range
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Sequence
 
 
 class NoSafeOrder(Exception):

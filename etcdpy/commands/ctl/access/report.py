@@ -2,17 +2,15 @@
 
 import sys
 from collections import Counter
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands.commandline.go_text import json_text
 from etcdpy.commands.ctl.access.document import json_permission
 from etcdpy.commands.ctl.changes.report import cluster_fields, cluster_lines, count_text
 from etcdpy.commands.ctl.printer import write
-
-if TYPE_CHECKING:
-    from etcdpy.commands.ctl.access.accounts import Change
-    from etcdpy.commands.ctl.changes.problems import Problem
-    from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.ctl.access.accounts import Change
+lazy from etcdpy.commands.ctl.changes.problems import Problem
+lazy from etcdpy.commands.ctl.client import CommandClient
 
 _ACTIONS: Final = ("create", "grant", "revoke", "delete")
 

@@ -1,15 +1,13 @@
 """Shows a value, or the difference between two, in lines that are safe to print."""
 
 import re
+from collections.abc import Iterable, Iterator
 from difflib import unified_diff
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.foundation.escaping import HIDDEN, printable
 from etcdpy.state.usage.labels import key_label
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
 
 # Maximum number of lines from the first to the last difference. For 10,000, `difflib` can need over 10 s.
 LINES_MAX: Final = 3000

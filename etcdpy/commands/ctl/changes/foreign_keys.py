@@ -5,9 +5,10 @@ the variable is unset, and `/app/$NAME` into `/app/`. With `--yes`, nobody reads
 """
 
 import re
+from collections.abc import Iterable
 from contextlib import suppress
 from functools import cached_property
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import PermissionDenied
@@ -18,13 +19,9 @@ from etcdpy.commands.ctl.kube.layout import DEFAULT_PREFIX, KUBE_SYSTEM, Layout
 from etcdpy.commands.ctl.kube.objects import recognize
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.labels import key_label
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.client import CommandClient
-    from etcdpy.proto.kv_pb2 import KeyValue
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 # A byte of a word: an ASCII letter or digit, or a part of any other character.
 _WORD: Final = re.compile(rb"[0-9A-Za-z\x80-\xff]")

@@ -1,9 +1,10 @@
 """Reads the selected keys from the cluster at a given revision."""
 
 from bisect import bisect_left
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from itertools import chain
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import CompactedError
@@ -13,12 +14,8 @@ from etcdpy.commands.ctl.range_pages import read_pages
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import Event, KeyValue
 from etcdpy.state.usage.labels import key_label
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from etcdpy.commands.ctl.client import CommandClient
-    from etcdpy.commands.ctl.range_pages import Read
+lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.ctl.range_pages import Read
 
 # Maximum keys per page. This bounds the response size when large values follow small ones.
 PAGE_KEYS_MAX: Final = 64

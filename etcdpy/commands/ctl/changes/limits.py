@@ -5,9 +5,10 @@ whose condition is never true. The server still checks their size and permission
 """
 
 from bisect import bisect_left
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError, PermissionDenied
@@ -15,13 +16,9 @@ from etcdpy.client.sync_async import run_sync
 from etcdpy.client.transport.retry import exceeds_limit
 from etcdpy.commands.ctl.changes.plan import Change, WriteKind, transaction
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from etcdpy.client.settings import Settings
-    from etcdpy.commands.ctl.changes.history import History
-    from etcdpy.commands.ctl.changes.plan import Plan
+lazy from etcdpy.client.settings import Settings
+lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.changes.plan import Plan
 
 # Largest plan (operations and bytes) that is attempted as a single transaction.
 OPERATIONS_MAX: Final = 4096

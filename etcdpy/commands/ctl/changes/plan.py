@@ -5,16 +5,13 @@ compaction cannot remove the old values. The database file is private and is del
 """
 
 import sqlite3
+from collections.abc import Iterator, Sequence
 from enum import IntEnum
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import Event
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from etcdpy.proto.kv_pb2 import KeyValue
+lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 # Encoded size of one comparison and one operation, excluding the key and the value.
 OVERHEAD_BYTES: Final = 48

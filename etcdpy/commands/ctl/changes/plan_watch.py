@@ -13,19 +13,16 @@ import sqlite3
 import threading
 import time
 from collections import Counter
+from collections.abc import Callable, Sequence
 from contextlib import closing
-from typing import TYPE_CHECKING, Final, Self
+from typing import Final, Self
 
 from etcdpy.client.errors import TEXT_COMPACTED, Code, CompactedError, DeadlineExceeded, EtcdError, WatchEnded
 from etcdpy.commands.ctl.streams import ResumingWatch
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import Event
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from etcdpy.commands.ctl.changes.history import History
-    from etcdpy.commands.ctl.changes.plan import Change, Plan
+lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.changes.plan import Change, Plan
 
 # Interval between progress requests. We repeat them because the server ignores them while the watch lags.
 PROGRESS_INTERVAL_S: Final = 0.1

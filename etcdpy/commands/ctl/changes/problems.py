@@ -1,7 +1,8 @@
 """Finds what would stop a plan halfway: a missing permission, or a lack of space."""
 
+from collections.abc import Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
@@ -10,14 +11,10 @@ from etcdpy.commands.ctl.flags import SKIP_SPACE_CHECK
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.state.usage.labels import key_label
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.commands.ctl.changes.history import History
-    from etcdpy.commands.ctl.changes.limits import Limits
-    from etcdpy.commands.ctl.changes.plan import Plan
-    from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.changes.limits import Limits
+lazy from etcdpy.commands.ctl.changes.plan import Plan
+lazy from etcdpy.commands.ctl.client import CommandClient
 
 SPACE_ADVICE: Final = "`etcdpyctl usage` shows how to free space"
 # What a server's quota charges for a put, besides its key and value.

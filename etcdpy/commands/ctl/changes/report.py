@@ -3,8 +3,9 @@
 import base64
 import sys
 from abc import ABC, abstractmethod
+from collections.abc import Collection, Iterable, Iterator, Mapping, Set
 from itertools import chain, islice, product, starmap
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import ClassVar, Final
 
 from etcdpy.commands.commandline.go_text import json_text
 from etcdpy.commands.ctl.changes.diff import diff_lines, json_diff_lines
@@ -17,15 +18,11 @@ from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.state.usage.labels import hex_label, key_label
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Mapping, Set
-
-    from etcdpy.commands.commandline.errors import CommandError
-    from etcdpy.commands.ctl.changes.history import History
-    from etcdpy.commands.ctl.changes.plan import Plan
-    from etcdpy.commands.ctl.changes.problems import Problem
-    from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.commandline.errors import CommandError
+lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.changes.plan import Plan
+lazy from etcdpy.commands.ctl.changes.problems import Problem
+lazy from etcdpy.commands.ctl.client import CommandClient
 
 # Maximum number of keys listed per category before the confirmation prompt.
 ASKED_KEYS_MAX: Final = 20

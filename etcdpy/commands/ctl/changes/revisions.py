@@ -5,17 +5,13 @@ A span can include writes to other keys, but ends before each write of another c
 
 import re
 from bisect import bisect_left
+from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from itertools import groupby, pairwise
 from operator import attrgetter
-from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
-
-if TYPE_CHECKING:
-    from collections.abc import Set as AbstractSet
-
-    from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.parser import Options
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,9 +2,10 @@
 
 import sqlite3
 import sys
+from collections.abc import Callable, Iterator, Sequence, Set
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client.errors import CompactedError, EtcdError, NoSpace
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, EXIT_INTERRUPTED, CommandError
@@ -18,17 +19,13 @@ from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.client import RESPONSE_BYTES_MAX, CommandClient, go_error_text, open_quiet_client
 from etcdpy.commands.ctl.standard_input import read_line
 from etcdpy.state.usage.labels import key_label
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence, Set
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.changes.history import History
-    from etcdpy.commands.ctl.changes.plan import Change, Plan
-    from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
-    from etcdpy.commands.ctl.changes.problems import Problem
-    from etcdpy.commands.ctl.changes.report import PlanReport
-    from etcdpy.commands.ctl.changes.writer import PlanWriter
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.changes.plan import Change, Plan
+lazy from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
+lazy from etcdpy.commands.ctl.changes.problems import Problem
+lazy from etcdpy.commands.ctl.changes.report import PlanReport
+lazy from etcdpy.commands.ctl.changes.writer import PlanWriter
 
 UNCHANGED: Final = "Nothing was changed"
 

@@ -1,13 +1,9 @@
 """Chooses the words of the suggested commands that work on selected keys."""
 
-from typing import TYPE_CHECKING
-
 from etcdpy.commands.commandline.parser import value_text
 from etcdpy.commands.ctl.printed_commands import ctl_command
-
-if TYPE_CHECKING:
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.changes.history import History, Selection
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.changes.history import History, Selection
 
 
 def revert_command(history: History, first: int, last: int, *flags: str) -> str:

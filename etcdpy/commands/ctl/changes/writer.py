@@ -7,8 +7,9 @@ the meantime.
 """
 
 import time
+from collections.abc import Callable, Sequence
 from itertools import islice, tee
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError, NoSpace, Unavailable
@@ -17,14 +18,10 @@ from etcdpy.commands.ctl.changes.limits import Limits
 from etcdpy.commands.ctl.changes.plan import Change, KeyState, WriteKind, transaction
 from etcdpy.commands.ctl.changes.plan_watch import Attempt
 from etcdpy.commands.ctl.streams import RETRY_SECONDS
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from etcdpy.commands.ctl.changes.plan import Plan
-    from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
-    from etcdpy.commands.ctl.client import CommandClient
-    from etcdpy.proto import rpc_pb2 as pb
+lazy from etcdpy.commands.ctl.changes.plan import Plan
+lazy from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
+lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.proto import rpc_pb2 as pb
 
 # Maximum number of consecutive failures. Together, the pauses between them outlast a leader election.
 FAILURES_MAX: Final = 8

@@ -1,9 +1,10 @@
 """Runs `edit`: reads a key, opens the editor, and writes the value unless the key has changed meanwhile."""
 
 import sys
+from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+lazy from pathlib import Path
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError, NoSpace
@@ -25,14 +26,9 @@ from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.labels import key_label
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-    from pathlib import Path
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.client import CommandClient
-    from etcdpy.proto.kv_pb2 import KeyValue
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,8 +5,10 @@ import re
 import signal
 import subprocess
 import sys
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from pathlib import Path
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_INTERRUPTED, CommandError
 from etcdpy.commands.ctl import flags
@@ -14,10 +16,6 @@ from etcdpy.foundation.systems.processes import start_command
 from etcdpy.foundation.systems.programs import DEFAULT_EDITOR, POSIX_SHELL, find_program
 from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.foundation.systems.terminal import is_input_terminal
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 # A terminal sends these to the editor too, which decides what they mean.
 _KEYBOARD_SIGNALS: Final = ("SIGINT", "SIGQUIT", "SIGBREAK")

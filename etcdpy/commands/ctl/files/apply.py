@@ -1,9 +1,10 @@
 """Runs `apply`: reads the file, compares, previews, confirms, writes and reports."""
 
 import sqlite3
+from collections.abc import Sequence
 from contextlib import closing
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client.errors import CompactedError, EtcdError, PermissionDenied
 from etcdpy.commands.commandline.errors import CommandError
@@ -30,13 +31,9 @@ from etcdpy.commands.ctl.files.prefixes import check_prune
 from etcdpy.commands.ctl.files.report import ApplyReport
 from etcdpy.commands.ctl.files.request import read_target
 from etcdpy.commands.ctl.range_pages import shared_length
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.changes.limits import Limits
-    from etcdpy.commands.ctl.files.file_plan import FileTarget
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.changes.limits import Limits
+lazy from etcdpy.commands.ctl.files.file_plan import FileTarget
 
 # The exit code of `--check` if the keys differ from the file.
 EXIT_DIFFERENT: Final = 6

@@ -4,11 +4,12 @@ import os
 import shutil
 import sys
 import tempfile
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import IO
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.commands.commandline.progress import set_output_format
@@ -26,14 +27,10 @@ from etcdpy.commands.ctl.usage import ScanProgress
 from etcdpy.foundation.fsync import sync_file, sync_name
 from etcdpy.foundation.paths import is_file, is_present
 from etcdpy.foundation.text_input import text_bytes
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.client import CommandClient
-    from etcdpy.commands.ctl.files.output import Fields
-    from etcdpy.proto.kv_pb2 import KeyValue
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.ctl.files.output import Fields
+lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 
 def dump(arguments: Sequence[str], options: Options) -> None:

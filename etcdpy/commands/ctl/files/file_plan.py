@@ -1,5 +1,6 @@
 """The plan of `apply`: the differences between a file and the cluster."""
 
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -8,8 +9,6 @@ from etcdpy.commands.ctl.changes.plan import KeyState, Plan, WriteKind
 from etcdpy.proto.kv_pb2 import Event, KeyValue
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
     from etcdpy.commands.ctl.files.formats.content import KeyFile
 
 

@@ -4,8 +4,9 @@ With `--unchanged-since`, the file is compared with that revision, so the plan i
 Each later write that contradicts the file marks its key as modified.
 """
 
+from collections.abc import Iterable, Iterator
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.ctl.changes.history import net_events
@@ -15,14 +16,10 @@ from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.commands.ctl.history.past_events import PastEvents
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.labels import key_label
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.changes.history import History
-    from etcdpy.commands.ctl.changes.plan import Plan
-    from etcdpy.commands.ctl.files.file_plan import FilePlan
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.changes.plan import Plan
+lazy from etcdpy.commands.ctl.files.file_plan import FilePlan
 
 NAMED_KEYS_MAX: Final = 3
 

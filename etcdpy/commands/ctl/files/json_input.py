@@ -6,12 +6,10 @@ some JSON strings, such as those with U+0085 or a surrogate pair.
 
 import json
 import re
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterator
+from typing import Final
 
 from etcdpy.commands.ctl.files.tokens import LIST_PROBLEM, NULL_PROBLEM, FileError, Kind, Token
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 _SPACE: Final = re.compile(r"[ \t\n]*")
 _SPACE_OR_COMMENTS: Final = re.compile(r"(?>[ \t\n]++|//.*+|/\*(?s:.*?)\*/|#.*+)*+")

@@ -2,15 +2,12 @@
 
 import json
 import re
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterator
+from typing import Final
 
 from etcdpy.commands.ctl.files.output import as_base64, as_text
 from etcdpy.foundation.escaping import HIDDEN
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.commands.ctl.files.output import Fields
+lazy from etcdpy.commands.ctl.files.output import Fields
 
 _HIDDEN: Final = re.compile(f"[{HIDDEN}]")
 _ENCODER: Final = json.JSONEncoder(ensure_ascii=False)

@@ -6,7 +6,7 @@ exist in several. Many broken JSON and TOML files are valid YAML, so no second p
 
 import re
 from pathlib import PurePath
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.commandline.progress import Progress
@@ -25,9 +25,7 @@ from etcdpy.commands.ctl.files.source import (
 )
 from etcdpy.commands.ctl.files.tokens import FileError
 from etcdpy.foundation.paths import is_directory
-
-if TYPE_CHECKING:
-    from etcdpy.commands.ctl.files.formats.content import KeyFile
+lazy from etcdpy.commands.ctl.files.formats.content import KeyFile
 
 # The formats that can have several documents.
 NESTED_PARSERS: Final = {"tree": parse_tree, "traefik": parse_traefik}

@@ -1,8 +1,9 @@
 """Refuses prefixes that look mistyped, and warns about names that make unusual keys."""
 
 import sys
+from collections.abc import Collection
 from itertools import chain
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.ctl.changes.foreign_keys import check_prefix_end, check_pruned_prefix, ends_inside_word
@@ -10,13 +11,9 @@ from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
 from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.commands.ctl.flags import ANY_PREFIX
 from etcdpy.state.usage.labels import key_label
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.files.file_plan import FilePlan
-    from etcdpy.commands.ctl.files.formats.content import KeyFile
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.files.file_plan import FilePlan
+lazy from etcdpy.commands.ctl.files.formats.content import KeyFile
 
 _CHECK_PREFIX: Final = "check that no variable in the prefix is unset"
 

@@ -1,17 +1,14 @@
 """The wording of the preview and the result of `apply`."""
 
-from typing import TYPE_CHECKING, ClassVar
+from collections.abc import Iterator, Mapping
+from typing import ClassVar
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
 from etcdpy.commands.ctl.changes.report import SKIPS, PlanReport, count_text
 from etcdpy.state.usage.labels import key_label
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from etcdpy.commands.ctl.changes.history import History
-    from etcdpy.commands.ctl.files.file_plan import FilePlan
+lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.files.file_plan import FilePlan
 
 
 class ApplyReport(PlanReport):

@@ -1,7 +1,8 @@
 """Validates the `apply` command line together with its file."""
 
 import os
-from typing import TYPE_CHECKING, Final
+from collections.abc import Collection, Sequence
+from typing import Final
 
 from etcdpy.client.etcdctl_settings import split_user, variable_name
 from etcdpy.commands.commandline.errors import (
@@ -24,11 +25,7 @@ from etcdpy.commands.ctl.files.source import STANDARD_INPUT, source_name
 from etcdpy.commands.ctl.files.tokens import FileError
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.state.usage.labels import key_label
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
-
-    from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.parser import Options
 
 # The formats whose names are whole keys.
 _EXPORTS: Final = ("etcdctl", "consul")

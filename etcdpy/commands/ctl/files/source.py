@@ -1,16 +1,14 @@
 """Reads the text of a file or of standard input, for `apply`, `auth apply` and `--context`."""
 
 import sys
+from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands.commandline.errors import EXIT_INVALID_INPUT, CommandError
 from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX, SizeLimit
 from etcdpy.commands.ctl.files.tokens import FileError
 from etcdpy.foundation.text_input import BOM, decode_text
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 STANDARD_INPUT: Final = "-"
 

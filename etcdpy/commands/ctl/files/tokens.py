@@ -1,13 +1,11 @@
 """The tokens that the YAML, JSON and TOML parsers produce, and the error for an unusable file."""
 
 import base64
+from collections.abc import Iterator
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from etcdpy.state.usage.labels import key_label
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 # Maximum number of bytes of a key that an error quotes.
 _QUOTED_BYTES_MAX: Final = 200

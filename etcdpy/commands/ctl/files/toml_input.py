@@ -2,12 +2,10 @@
 
 import re
 import tomllib
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterator
+from typing import Final
 
 from etcdpy.commands.ctl.files.tokens import DEPTH_PROBLEM, LEVELS_MAX, FileError, Kind, Token, line_at
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 # Without the optional ends, each quote in a string that is not closed would start another search.
 _STRING_OR_COMMENT: Final = re.compile(

@@ -3,7 +3,8 @@
 PyYAML's composer is not used, because it holds the whole document in memory, and its merging has no limit.
 """
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterator
+from typing import Final
 
 from etcdpy.commands.ctl.files.tokens import (
     BRANCHES,
@@ -14,9 +15,6 @@ from etcdpy.commands.ctl.files.tokens import (
     quote_name,
     token_bytes,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 # Maximum number of tokens that anchors, aliases and merges may store or repeat. Nine lines with ten aliases
 # each stand for a billion. A key costs about 200 bytes of memory, however short it is.

@@ -1,7 +1,8 @@
 """Splits YAML into tokens. It uses only the parser's events, so no scalar is converted to another type."""
 
 import re
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterator
+from typing import Any, Final
 
 import yaml
 
@@ -15,9 +16,6 @@ from etcdpy.commands.ctl.files.tokens import (
     line_at,
 )
 from etcdpy.config.yaml_text import syntax_hint
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 # YAML forbids most of these. The parser would read U+0085, U+2028 and U+2029 as line breaks, which editors do
 # not show, and U+FEFF is left over where files were concatenated.

@@ -5,15 +5,12 @@ string. Other programs that read a dump get strings too, because text such as `n
 """
 
 import re
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterator
+from typing import Final
 
 from etcdpy.commands.ctl.files.output import as_base64, as_text
 from etcdpy.foundation.escaping import HIDDEN
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.commands.ctl.files.output import Fields
+lazy from etcdpy.commands.ctl.files.output import Fields
 
 # Truncated YAML is usually valid, so `apply` demands the second mark in a file that has the first. Other
 # readers skip them as comments. The lines of a value are indented, so none can be taken for a mark.

@@ -9,7 +9,7 @@ read from the cluster if possible, without their authors.
 import time
 from collections import deque
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.history.changes import Change, Findings, Gap, NewestChanges
@@ -18,20 +18,21 @@ from etcdpy.commands.ctl.rollback.evidence import SAMPLE_KEYS, check_keys
 from etcdpy.operations.backup.catalog import Catalog, time_text
 from etcdpy.operations.backup.errors import DamagedError, MissingError, NotRestorableError, WrongKeyError
 from etcdpy.proto.kv_pb2 import KeyValue
-
-if TYPE_CHECKING:
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.changes.history import History
-    from etcdpy.commands.ctl.history.cluster import ClusterChanges
-    from etcdpy.commands.ctl.range_pages import Read
-    from etcdpy.operations.backup.authors import Author
-    from etcdpy.operations.backup.catalog import TimelineCatalog
-    from etcdpy.operations.backup.change_replay import ChangeReplay
-    from etcdpy.operations.backup.format import BaseManifest, Mark, SegmentHeader
-    from etcdpy.operations.backup.lineage import Lineage
-    from etcdpy.raft.messages import Entry
-    from etcdpy.state.mvcc import Store
-    from etcdpy.state.mvcc.records import Event
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.history.cluster import ClusterChanges
+lazy from etcdpy.commands.ctl.range_pages import Read
+lazy from etcdpy.operations.backup.authors import Author
+lazy from etcdpy.operations.backup.catalog import TimelineCatalog
+lazy from etcdpy.operations.backup.change_replay import (
+    ChangeReplay,
+    replay_changes,  # requires Unix
+)
+lazy from etcdpy.operations.backup.format import BaseManifest, Mark, SegmentHeader
+lazy from etcdpy.operations.backup.lineage import Lineage
+lazy from etcdpy.raft.messages import Entry
+lazy from etcdpy.state.mvcc import Store
+lazy from etcdpy.state.mvcc.records import Event
 
 NOT_ARCHIVED: Final = "they are not archived yet; `etcdpyctl doctor` shows whether the backup works"
 BEFORE_ARCHIVE: Final = "they are older than its first base"
@@ -170,8 +171,6 @@ class ArchiveSearch:
 
     def _replay(self, base: BaseManifest, end: Mark) -> None:
         """Add the changes after a base, up to `end`. Raises BackupError if the base cannot be read."""
-        from etcdpy.operations.backup.change_replay import replay_changes  # requires Unix
-
         rows: deque[Change] = deque(maxlen=self._rows_left)
         index = base.index
         revision = base.revision

@@ -2,13 +2,12 @@
 
 from bisect import insort
 from collections import deque
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
     from etcdpy.operations.backup.authors import Author
 
     # Returns the value of a key at a revision.

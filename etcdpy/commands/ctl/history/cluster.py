@@ -9,10 +9,11 @@ among many watches, each of which gets a small response.
 """
 
 import time
+from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
 from itertools import chain, islice, pairwise
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_COMPACTED, Code, CompactedError, EtcdError
@@ -24,11 +25,7 @@ from etcdpy.commands.ctl.history.past_events import PastEvents
 from etcdpy.commands.ctl.range_pages import read_pages
 from etcdpy.commands.ctl.streams import RETRY_SECONDS
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.changes.history import History
 
 # The number of revisions in the first search, and its growth from one search to the next.
 FIRST_REVISIONS: Final = 256

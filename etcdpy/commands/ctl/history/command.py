@@ -1,8 +1,8 @@
 """Runs `history`: validates the command line, reads the changes, and builds the command that undoes one."""
 
 import sys
+from collections.abc import Sequence
 from contextlib import closing, suppress
-from typing import TYPE_CHECKING
 
 from etcdpy.client.errors import CompactedError
 from etcdpy.commands.ctl.changes.history import History
@@ -12,12 +12,11 @@ from etcdpy.commands.ctl.history.cluster import ClusterChanges
 from etcdpy.commands.ctl.history.report import check_complete, show_history
 from etcdpy.commands.ctl.kube.in_history import add_advice
 from etcdpy.commands.ctl.rollback.request import Target, check_selection, continuing_command
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.history.changes import Findings
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.history.archive import search_archive
+lazy from etcdpy.commands.ctl.history.changes import Findings
+lazy from etcdpy.commands.ctl.rollback.archive import archive_errors
+lazy from etcdpy.commands.time_flags import read_time
 
 
 def history(arguments: Sequence[str], options: Options) -> None:
@@ -47,10 +46,6 @@ def history(arguments: Sequence[str], options: Options) -> None:
 
 
 def _read_archive(past: History, cluster: ClusterChanges, options: Options, limit: int) -> Findings:
-    from etcdpy.commands.ctl.history.archive import search_archive
-    from etcdpy.commands.ctl.rollback.archive import archive_errors
-    from etcdpy.commands.time_flags import read_time
-
     with archive_errors():
         since_ns = read_time(options, "since") if "since" in options.given else 0
         return search_archive(past, cluster, options, limit, since_ns)

@@ -7,9 +7,10 @@ gRPC proxy sends none, and before etcd 3.5.13 it can overtake events. Only silen
 import queue
 import threading
 import time
+from collections.abc import Generator, Sequence
 from contextlib import closing, suppress
 from functools import cached_property
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import (
@@ -25,13 +26,9 @@ from etcdpy.client.watch.stream import error_from_reason
 from etcdpy.commands.ctl.streams import BidirectionalStream
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.cluster.version import BadVersion, Version
-
-if TYPE_CHECKING:
-    from collections.abc import Generator, Sequence
-
-    from etcdpy.commands.ctl.changes.history import History
-    from etcdpy.commands.ctl.client import CommandClient
-    from etcdpy.proto.kv_pb2 import Event
+lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.proto.kv_pb2 import Event
 
 # Interval between progress requests. They are repeated because a server ignores them while a watch lags.
 PROGRESS_INTERVAL_S: Final = 0.05

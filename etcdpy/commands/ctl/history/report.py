@@ -1,7 +1,8 @@
 """Prints a history as a table or as JSON. Text from the cluster or the archive is escaped."""
 
+from collections.abc import Callable, Iterator
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.go_text import json_text
@@ -11,13 +12,10 @@ from etcdpy.commands.ctl.kube.in_history import metadata_lines, read_metadata
 from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.escaping import printable
 from etcdpy.state.usage.labels import hex_label, key_label
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.history.changes import Change, Findings, Gap
-    from etcdpy.commands.ctl.printer import Printer
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.history.changes import Change, Findings, Gap
+lazy from etcdpy.commands.ctl.printer import Printer
+lazy from etcdpy.operations.backup.catalog import time_text
 
 UNKNOWN: Final = "-"
 _TEXTS_PER_WRITE: Final = 64
@@ -118,8 +116,6 @@ def _author_cells(change: Change) -> list[str]:
 
 
 def format_time(time_ns: int) -> str:
-    from etcdpy.operations.backup.catalog import time_text  # not needed without an archive
-
     return time_text(time_ns)
 
 

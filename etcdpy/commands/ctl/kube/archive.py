@@ -1,8 +1,9 @@
 """Reads deletions and old objects from a backup archive."""
 
+from collections.abc import Callable, Generator
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.history.archive import ArchiveSearch
@@ -11,22 +12,20 @@ from etcdpy.commands.time_flags import read_time
 from etcdpy.operations.backup.catalog import Catalog
 from etcdpy.operations.backup.moments import Moment
 from etcdpy.proto.kv_pb2 import KeyValue
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
-
-    from etcdpy.commands.ctl.changes.history import History
-    from etcdpy.commands.ctl.history.changes import Change, Findings
-    from etcdpy.commands.ctl.kube.deletions import Deletion, Step
-    from etcdpy.commands.ctl.kube.search import DeletionSearch
-    from etcdpy.commands.ctl.range_pages import Read
-    from etcdpy.operations.backup.authors import Author
-    from etcdpy.operations.backup.change_replay import ChangeReplay
-    from etcdpy.operations.backup.format import SegmentHeader
-    from etcdpy.proto import rpc_pb2 as pb
-    from etcdpy.raft.messages import Entry
-    from etcdpy.state.mvcc import Store
-    from etcdpy.state.mvcc.records import Event
+lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.history.changes import Change, Findings
+lazy from etcdpy.commands.ctl.kube.deletions import Deletion, Step
+lazy from etcdpy.commands.ctl.kube.search import DeletionSearch
+lazy from etcdpy.commands.ctl.range_pages import Read
+lazy from etcdpy.operations.backup.authors import Author
+lazy from etcdpy.operations.backup.change_replay import ChangeReplay
+lazy from etcdpy.operations.backup.format import SegmentHeader
+lazy from etcdpy.operations.backup.replay import replayed  # requires Unix
+lazy from etcdpy.proto import rpc_pb2 as pb
+lazy from etcdpy.raft.messages import Entry
+lazy from etcdpy.state.mvcc import Store
+lazy from etcdpy.state.mvcc.records import Event
+lazy from etcdpy.storage.backend.mapping import Mapping  # requires Unix
 
 # The kernel maps at least 64 KiB for each record that is read.
 MAPPED_RECORDS_MAX: Final = 256
@@ -43,8 +42,6 @@ def search_deletions(
 def read_archived(history: History, timeline_id: str, revision: int) -> Generator[KeyValue]:
     """Yield the selected keys at a revision of a timeline that `search_deletions` has verified."""
     with archive_errors():
-        from etcdpy.operations.backup.replay import replayed  # requires Unix
-
         catalog = Catalog(connect_archive(history.client.options), Progress)
         timeline = choose_lineage(history, catalog, timeline_id).timeline_at(Moment(revision=revision))
         with (
@@ -93,8 +90,6 @@ class _StoreReader:
     """Reads from a replay's open database, without letting its memory map fill the resident memory."""
 
     def __init__(self, store: Store) -> None:
-        from etcdpy.storage.backend.mapping import Mapping  # requires Unix
-
         self.store = store
         self._records = 0
         self._mapping = None

@@ -5,7 +5,7 @@ The times in the Lease come from another machine's clock, so only a write that w
 
 import sys
 import time
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.changes.steps import has_terminal, is_confirmed
@@ -13,9 +13,7 @@ from etcdpy.commands.ctl.kube.kinds import LEASES
 from etcdpy.commands.ctl.kube.layout import Place
 from etcdpy.commands.ctl.kube.objects import read_object
 from etcdpy.foundation.escaping import printable
-
-if TYPE_CHECKING:
-    from etcdpy.commands.ctl.kube.live import Registry
+lazy from etcdpy.commands.ctl.kube.live import Registry
 
 LEASE: Final = Place(LEASES, "kube-system", "kube-controller-manager")
 DEFAULT_LEASE_S: Final = 15

@@ -1,16 +1,14 @@
 """A pure function that decides which old objects are created, and says why the others are not."""
 
+from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from etcdpy.commands.ctl.kube import kinds
 from etcdpy.commands.ctl.kube.layout import Place
 from etcdpy.commands.ctl.kube.objects import MALFORMED, KubeObject, unreadable_text
 from etcdpy.commands.ctl.kube.remedies import Remedy, helm_remedies
 from etcdpy.commands.ctl.kube.selection import handle, owner_handles, why_never_restored
-
-if TYPE_CHECKING:
-    from collections.abc import Hashable, Iterator, Sequence
 
 SILENT: Final = "silent"
 OWNER_MISSING: Final = "owner-missing"

@@ -2,8 +2,9 @@
 
 import sys
 from collections import Counter
+from collections.abc import Iterator, Sequence
 from contextlib import closing
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from etcdpy.commands.commandline.go_text import json_text
 from etcdpy.commands.commandline.table import columns_text
@@ -20,12 +21,8 @@ from etcdpy.commands.ctl.kube.selection import is_bookkeeping, why_never_restore
 from etcdpy.commands.ctl.printer import write
 from etcdpy.commands.ctl.rollback.request import check_problems
 from etcdpy.foundation.escaping import printable
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.history.changes import Findings
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.history.changes import Findings
 
 # Maximum number of kinds in a row of the table. The JSON has all.
 KINDS_MAX: Final = 4

@@ -5,22 +5,19 @@ deleted when the contents or dependents are gone. A deletion *begins* with its f
 """
 
 from collections import defaultdict
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import pairwise
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from etcdpy.commands.ctl.kube import kinds
 from etcdpy.commands.ctl.kube.objects import read_object
 from etcdpy.commands.ctl.kube.selection import holders, is_bookkeeping
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
-
-    from etcdpy.commands.ctl.kube.layout import Place
-    from etcdpy.commands.ctl.kube.objects import KubeObject
-    from etcdpy.proto.kv_pb2 import KeyValue
+lazy from etcdpy.commands.ctl.kube.layout import Place
+lazy from etcdpy.commands.ctl.kube.objects import KubeObject
+lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 # A healthy cluster deletes these all the time.
 _ROUTINE: Final = (kinds.LEASES, "certificatesigningrequests", "podcertificaterequests", "volumeattachments")

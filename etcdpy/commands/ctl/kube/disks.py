@@ -2,7 +2,7 @@
 
 import sys
 from functools import cached_property
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands.ctl.kube import kinds
 from etcdpy.commands.ctl.kube.layout import Place
@@ -10,10 +10,8 @@ from etcdpy.commands.ctl.kube.objects import unreadable_text
 from etcdpy.commands.ctl.kube.request import custom_kind
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.systems.shells import SHELL
-
-if TYPE_CHECKING:
-    from etcdpy.commands.ctl.kube.live import Registry
-    from etcdpy.commands.ctl.kube.objects import KubeObject, Owner
+lazy from etcdpy.commands.ctl.kube.live import Registry
+lazy from etcdpy.commands.ctl.kube.objects import KubeObject, Owner
 
 _RETAIN: Final = '{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}'
 _VOLUMES_OF_MARKED: Final = (

@@ -2,7 +2,7 @@
 
 import re
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client.errors import CompactedError, PermissionDenied
 from etcdpy.commands.ctl.changes.history import History, Selection
@@ -15,9 +15,7 @@ from etcdpy.commands.ctl.kube.objects import KubeObject, read_managers, recogniz
 from etcdpy.commands.ctl.kube.request import kube_command
 from etcdpy.foundation.escaping import printable
 from etcdpy.proto.kv_pb2 import KeyValue
-
-if TYPE_CHECKING:
-    from etcdpy.commands.ctl.history.changes import Change, Findings
+lazy from etcdpy.commands.ctl.history.changes import Change, Findings
 
 # The API server's own records, which have no uid. It writes its address every 10 s.
 _RECORD: Final = re.compile(rb"(.*/)(?:masterleases|peerserverleases|ranges)/[^/]+")

@@ -2,7 +2,6 @@
 
 from collections import Counter
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from etcdpy.client.errors import PermissionDenied
 from etcdpy.commands.ctl.changes.plan import WriteKind
@@ -11,11 +10,9 @@ from etcdpy.commands.ctl.kube.controllers import HOW_TO_STOP, ControllerManager
 from etcdpy.commands.ctl.kube.live import Registry
 from etcdpy.commands.ctl.kube.objects import recognize
 from etcdpy.proto.kv_pb2 import KeyValue
-
-if TYPE_CHECKING:
-    from etcdpy.commands.ctl.changes.plan import Plan
-    from etcdpy.commands.ctl.client import CommandClient
-    from etcdpy.commands.ctl.kube.layout import Layout
+lazy from etcdpy.commands.ctl.changes.plan import Plan
+lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.ctl.kube.layout import Layout
 
 
 class EndangeredObjects:

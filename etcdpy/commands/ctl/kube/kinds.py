@@ -4,10 +4,8 @@ A *resource* is here the part of a key between the prefix and the namespace, suc
 """
 
 import re
-from typing import TYPE_CHECKING, Final, NamedTuple
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
+from collections.abc import Iterable
+from typing import Final, NamedTuple
 
 NAMESPACES: Final = "namespaces"
 CRDS: Final = "apiextensions.k8s.io/customresourcedefinitions"

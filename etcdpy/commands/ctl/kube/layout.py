@@ -5,14 +5,12 @@ first is `services`, or an API group. Only the latter contains a dot.
 """
 
 import sys
+from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from etcdpy.commands.ctl.kube.kinds import BUILT_IN, CRDS, NAMESPACES
 from etcdpy.foundation.text_input import text_bytes
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 DEFAULT_PREFIX: Final = b"/registry/"
 

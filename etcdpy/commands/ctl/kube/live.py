@@ -1,7 +1,8 @@
 """Reads the objects that the cluster has now."""
 
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client.errors import CompactedError
 from etcdpy.commands.commandline.progress import Progress
@@ -11,13 +12,9 @@ from etcdpy.commands.ctl.kube.decision import Live
 from etcdpy.commands.ctl.kube.layout import KUBE_SYSTEM, Place
 from etcdpy.commands.ctl.kube.objects import KubeObject, encryption_key, helm_record, read_object
 from etcdpy.state.usage.labels import key_label
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Sequence
-
-    from etcdpy.commands.ctl.client import CommandClient
-    from etcdpy.commands.ctl.kube.layout import Layout
-    from etcdpy.proto.kv_pb2 import KeyValue
+lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.ctl.kube.layout import Layout
+lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 # A compaction restarts the scan.
 RESTARTS_MAX: Final = 5

@@ -6,20 +6,17 @@ No output may contain a Secret's data. So nothing here returns data, or labels a
 import hashlib
 import re
 import sys
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from etcdpy.commands.ctl.kube import kinds
 from etcdpy.commands.ctl.kube.compression import FRAME_MAGIC, expand
 from etcdpy.commands.ctl.kube.documents import CBOR_MAGIC, PROTOBUF_MAGIC, Document, Malformed, decode_value
 from etcdpy.commands.ctl.kube.layout import DEFAULT_PREFIX, Layout, Place, guess_layouts
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
-
-    from etcdpy.commands.ctl.kube.documents import Field
-    from etcdpy.proto.kv_pb2 import KeyValue
+lazy from etcdpy.commands.ctl.kube.documents import Field
+lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 # The provider, its version, and the name of the key or of the KMS plugin.
 _ENCRYPTED: Final = re.compile(rb"k8s:enc:(\w+:v\d+:[^:]{1,253}):")

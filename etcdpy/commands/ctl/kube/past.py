@@ -4,8 +4,9 @@ The values go into a private temporary database, so that no later compaction can
 """
 
 from abc import ABC, abstractmethod
+from collections.abc import Iterable, Sequence
 from contextlib import closing
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client.errors import CompactedError
 from etcdpy.commands.commandline.errors import CommandError
@@ -22,13 +23,10 @@ from etcdpy.commands.ctl.kube.search import DeletionSearch
 from etcdpy.commands.ctl.kube.selection import select, why_never_restored
 from etcdpy.commands.ctl.kube.snapshot import reading_snapshot, temporary_pairs
 from etcdpy.proto.kv_pb2 import KeyValue
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from etcdpy.commands.ctl.history.changes import Findings
-    from etcdpy.commands.ctl.kube.layout import Place
-    from etcdpy.commands.ctl.kube.live import Registry
+lazy from etcdpy.commands.ctl.history.changes import Findings
+lazy from etcdpy.commands.ctl.kube.archive import read_archived
+lazy from etcdpy.commands.ctl.kube.layout import Place
+lazy from etcdpy.commands.ctl.kube.live import Registry
 
 KEEP_HISTORY: Final = (
     "The API server compacts the history within minutes. `etcdpyctl snapshot save FILE` keeps it for "
@@ -114,8 +112,6 @@ class Past(ABC):
                 raise CommandError(
                     f"revision {self.revision} is compacted; {self._other_sources()}"
                 ) from None
-            from etcdpy.commands.ctl.kube.archive import read_archived
-
             with closing(read_archived(history, self.timeline, self.revision)) as pairs:
                 self._copy(pairs)
 

@@ -1,18 +1,15 @@
 """What the user has to do besides an undelete, and a pure function that finds this for Helm's releases."""
 
 from collections import defaultdict
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 from etcdpy.commands.ctl.kube.kinds import SECRETS
 from etcdpy.commands.ctl.kube.objects import helm_record
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.systems.shells import SHELL
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
-
-    from etcdpy.commands.ctl.kube.layout import Place
-    from etcdpy.commands.ctl.kube.objects import KubeObject
+lazy from etcdpy.commands.ctl.kube.layout import Place
+lazy from etcdpy.commands.ctl.kube.objects import KubeObject
 
 
 class Remedy(NamedTuple):

@@ -1,7 +1,8 @@
 """The wording of the preview and the result of `kube undelete`."""
 
 from collections import Counter, defaultdict
-from typing import TYPE_CHECKING, Final
+from collections.abc import Collection, Iterator, Mapping
+from typing import Final
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.table import columns_text
@@ -13,14 +14,10 @@ from etcdpy.commands.ctl.kube.kinds import BUILT_IN, SECRETS
 from etcdpy.commands.ctl.kube.request import kube_command, source_flags
 from etcdpy.commands.ctl.kube.selection import needs_stop
 from etcdpy.foundation.escaping import printable
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping
-
-    from etcdpy.commands.ctl.changes.plan import Plan
-    from etcdpy.commands.ctl.kube.decision import Decision
-    from etcdpy.commands.ctl.kube.live import Registry
-    from etcdpy.commands.ctl.kube.past import Past
+lazy from etcdpy.commands.ctl.changes.plan import Plan
+lazy from etcdpy.commands.ctl.kube.decision import Decision
+lazy from etcdpy.commands.ctl.kube.live import Registry
+lazy from etcdpy.commands.ctl.kube.past import Past
 
 # Maximum number of names in the row of a kind. The JSON has all keys.
 NAMES_MAX: Final = 3

@@ -2,7 +2,7 @@
 
 import posixpath
 import re
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Sequence
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.ctl.changes.history import Selection
@@ -12,13 +12,9 @@ from etcdpy.commands.ctl.kube.kinds import BUILT_IN, Kind, find_kinds
 from etcdpy.commands.ctl.kube.layout import DEFAULT_PREFIX, Layout, Place
 from etcdpy.commands.ctl.rollback.request import archive_problems, check_problems
 from etcdpy.foundation.text_input import text_bytes
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.kube.live import Registry
-    from etcdpy.commands.ctl.kube.objects import KubeObject
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.kube.live import Registry
+lazy from etcdpy.commands.ctl.kube.objects import KubeObject
 
 
 def parse_layout(options: Options) -> Layout:

@@ -3,8 +3,9 @@
 All functions raise EtcdError.
 """
 
+from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client.errors import CompactedError
 from etcdpy.commands.ctl.changes.suggestions import archive_flags, revert_command
@@ -15,13 +16,9 @@ from etcdpy.commands.ctl.kube.objects import encryption_key, read_generation, re
 from etcdpy.commands.ctl.kube.remedies import Remedy
 from etcdpy.commands.ctl.kube.request import kube_command
 from etcdpy.commands.ctl.kube.search import DeletionSearch
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from etcdpy.commands.ctl.changes.history import History
-    from etcdpy.commands.ctl.kube.live import Registry
-    from etcdpy.proto.kv_pb2 import KeyValue
+lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.kube.live import Registry
+lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 _STORAGE: Final = (kinds.CLAIMS, kinds.VOLUMES)
 

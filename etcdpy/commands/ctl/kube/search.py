@@ -1,8 +1,8 @@
 """Finds the deletions of Kubernetes objects, with the searches of `history`."""
 
+from collections.abc import Callable, Iterable
 from contextlib import closing
 from functools import partial
-from typing import TYPE_CHECKING
 
 from etcdpy.client.errors import TEXT_COMPACTED, Code, CompactedError
 from etcdpy.commands.ctl.history.changes import Findings
@@ -13,13 +13,10 @@ from etcdpy.commands.ctl.kube.objects import KubeObject, read_object
 from etcdpy.commands.ctl.kube.selection import is_bookkeeping
 from etcdpy.commands.ctl.kube.snapshot import search_snapshot
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from etcdpy.commands.ctl.changes.history import History
-    from etcdpy.commands.ctl.kube.layout import Layout, Place
-    from etcdpy.proto.kv_pb2 import Event, KeyValue
+lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.kube.archive import search_deletions
+lazy from etcdpy.commands.ctl.kube.layout import Layout, Place
+lazy from etcdpy.proto.kv_pb2 import Event, KeyValue
 
 
 class DeletionSearch(ClusterChanges):
@@ -56,8 +53,6 @@ class DeletionSearch(ClusterChanges):
             return search_snapshot(self._history, self)
         if "from-backup" not in self._history.client.options.given:
             return self.read(1)
-        from etcdpy.commands.ctl.kube.archive import search_deletions
-
         found = search_deletions(self._history, self, is_enough)
         found.notes += (gap_text(gap) for gap in found.gaps if gap.is_missing)
         return found

@@ -1,14 +1,13 @@
 """Pure functions that say what belongs to an object, and in which order it is written."""
 
 from collections import defaultdict
+from collections.abc import Hashable, Iterable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.commands.ctl.kube import kinds
+lazy from etcdpy.commands.ctl.kube.layout import Place
 
 if TYPE_CHECKING:
-    from collections.abc import Hashable, Iterable, Sequence
-
-    from etcdpy.commands.ctl.kube.layout import Place
     from etcdpy.commands.ctl.kube.objects import KubeObject
 
 # Events, and the API server's own allocations.

@@ -1,10 +1,10 @@
 """Reads the file of `--from-snapshot`, which has the history since its last compaction."""
 
 import sqlite3
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.progress import Progress
@@ -12,14 +12,10 @@ from etcdpy.commands.ctl.changes.steps import error_text
 from etcdpy.commands.ctl.history.changes import Findings
 from etcdpy.foundation.systems.features import HAS_UNIX_FEATURES, needs_unix
 from etcdpy.proto.kv_pb2 import KeyValue
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.changes.history import History
-    from etcdpy.commands.ctl.kube.search import DeletionSearch
-    from etcdpy.commands.utl.snapshot_keys import Snapshot
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.kube.search import DeletionSearch
+lazy from etcdpy.commands.utl.snapshot_keys import Snapshot, open_snapshot
 
 
 @contextmanager
@@ -27,8 +23,6 @@ def reading_snapshot(options: Options) -> Iterator[Snapshot]:
     """Check the snapshot, and keep it open. Raises CommandError."""
     if not HAS_UNIX_FEATURES:
         raise CommandError(needs_unix("--from-snapshot"))
-    from etcdpy.commands.utl.snapshot_keys import open_snapshot
-
     path = Path(options.text("from-snapshot"))
     with (
         open_snapshot(path, needs_digest=not options.is_set("skip-hash-check")) as snapshot,

@@ -6,8 +6,8 @@ The deletions alone would not be enough, because the garbage collector may go on
 
 import sys
 from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, pairwise
-from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.kube.decision import Omission
@@ -20,14 +20,10 @@ from etcdpy.commands.ctl.kube.search import DeletionSearch
 from etcdpy.commands.ctl.kube.selection import Version, order, select_rows, why_never_restored
 from etcdpy.commands.ctl.kube.snapshot import reading_snapshot
 from etcdpy.proto.kv_pb2 import KeyValue
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
-
-    from etcdpy.commands.ctl.changes.revisions import Span
-    from etcdpy.commands.ctl.history.changes import Findings
-    from etcdpy.commands.ctl.kube.layout import Place
-    from etcdpy.commands.ctl.kube.live import Registry
+lazy from etcdpy.commands.ctl.changes.revisions import Span
+lazy from etcdpy.commands.ctl.history.changes import Findings
+lazy from etcdpy.commands.ctl.kube.layout import Place
+lazy from etcdpy.commands.ctl.kube.live import Registry
 
 
 class SpanPast(Past):

@@ -1,8 +1,9 @@
 """Runs the steps of `kube undelete`: read, decide, preview, confirm, wait for the stop, and write."""
 
 import sqlite3
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client.errors import EtcdError
 from etcdpy.commands.commandline.errors import CommandError
@@ -29,12 +30,8 @@ from etcdpy.commands.ctl.kube.search import DeletionSearch
 from etcdpy.commands.ctl.kube.span import SpanPast
 from etcdpy.foundation.escaping import printable
 from etcdpy.proto.kv_pb2 import Event, KeyValue
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.kube.layout import Layout
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.kube.layout import Layout
 
 # Controllers delete these soon after an undelete, and nothing is lost without them.
 _SHORT_LIVED: Final = ("endpointslices", "jobs")

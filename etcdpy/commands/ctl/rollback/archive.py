@@ -3,11 +3,13 @@
 import sqlite3
 import sys
 import time
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from contextlib import AbstractContextManager
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CommandError
 from etcdpy.commands.commandline.progress import Progress
@@ -32,17 +34,17 @@ from etcdpy.operations.backup.retrying_store import RetryingStore
 from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import Event, KeyValue
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from contextlib import AbstractContextManager
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.changes.history import History
-    from etcdpy.operations.backup.catalog import TimelineCatalog
-    from etcdpy.operations.backup.format import Mark
-    from etcdpy.operations.backup.replay import Replay
-    from etcdpy.state.mvcc import Store, records
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.operations.backup.catalog import TimelineCatalog
+lazy from etcdpy.operations.backup.change_replay import replay_rest  # requires Unix
+lazy from etcdpy.operations.backup.format import Mark
+lazy from etcdpy.operations.backup.replay import (
+    Replay,
+    continue_replay,  # requires Unix
+    replayed,  # requires Unix
+)
+lazy from etcdpy.state.mvcc import Store, records
 
 # How long to wait for the target to reach the archive: three upload intervals.
 UPLOAD_WAIT_S: Final = 15.0
@@ -101,8 +103,6 @@ class ArchivedKeys:
 
     def advance(self, revision: int) -> tuple[Iterator[KeyValue], Iterator[KeyValue]]:
         """Move to a later revision, once. Return the keys before the move, and those after it."""
-        from etcdpy.operations.backup.replay import continue_replay  # requires Unix
-
         moment = Moment(revision=revision)
         self._path = self._lineage.path_to(moment)
         timeline = self._lineage.timeline_at(moment)
@@ -120,7 +120,6 @@ class ArchivedKeys:
 
     def replay_rest(self, record: Callable[[Event], object]) -> int:
         """Move as far as the log leads, and pass each write to `record`. Return the last revision."""
-        from etcdpy.operations.backup.change_replay import replay_rest  # requires Unix
 
         def convert(event: records.Event, _author: object) -> None:
             record(Event(type=event.type.name, kv=KeyValue.FromString(event.kv)))
@@ -287,8 +286,6 @@ def _check_end(history: History, timeline: TimelineCatalog, target: int) -> bool
 
 
 def _replayed(timeline: TimelineCatalog, moment: Moment) -> AbstractContextManager[Replay]:
-    from etcdpy.operations.backup.replay import replayed  # imported late because it requires Unix
-
     return replayed(timeline, moment, progress=Progress)
 
 

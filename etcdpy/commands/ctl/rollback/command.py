@@ -1,9 +1,9 @@
 """Runs the steps of `rollback`: compare, preview, confirm, write and report."""
 
 import sqlite3
+from collections.abc import Sequence
 from contextlib import closing
 from itertools import chain
-from typing import TYPE_CHECKING
 
 from etcdpy.client.errors import EtcdError
 from etcdpy.commands.commandline.errors import CommandError
@@ -29,11 +29,7 @@ from etcdpy.commands.ctl.rollback.comparison import plan_revert, plan_rollback
 from etcdpy.commands.ctl.rollback.moves import check_moves
 from etcdpy.commands.ctl.rollback.report import RevertReport, RollbackReport
 from etcdpy.commands.ctl.rollback.request import continuing_command, parse_selection
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.parser import Options
 
 
 def rollback(arguments: Sequence[str], options: Options) -> None:

@@ -1,8 +1,8 @@
 """Fills the plan of a rollback, from the cluster's history and from the archive."""
 
 import sys
+from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
 
 from etcdpy.client.errors import CompactedError
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
@@ -12,16 +12,12 @@ from etcdpy.commands.ctl.changes.steps import UNCHANGED, before_writing
 from etcdpy.commands.ctl.rollback.merge import content, merge
 from etcdpy.commands.ctl.rollback.own_writes import merge_own_writes
 from etcdpy.commands.ctl.rollback.request import Target, continuing_command
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.ctl.changes.history import History
-    from etcdpy.commands.ctl.changes.plan import Plan
-    from etcdpy.commands.ctl.changes.revisions import RunRevisions
-    from etcdpy.commands.ctl.rollback.archive import ArchivedKeys
-    from etcdpy.proto.kv_pb2 import KeyValue
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.changes.plan import Plan
+lazy from etcdpy.commands.ctl.changes.revisions import RunRevisions
+lazy from etcdpy.commands.ctl.rollback.archive import ArchivedKeys, open_archive
+lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 
 def plan_revert(history: History, plan: Plan, run: RunRevisions, options: Options) -> tuple[Target, int]:
@@ -100,8 +96,6 @@ def _open_target(
 ) -> Iterator[tuple[Target, ArchivedKeys | None]]:
     """Yield the target, and its keys if they come from the archive."""
     if "from-backup" in options.given:
-        from etcdpy.commands.ctl.rollback.archive import open_archive
-
         with open_archive(history, options, revision) as found:
             yield found
         return

@@ -9,18 +9,16 @@ command continues.
 
 from contextlib import suppress
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import CompactedError, PermissionDenied
 from etcdpy.commands.ctl.changes.history import History, Selection, side_by_side
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.labels import key_label
-
-if TYPE_CHECKING:
-    from etcdpy.commands.ctl.range_pages import Read
-    from etcdpy.operations.backup.catalog import TimelineCatalog
-    from etcdpy.proto.kv_pb2 import KeyValue
+lazy from etcdpy.commands.ctl.range_pages import Read
+lazy from etcdpy.operations.backup.catalog import TimelineCatalog
+lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 # Besides the selected keys, a sample from the start of the keyspace is compared. These limit its size.
 SAMPLE_KEYS: Final = 10_000

@@ -5,16 +5,12 @@ if it still has the value that those revisions left. The merge compares values a
 earlier undo gives a key a new revision, and would look like another client's write.
 """
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Iterator
 
 from etcdpy.commands.ctl.changes.history import Cursor, side_by_side
 from etcdpy.commands.ctl.changes.plan import KeyState
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from etcdpy.commands.ctl.changes.plan import Plan
-    from etcdpy.proto.kv_pb2 import KeyValue
+lazy from etcdpy.commands.ctl.changes.plan import Plan
+lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 
 def merge(

@@ -7,8 +7,8 @@ A compacted revision is not examined. Its rollback needs the archive, which has 
 """
 
 from collections import defaultdict
+from collections.abc import Iterator, Set
 from contextlib import closing, suppress
-from typing import TYPE_CHECKING
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import PermissionDenied
@@ -24,13 +24,9 @@ from etcdpy.commands.ctl.history.past_events import PastEvents
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission
 from etcdpy.state.usage.labels import key_label
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Set
-
-    from etcdpy.commands.ctl.changes.history import History
-    from etcdpy.commands.ctl.changes.plan import Plan
-    from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.changes.plan import Plan
+lazy from etcdpy.commands.ctl.client import CommandClient
 
 
 def check_moves(history: History, plan: Plan) -> None:

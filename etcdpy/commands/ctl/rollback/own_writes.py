@@ -5,10 +5,10 @@ gives a large run hundreds of spans. So one watch lists the revisions at which e
 """
 
 import sqlite3
+from collections.abc import Iterator
 from contextlib import closing
 from itertools import groupby
 from operator import itemgetter
-from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.changes.history import Cursor
@@ -16,13 +16,9 @@ from etcdpy.commands.ctl.changes.plan import KeyState
 from etcdpy.commands.ctl.history.past_events import PastEvents
 from etcdpy.commands.ctl.rollback.merge import merge_key
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.commands.ctl.changes.history import History
-    from etcdpy.commands.ctl.changes.plan import Plan
-    from etcdpy.commands.ctl.changes.revisions import RunRevisions
+lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.changes.plan import Plan
+lazy from etcdpy.commands.ctl.changes.revisions import RunRevisions
 
 
 def merge_own_writes(history: History, plan: Plan, run: RunRevisions, current: int) -> None:

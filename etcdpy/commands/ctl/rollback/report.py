@@ -1,6 +1,7 @@
 """The wording of the preview and the result of a rollback."""
 
-from typing import TYPE_CHECKING, ClassVar
+from collections.abc import Iterator, Mapping
+from typing import ClassVar
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.changes.plan import KeyState
@@ -8,14 +9,10 @@ from etcdpy.commands.ctl.changes.report import SKIPS, PlanReport, count_text
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.rollback.request import repeated_flags
 from etcdpy.state.usage.labels import key_label
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from etcdpy.commands.ctl.changes.history import History
-    from etcdpy.commands.ctl.changes.plan import Plan
-    from etcdpy.commands.ctl.changes.revisions import RunRevisions
-    from etcdpy.commands.ctl.rollback.request import Target
+lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.changes.plan import Plan
+lazy from etcdpy.commands.ctl.changes.revisions import RunRevisions
+lazy from etcdpy.commands.ctl.rollback.request import Target
 
 
 class RollbackReport(PlanReport):

@@ -1,17 +1,13 @@
 """Validates the `rollback` command line, and builds the command that resumes an interrupted run."""
 
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.ctl.changes.history import Selection
 from etcdpy.commands.ctl.changes.suggestions import archive_flags, cluster_command
 from etcdpy.foundation.text_input import text_bytes
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.parser import Options
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,8 +1,8 @@
 """Runs `cp` and `mv`: compares, previews, confirms, writes and reports."""
 
 import sqlite3
+from collections.abc import Sequence
 from contextlib import closing
-from typing import TYPE_CHECKING
 
 from etcdpy.client.errors import CompactedError, EtcdError, PermissionDenied
 from etcdpy.commands.commandline.errors import CommandError, check_argument_count
@@ -32,11 +32,7 @@ from etcdpy.commands.ctl.transfer.report import TransferReport, UndoReport
 from etcdpy.commands.ctl.transfer.writer import TransferWriter
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.state.usage.labels import key_label
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.parser import Options
 
 
 def copy(arguments: Sequence[str], options: Options) -> None:

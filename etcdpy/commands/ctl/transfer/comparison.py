@@ -1,11 +1,12 @@
 """Fills the plan of `cp` or `mv`, or of their undo. A *name* is what follows the prefix in a key."""
 
 import heapq
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import cache, partial
 from itertools import groupby
 from operator import itemgetter
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client.errors import CompactedError, PermissionDenied
 from etcdpy.commands.commandline.errors import CommandError
@@ -16,13 +17,9 @@ from etcdpy.commands.ctl.rollback.merge import content
 from etcdpy.commands.ctl.transfer.plan import plan_write
 from etcdpy.commands.ctl.transfer.writer import has_lease_ended
 from etcdpy.proto.kv_pb2 import KeyValue
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.commands.ctl.changes.revisions import RunRevisions
-    from etcdpy.commands.ctl.client import CommandClient
-    from etcdpy.commands.ctl.transfer.plan import Transfer, TransferPlan
+lazy from etcdpy.commands.ctl.changes.revisions import RunRevisions
+lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.ctl.transfer.plan import Transfer, TransferPlan
 
 # Maximum number of destination keys, the newest first, that `was_moved` examines. Each costs up to two reads.
 EXAMINED_KEYS_MAX: Final = 100

@@ -1,17 +1,16 @@
 """The plan of `cp` and `mv`. Unlike other plans, it writes leases, and can pair each write with a partner."""
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.ctl.changes.plan import OVERHEAD_BYTES, Change, KeyState, Plan, WriteKind
 from etcdpy.proto.kv_pb2 import Event
+lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
     from etcdpy.commands.ctl.changes.history import Selection
     from etcdpy.commands.ctl.changes.revisions import RunRevisions
-    from etcdpy.proto.kv_pb2 import KeyValue
 
 # Maximum length of `missing_keys`. The error has a command for each.
 MISSING_KEYS_MAX: Final = 20

@@ -1,7 +1,8 @@
 """The wording of the preview and the result of `cp` and `mv`."""
 
+from collections.abc import Collection, Iterator, Mapping, Set
 from itertools import chain
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import ClassVar, Final
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.changes.history import Selection
@@ -14,13 +15,9 @@ from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.transfer.plan import MISSING_KEYS_MAX
 from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.state.usage.labels import hex_label, key_label
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping, Set
-
-    from etcdpy.commands.ctl.changes.history import History
-    from etcdpy.commands.ctl.changes.limits import Limits
-    from etcdpy.commands.ctl.transfer.plan import TransferPlan
+lazy from etcdpy.commands.ctl.changes.history import History
+lazy from etcdpy.commands.ctl.changes.limits import Limits
+lazy from etcdpy.commands.ctl.transfer.plan import TransferPlan
 
 _REPEATED_FLAGS: Final = ("include-locks", "skip-leased", "allow-any-prefix", "skip-space-check", "yes")
 

@@ -1,21 +1,17 @@
 """Writes the plan of `cp` or `mv`, whose transactions also depend on keys and leases that are not watched."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import LeaseNotFound
 from etcdpy.commands.ctl.changes.plan import KeyState
 from etcdpy.commands.ctl.changes.writer import PlanWriter
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.client.errors import EtcdError
-    from etcdpy.commands.ctl.changes.plan import Change
-    from etcdpy.commands.ctl.changes.plan_watch import Attempt
-    from etcdpy.commands.ctl.client import CommandClient
-    from etcdpy.commands.ctl.transfer.plan import TransferPlan
+lazy from etcdpy.client.errors import EtcdError
+lazy from etcdpy.commands.ctl.changes.plan import Change
+lazy from etcdpy.commands.ctl.changes.plan_watch import Attempt
+lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.commands.ctl.transfer.plan import TransferPlan
 
 
 class TransferWriter(PlanWriter):

@@ -9,20 +9,18 @@ gives the same answer for an expired token as for a deleted user, so both client
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+lazy from google.protobuf.message import Message
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import DeadlineExceeded, EtcdError, PermissionDenied
 from etcdpy.client.transport.retry import is_token_refused
 from etcdpy.client.watch.stream import Stage
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from google.protobuf.message import Message
-
-    from etcdpy.client.rpcs import UnaryRpc
-    from etcdpy.client.transport.caller import Caller
-    from etcdpy.commands.proxy.grpc.watches import JoinedWatches, Watcher
+lazy from etcdpy.client.rpcs import UnaryRpc
+lazy from etcdpy.client.transport.caller import Caller
+lazy from etcdpy.commands.proxy.grpc.watches import JoinedWatches, Watcher
 
 POLL_S: Final = 1.0
 # etcd logs each refused AuthStatus. So after a refusal, this many polls pass before the next attempt.

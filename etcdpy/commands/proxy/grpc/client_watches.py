@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import sys
 from collections import deque
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from etcdpy.api.rpc.grpc.backpressure import Need
 from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError, to_rpc_error
@@ -22,13 +22,11 @@ from etcdpy.client.transport.retry import is_token_refused
 from etcdpy.commands.proxy.grpc.cluster import rpc_error
 from etcdpy.commands.proxy.grpc.watches import Selection
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.commands.proxy.grpc.cluster import ClusterClient
-    from etcdpy.commands.proxy.grpc.cluster_stream import ClusterStream
-    from etcdpy.commands.proxy.grpc.watch_events import EncodedEvents, Response
-    from etcdpy.commands.proxy.grpc.watches import JoinedWatches
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.commands.proxy.grpc.cluster import ClusterClient
+lazy from etcdpy.commands.proxy.grpc.cluster_stream import ClusterStream
+lazy from etcdpy.commands.proxy.grpc.watch_events import EncodedEvents, Response
+lazy from etcdpy.commands.proxy.grpc.watches import JoinedWatches
 
 # Larger responses are fragmented if the client requests it. The size matches a member's default limit.
 FRAGMENT_BYTES: Final = 1536 * 1024 + GRPC_OVERHEAD_BYTES

@@ -1,9 +1,12 @@
 """The proxy's connection to the cluster. Each forwarded RPC carries the original client's token."""
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import fields
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from weakref import WeakValueDictionary
+
+lazy from google.protobuf.message import Message
 
 from etcdpy.api.rpc.grpc.errors import CALLER_CANCELED, Code, RpcError
 from etcdpy.api.rpc.services.watch_packs import PACKS_METADATA
@@ -14,16 +17,10 @@ from etcdpy.commands.proxy.grpc.cluster_stream import EMPTY_WATCH, ClusterStream
 from etcdpy.commands.proxy.grpc.rounds import Rounds
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.request_checks import is_txn_read_only
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from google.protobuf.message import Message
-
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.client.errors import EtcdError
-    from etcdpy.client.settings import Endpoint, Option
-    from etcdpy.client.transport.caller import Caller
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.client.errors import EtcdError
+lazy from etcdpy.client.settings import Endpoint, Option
+lazy from etcdpy.client.transport.caller import Caller
 
 # Metadata keys that carry an auth token. A JWT may be sent in `authorization`.
 TOKENS: Final = ("token", "authorization")

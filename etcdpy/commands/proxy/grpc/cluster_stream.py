@@ -3,8 +3,9 @@
 import asyncio
 import contextlib
 import sys
+from collections.abc import Callable, Hashable
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import grpc
 
@@ -15,13 +16,9 @@ from etcdpy.client.errors import TEXT_COMPACTED, CompactedError, EtcdError
 from etcdpy.client.keys import FIRST_KEY
 from etcdpy.client.watch.stream import ReceivedBatch, Stage, WatchStream
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Hashable
-
-    from etcdpy.client.transport.caller import Caller
-    from etcdpy.client.watch.stream import WatchState
-    from etcdpy.commands.proxy.grpc.rounds import Rounds
+lazy from etcdpy.client.transport.caller import Caller
+lazy from etcdpy.client.watch.stream import WatchState
+lazy from etcdpy.commands.proxy.grpc.rounds import Rounds
 
 # A member does not answer a progress request while a watch lags. After this time, the proxy checks for that.
 PROGRESS_WAIT_S: Final = 0.25

@@ -5,8 +5,11 @@ cannot have taken effect. Errors keep their status code and message.
 """
 
 import asyncio
+from collections.abc import Callable, Coroutine, Hashable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+
+lazy from google.protobuf.message import Message
 
 from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, Need
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
@@ -28,16 +31,10 @@ from etcdpy.commands.proxy.grpc.read_sizes import (
 from etcdpy.commands.proxy.grpc.renewals import Renewals
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.request_checks import is_txn_read_only
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Hashable, Iterator
-
-    from google.protobuf.message import Message
-
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.commands.proxy.grpc.cluster import ClusterClient
-    from etcdpy.commands.proxy.grpc.namespace import Namespace
-    from etcdpy.commands.proxy.grpc.read_sizes import Read
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.commands.proxy.grpc.cluster import ClusterClient
+lazy from etcdpy.commands.proxy.grpc.namespace import Namespace
+lazy from etcdpy.commands.proxy.grpc.read_sizes import Read
 
 WRITES: Final = frozenset({rpcs.PUT, rpcs.DELETE_RANGE, rpcs.TXN, rpcs.COMPACT, rpcs.LEASE_REVOKE})
 # The memory for a RangeStream, whose responses are forwarded one at a time.

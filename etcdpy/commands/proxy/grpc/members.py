@@ -9,19 +9,17 @@ import contextlib
 import json
 import socket
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_USER_EMPTY, EtcdError, PermissionDenied
 from etcdpy.client.keys import prefix_end
 from etcdpy.client.recipes.discovery import write_registration
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.client import AsyncClient
-    from etcdpy.commands.proxy.grpc.cluster import ClusterClient
-    from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.client import AsyncClient
+lazy from etcdpy.commands.proxy.grpc.cluster import ClusterClient
+lazy from etcdpy.config.logs.logger import Logger
 
 RETRY_S: Final = 1.0
 # How long a list waits for the cluster's id. The proxy's own address is also useful without it.

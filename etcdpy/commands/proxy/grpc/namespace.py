@@ -4,13 +4,10 @@ Clients of the proxy see only the keys under the prefix. This also applies to lo
 permissions and snapshots are not namespaced.
 """
 
-from typing import TYPE_CHECKING
+lazy from google.protobuf.message import Message
 
 from etcdpy.api.rpc.grpc.request_decoding import discard_unknown_fields
 from etcdpy.client import namespace
-
-if TYPE_CHECKING:
-    from google.protobuf.message import Message
 
 
 class Namespace(namespace.Namespace):

@@ -1,22 +1,19 @@
 """The proxy's HTTP endpoints for health and metrics, covering both the proxy and the cluster."""
 
 import random
-from typing import TYPE_CHECKING, Final
+from collections.abc import Awaitable, Callable, Iterator
+from typing import Final
 
 from etcdpy.api.rpc.http.health import health_response
 from etcdpy.client.errors import TEXT_USER_EMPTY, EtcdError, PermissionDenied
 from etcdpy.foundation.metrics import Family
 from etcdpy.net.http1.messages import Response
 from etcdpy.net.http1.responses import allow_method, error_response
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterator
-
-    from etcdpy.client import AsyncClient
-    from etcdpy.commands.proxy.grpc.read_cache import ReadCache
-    from etcdpy.commands.proxy.grpc.watches import JoinedWatches
-    from etcdpy.net.http1.client import HttpClient
-    from etcdpy.net.http1.messages import Handler, Request
+lazy from etcdpy.client import AsyncClient
+lazy from etcdpy.commands.proxy.grpc.read_cache import ReadCache
+lazy from etcdpy.commands.proxy.grpc.watches import JoinedWatches
+lazy from etcdpy.net.http1.client import HttpClient
+lazy from etcdpy.net.http1.messages import Handler, Request
 
 TIMEOUT_S: Final = 1.0
 WATCH_TIMEOUT_S: Final = 3.0

@@ -6,10 +6,8 @@ proxy invalidates it, so its clients may never see other writes. It also serves 
 the client's permissions.
 """
 
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable
+from typing import Final
 
 LIFETIME_S: Final = 1.0
 RESPONSES_MAX: Final = 2048

@@ -7,9 +7,10 @@ TTL from when it sent its request.
 
 import asyncio
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import grpc
 
@@ -21,13 +22,9 @@ from etcdpy.client.errors import DeadlineExceeded, EtcdError
 from etcdpy.client.transport.persistent_stream import PersistentStream
 from etcdpy.commands.proxy.grpc.cluster import TIMEOUT_S, rpc_error
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.client.transport.caller import Caller
-    from etcdpy.commands.proxy.grpc.cluster import ClusterClient
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.client.transport.caller import Caller
+lazy from etcdpy.commands.proxy.grpc.cluster import ClusterClient
 
 # Reading from a client pauses at this many unanswered renewals. With a round trip of 200 ms, that still
 # allows 10,000 renewals a second.

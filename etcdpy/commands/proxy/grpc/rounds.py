@@ -7,13 +7,11 @@ time reach each client in one write.
 """
 
 import asyncio
+from collections.abc import Callable
 from time import thread_time
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from google.protobuf.message import Message
+lazy from google.protobuf.message import Message
 
 PAUSE_S_MAX: Final = 0.1
 # The event loop's timers are not more exact than this, so a shorter pause is left out.

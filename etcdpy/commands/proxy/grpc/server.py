@@ -1,6 +1,7 @@
 """Assembles a running gRPC proxy: the methods, the HTTP endpoints and the listeners."""
 
 import asyncio
+from collections.abc import Callable, Coroutine, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -31,18 +32,16 @@ from etcdpy.foundation.metrics.process import process_families
 from etcdpy.server.base.damage import Damage
 from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.server.repair.damage_guard import Guard
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.client.settings import Settings
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.net.http1.messages import Handler
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Iterator
-
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.client.settings import Settings
     from etcdpy.commands.proxy.grpc.members import ProxyRegistration
     from etcdpy.commands.proxy.grpc.namespace import Namespace
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
     from etcdpy.net.http1.client import HttpClient
-    from etcdpy.net.http1.messages import Handler
 
 
 class NoTokens:

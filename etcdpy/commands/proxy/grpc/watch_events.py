@@ -5,16 +5,14 @@ if the proxy lags, and a shared watch may be another client's replay. So the pro
 """
 
 from bisect import bisect_left, bisect_right
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.wire.protobuf import encode_varint
 from etcdpy.state.mvcc.watch.backlog import is_backlog
 from etcdpy.state.mvcc.watch.events import join_fields, split_responses, split_revisions
-
-if TYPE_CHECKING:
-    from etcdpy.commands.proxy.grpc.namespace import Namespace
-    from etcdpy.proto import kv_pb2 as kv
+lazy from etcdpy.commands.proxy.grpc.namespace import Namespace
+lazy from etcdpy.proto import kv_pb2 as kv
 
 _EVENT: Final = b"\x5a"  # WatchResponse.events = 11
 

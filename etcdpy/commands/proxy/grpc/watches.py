@@ -15,20 +15,17 @@ A client leaves a shared watch if it reads too slowly or if the shared watch end
 its own cluster watch, from the first revision that it has not received.
 """
 
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from collections.abc import Hashable, Iterable
+from typing import NamedTuple, Protocol
 
 from etcdpy.client.errors import Closed, CompactedError, EtcdError
 from etcdpy.commands.proxy.grpc.account_polls import AccountPolls
 from etcdpy.commands.proxy.grpc.cluster_stream import UNCHECKED
 from etcdpy.commands.proxy.grpc.watch_events import EncodedEvents
 from etcdpy.proto import rpc_pb2 as pb
-
-if TYPE_CHECKING:
-    from collections.abc import Hashable, Iterable
-
-    from etcdpy.client.watch.stream import ReceivedBatch
-    from etcdpy.commands.proxy.grpc.cluster_stream import ClusterStream
-    from etcdpy.commands.proxy.grpc.namespace import Namespace
+lazy from etcdpy.client.watch.stream import ReceivedBatch
+lazy from etcdpy.commands.proxy.grpc.cluster_stream import ClusterStream
+lazy from etcdpy.commands.proxy.grpc.namespace import Namespace
 
 
 class Selection(NamedTuple):

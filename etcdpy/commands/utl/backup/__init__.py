@@ -7,17 +7,13 @@ outcome         the contents and the report of a replay, for `restore` and `expo
 flags           the archive, the recovery target and the output format
 """
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Sequence
+from typing import Final
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CommandError
 from etcdpy.commands.utl.backup import export, inspection, restore
 from etcdpy.operations.backup.errors import BackupError, SettingError
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-
+lazy from etcdpy.commands.commandline.parser import Options
 
 COMMANDS: Final = {
     "export": export.export,

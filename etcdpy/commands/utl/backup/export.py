@@ -2,8 +2,8 @@
 
 import errno
 import os
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from etcdpy.api.v2.extension import store_of
 from etcdpy.commands.commandline.errors import CommandError
@@ -19,12 +19,8 @@ from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.operations.backup.moments import choose_files
 from etcdpy.operations.backup.replay import replayed
 from etcdpy.storage import bolt
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.operations.backup.replay import Replay
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.operations.backup.replay import Replay
 
 
 def export(arguments: Sequence[str], options: Options) -> None:

@@ -2,8 +2,8 @@
 
 import json
 import sys
+from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.commandline.progress import Progress
@@ -15,11 +15,7 @@ from etcdpy.operations.backup.encryption import Identities
 from etcdpy.operations.backup.moments import Moment
 from etcdpy.operations.backup.retrying_store import RetryingStore
 from etcdpy.operations.backup.store import open_store
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
-    from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.parser import Options
 
 
 def open_catalog(url: str, options: Options) -> Catalog:

@@ -1,6 +1,6 @@
 """The commands `backup list` and `backup verify`."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterator, Sequence
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.progress import Progress
@@ -11,13 +11,8 @@ from etcdpy.operations.backup.catalog import time_text
 from etcdpy.operations.backup.replay import explained_failures
 from etcdpy.operations.backup.verification import verify_timeline
 from etcdpy.operations.backup.workspace import workspace
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.operations.backup.catalog import Catalog, Span, TimelineCatalog
-
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.operations.backup.catalog import Catalog, Span, TimelineCatalog
 
 COLUMNS = ("timeline", "cluster", "first revision", "last revision", "first time", "last time", "then")
 

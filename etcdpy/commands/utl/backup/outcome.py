@@ -1,8 +1,8 @@
 """Turns a replayed archive into snapshot contents and a report, for `backup restore` and `backup export`."""
 
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.utl.new_member import alarm_warnings, data_of
@@ -13,13 +13,9 @@ from etcdpy.operations.backup.errors import BackupError, StoreError
 from etcdpy.operations.backup.newest_accounts import newest_accounts
 from etcdpy.state.mvcc.records import main_of
 from etcdpy.storage.backend import BackendError, Bucket
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.commands.utl.database import Contents
-    from etcdpy.operations.backup.catalog import Catalog
-    from etcdpy.operations.backup.replay import Replay
+lazy from etcdpy.commands.utl.database import Contents
+lazy from etcdpy.operations.backup.catalog import Catalog
+lazy from etcdpy.operations.backup.replay import Replay
 
 
 @dataclass(frozen=True, slots=True)

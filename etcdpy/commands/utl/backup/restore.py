@@ -8,8 +8,9 @@ that were restored to different states reject each other.
 
 import os
 import re
+from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.commandline.progress import Progress
@@ -29,16 +30,11 @@ from etcdpy.operations.backup.replay import replayed
 from etcdpy.server.report.backup_settings import ORIGIN_KEY, SETTINGS_KEY, Origin, Settings
 from etcdpy.state.cluster.bootstrap import new_cluster
 from etcdpy.state.cluster.urls import parse_initial_cluster
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
-    from etcdpy.operations.backup.moments import Moment
-    from etcdpy.operations.backup.replay import Replay
-    from etcdpy.state.cluster.bootstrap import Cluster
-
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
+lazy from etcdpy.operations.backup.moments import Moment
+lazy from etcdpy.operations.backup.replay import Replay
+lazy from etcdpy.state.cluster.bootstrap import Cluster
 
 EXPLICIT_FLAGS: Final = frozenset(("timeline", "revision", "bump-revision"))
 

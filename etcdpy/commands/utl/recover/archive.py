@@ -1,9 +1,11 @@
 """The archive of a continuous backup as the source of a recovery."""
 
 import json
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
-from typing import IO, TYPE_CHECKING
+from typing import IO
+lazy from pathlib import Path
 
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.time_flags import certain_revision
@@ -23,17 +25,12 @@ from etcdpy.operations.backup.errors import BackupError, DamagedError, NotRestor
 from etcdpy.operations.backup.moments import Moment, choose_files
 from etcdpy.operations.backup.replay import Replay, replayed
 from etcdpy.operations.fencing.records import History
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping, Sequence
-    from pathlib import Path
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
-    from etcdpy.raft.messages import Entry
-    from etcdpy.server.core.state import State
-    from etcdpy.state.cluster.v2_format import ClusterState
-    from etcdpy.state.mvcc.key_index import Row
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
+lazy from etcdpy.raft.messages import Entry
+lazy from etcdpy.server.core.state import State
+lazy from etcdpy.state.cluster.v2_format import ClusterState
+lazy from etcdpy.state.mvcc.key_index import Row
 
 
 class ArchiveSource(Source):

@@ -1,9 +1,9 @@
 """Reads the sources and the new member of a recovery from the command line."""
 
 import os
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CommandError
 from etcdpy.commands.utl.data_directory import (
@@ -27,14 +27,10 @@ from etcdpy.server.startup.bootstrap import MOVING_PATTERN, list_renamed
 from etcdpy.server.startup.unfinished_recovery import RESUME_NAME, unfinished_exchange
 from etcdpy.state.cluster.urls import parse_initial_cluster
 from etcdpy.storage import wal
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.utl.recover.directory import DirectorySource
-    from etcdpy.server.startup.bootstrap import Layout
-    from etcdpy.state.cluster.bootstrap import Cluster
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.utl.recover.directory import DirectorySource
+lazy from etcdpy.server.startup.bootstrap import Layout
+lazy from etcdpy.state.cluster.bootstrap import Cluster
 
 # Where `restore.sh` of 0.7.0 keeps the new data while it renames the old.
 RESTORED_NAME = "member.restored"

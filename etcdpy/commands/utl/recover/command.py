@@ -5,9 +5,10 @@ import json
 import shutil
 import sys
 import tempfile
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Final
+from typing import IO, Final
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.utl.data_directory import create_data_directory, resolve_layout
@@ -26,13 +27,9 @@ from etcdpy.commands.utl.recover.way_back import (
 )
 from etcdpy.commands.utl.salvage.command import REPORT_MEMORY_BYTES
 from etcdpy.server.startup.unfinished_recovery import unfinished_exchange
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.utl.recover.exchange import Exchange
-    from etcdpy.server.startup.bootstrap import Layout
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.utl.recover.exchange import Exchange
+lazy from etcdpy.server.startup.bootstrap import Layout
 
 # The result lists lost keys, so it waits among the staged files for the run that finishes the exchange.
 _RESULT_NAME: Final = "result"

@@ -1,11 +1,12 @@
 """Applies the log of one source to the intact state of another, or of the same one."""
 
 import sqlite3
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from itertools import takewhile
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import IO
 
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.utl.new_member import alarm_warnings, data_of
@@ -14,11 +15,7 @@ from etcdpy.commands.utl.recover.source import Loaded
 from etcdpy.commands.utl.salvage.report import Result, SalvageReport, write_json
 from etcdpy.operations.backup.applying import Replayer
 from etcdpy.storage.backend import Bucket
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.commands.utl.recover.source import Source
+lazy from etcdpy.commands.utl.recover.source import Source
 
 
 @contextmanager

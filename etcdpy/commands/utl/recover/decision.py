@@ -12,19 +12,15 @@ A *forced* member is one that was started with `--force-new-cluster`. It has rem
 entries without a quorum, so Raft's guarantees do not hold between its log and theirs.
 """
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from itertools import permutations
-from typing import TYPE_CHECKING
 
 from etcdpy.commands.utl.recover.facts import Kind
 from etcdpy.operations.fencing.rule import is_read
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.commands.utl.recover.facts import Facts, Fingerprint
-    from etcdpy.operations.fencing.records import Record
+lazy from etcdpy.commands.utl.recover.facts import Facts, Fingerprint
+lazy from etcdpy.operations.fencing.records import Record
 
 
 class Code(StrEnum):

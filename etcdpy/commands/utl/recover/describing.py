@@ -2,7 +2,7 @@
 
 from contextlib import ExitStack
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.utl.lock import lock_for_reading
@@ -13,11 +13,9 @@ from etcdpy.commands.utl.recover.replaced import UNREADABLE, read_copies, read_c
 from etcdpy.commands.utl.salvage.command import check_source
 from etcdpy.commands.utl.verify import is_bbolt
 from etcdpy.server.startup.unfinished_recovery import unfinished_exchange
-
-if TYPE_CHECKING:
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.utl.recover.facts import Facts
-    from etcdpy.server.startup.bootstrap import Layout
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.utl.recover.facts import Facts
+lazy from etcdpy.server.startup.bootstrap import Layout
 
 
 def describe_member(layout: Layout, options: Options) -> tuple[Facts | None, dict[str, Any]]:

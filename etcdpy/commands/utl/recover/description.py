@@ -8,9 +8,10 @@ it is the newest. Nothing can be built from it.
 import hashlib
 import json
 from bisect import bisect_right
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, fields, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import Any, Final, NoReturn
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.utl.recover.facts import Facts, Fingerprint, Kind
@@ -21,12 +22,8 @@ from etcdpy.commands.utl.recover.way_back import Holdings
 from etcdpy.foundation.paths import is_file
 from etcdpy.operations.backup.archiver.notes import Place
 from etcdpy.operations.fencing import codec
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.utl.recover.directory import DirectorySource
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.utl.recover.directory import DirectorySource
 
 # 0.8.0 has written format 1, which differs only in the record of a recovery.
 FORMAT: Final = 2

@@ -3,10 +3,12 @@
 import shutil
 import sqlite3
 import struct
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
+lazy from pathlib import Path
 
 from google.protobuf.message import DecodeError
 
@@ -53,17 +55,12 @@ from etcdpy.storage.backend.read_only import open_tables
 from etcdpy.storage.backend.structure import TableCheck
 from etcdpy.storage.wal.committed_reader import CommittedReader
 from etcdpy.storage.wal.entry_reader import EntryUnavailable
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
-    from pathlib import Path
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.utl.recover.old_members import OldMembers
-    from etcdpy.raft.messages import Entry
-    from etcdpy.server.core.state import State
-    from etcdpy.server.startup.bootstrap import Layout
-    from etcdpy.state.mvcc.key_index import Row
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.utl.recover.old_members import OldMembers
+lazy from etcdpy.raft.messages import Entry
+lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.startup.bootstrap import Layout
+lazy from etcdpy.state.mvcc.key_index import Row
 
 _SMALL_BUCKETS: Final = (Bucket.IDENTITY, Bucket.MEMBERS, Bucket.MEMBERS_REMOVED)
 _DATABASE_DAMAGE: Final = (BadPages, BackendCorrupt, CorruptStore)

@@ -19,10 +19,12 @@ import os
 import re
 import shutil
 import time
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass
 from itertools import count
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from pathlib import Path
 
 from google.protobuf.message import DecodeError
 
@@ -53,10 +55,6 @@ from etcdpy.server.startup.unfinished_recovery import (
     read_resume_command,
 )
 from etcdpy.storage import wal
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
 
 KEPT_PREFIX: Final = "member.before"
 _STAGED: Final = f"{STAGING_NAME}/{MEMBER_DIRECTORY}"

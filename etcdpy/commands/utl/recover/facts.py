@@ -1,10 +1,11 @@
 """What is known about a source of a recovery. Nothing here reads a file."""
 
 import hashlib
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from itertools import takewhile
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from etcdpy.operations.backup.archiver.entries import has_no_effect, is_login
 from etcdpy.operations.backup.format import Anchor
@@ -13,11 +14,7 @@ from etcdpy.operations.fencing.writes import write_id
 from etcdpy.raft import codec as raft_codec
 from etcdpy.server.apply.requests import kind_of
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from etcdpy.raft.messages import Entry
+lazy from etcdpy.raft.messages import Entry
 
 # Logs are compared from this many entries before the commit index of each source. A request has a unique id,
 # so two logs that share one also share all earlier entries.

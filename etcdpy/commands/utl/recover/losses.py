@@ -1,17 +1,14 @@
 """Counts and describes the writes that are lost if a given source is chosen. All functions are pure."""
 
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Collection, Sequence
+from typing import NamedTuple
 
 from etcdpy.commands.utl.recover.decision import Code, belong_together, covers, is_superseded, shared_index
 from etcdpy.commands.utl.recover.facts import Kind
 from etcdpy.commands.utl.revision_bump import REVISION_MARGIN
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Sequence
-
-    from etcdpy.commands.utl.recover.decision import Decision
-    from etcdpy.commands.utl.recover.facts import Facts
-    from etcdpy.operations.fencing.records import Record
+lazy from etcdpy.commands.utl.recover.decision import Decision
+lazy from etcdpy.commands.utl.recover.facts import Facts
+lazy from etcdpy.operations.fencing.records import Record
 
 
 class Result(NamedTuple):

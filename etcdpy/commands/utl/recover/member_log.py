@@ -1,8 +1,9 @@
 """Reads the parts of a stopped member's log that a recovery compares."""
 
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from google.protobuf.message import DecodeError
 
@@ -20,13 +21,9 @@ from etcdpy.storage.wal.record import RecordKind
 from etcdpy.storage.wal.recovery import SegmentScan, scan_segments
 from etcdpy.storage.wal.replacements import Replacements
 from etcdpy.storage.wal.segment import contiguous_end, list_segments
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
-
-    from etcdpy.commands.utl.salvage.log import Log
-    from etcdpy.server.startup.bootstrap import Layout
-    from etcdpy.state.cluster.member import MemberRecord
+lazy from etcdpy.commands.utl.salvage.log import Log
+lazy from etcdpy.server.startup.bootstrap import Layout
+lazy from etcdpy.state.cluster.member import MemberRecord
 
 _ENTRY: Final = RecordKind.ENTRY
 _STATE: Final = RecordKind.STATE

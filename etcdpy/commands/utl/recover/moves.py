@@ -1,7 +1,9 @@
 """`--set-aside` and `--go-back`, which move the data of stopped members without building any."""
 
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
+lazy from pathlib import Path
 
 from etcdpy.api.peer.addresses import find_listening
 from etcdpy.commands.utl.data_directory import future_owner
@@ -17,15 +19,10 @@ from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, LogTail
 from etcdpy.server.startup.fence import FENCED_NAME
 from etcdpy.server.startup.unfinished_recovery import RESUME_NAME, unfinished_recovery
 from etcdpy.storage import wal
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
-    from pathlib import Path
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.utl.recover.facts import Facts
-    from etcdpy.commands.utl.recover.replaced import OldData
-    from etcdpy.server.startup.bootstrap import Layout
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.utl.recover.facts import Facts
+lazy from etcdpy.commands.utl.recover.replaced import OldData
+lazy from etcdpy.server.startup.bootstrap import Layout
 
 
 class Moved(NamedTuple):

@@ -3,9 +3,9 @@
 Nothing stops a member that is running during the recovery, and the result would lack its next writes.
 """
 
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
@@ -17,13 +17,9 @@ from etcdpy.raft.messages import ConfChangeType, EntryType
 from etcdpy.state.cluster.ids import parse_id
 from etcdpy.state.cluster.member import decode_context, decode_member
 from etcdpy.storage.backend import Bucket
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-    from etcdpy.raft.messages import Entry
-    from etcdpy.state.cluster.v2_format import ClusterState
-    from etcdpy.state.mvcc.key_index import Row
+lazy from etcdpy.raft.messages import Entry
+lazy from etcdpy.state.cluster.v2_format import ClusterState
+lazy from etcdpy.state.mvcc.key_index import Row
 
 
 @dataclass(slots=True)

@@ -13,10 +13,11 @@ import os
 import sqlite3
 import sys
 import tempfile
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import IO, TYPE_CHECKING
+from typing import IO
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.commandline.progress import Progress
@@ -61,14 +62,10 @@ from etcdpy.state.mvcc import CorruptStore
 from etcdpy.storage import bolt, wal
 from etcdpy.storage.backend import BackendError, Bucket
 from etcdpy.storage.wal.entry_reader import EntryUnavailable
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.utl.recover.facts import Facts
-    from etcdpy.commands.utl.recover.source import Loaded, Source
-    from etcdpy.server.startup.bootstrap import Layout
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.utl.recover.facts import Facts
+lazy from etcdpy.commands.utl.recover.source import Loaded, Source
+lazy from etcdpy.server.startup.bootstrap import Layout
 
 
 class AuthenticationIsOff(CommandError):

@@ -4,9 +4,10 @@ Clients have seen their revisions, so both count even if the operator takes no k
 """
 
 import sys
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from google.protobuf.message import DecodeError
 
@@ -25,16 +26,12 @@ from etcdpy.foundation.read_errors import is_unreadable
 from etcdpy.state.mvcc import CorruptStore
 from etcdpy.storage import bolt, wal
 from etcdpy.storage.backend import BackendError
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.utl.recover.description import DescriptionSource
-    from etcdpy.commands.utl.recover.source import MemberSource
-    from etcdpy.operations.fencing.records import Record
-    from etcdpy.server.startup.bootstrap import Layout
-    from etcdpy.state.cluster.member import MemberRecord
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.utl.recover.description import DescriptionSource
+lazy from etcdpy.commands.utl.recover.source import MemberSource
+lazy from etcdpy.operations.fencing.records import Record
+lazy from etcdpy.server.startup.bootstrap import Layout
+lazy from etcdpy.state.cluster.member import MemberRecord
 
 UNREADABLE: Final = (
     CommandError,

@@ -3,8 +3,10 @@
 import json
 import shutil
 import sys
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import IO, TYPE_CHECKING, Final, NamedTuple
+from typing import IO, Final, NamedTuple
+lazy from pathlib import Path
 
 from etcdpy.commands.utl.data_directory import resolve_layout
 from etcdpy.commands.utl.recover.decision import Code
@@ -14,19 +16,14 @@ from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.operations.backup.catalog import time_text
 from etcdpy.server.startup.unfinished_recovery import in_place_command
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
-    from pathlib import Path
-
-    from etcdpy.commands.utl.recover.decision import Decision
-    from etcdpy.commands.utl.recover.facts import Facts
-    from etcdpy.commands.utl.recover.moves import Moved
-    from etcdpy.commands.utl.recover.replaced import OldData
-    from etcdpy.commands.utl.recover.way_back import Plan, WayBack
-    from etcdpy.operations.backup.catalog import TimelineCatalog
-    from etcdpy.server.startup.bootstrap import Layout
-    from etcdpy.state.cluster.bootstrap import Cluster
+lazy from etcdpy.commands.utl.recover.decision import Decision
+lazy from etcdpy.commands.utl.recover.facts import Facts
+lazy from etcdpy.commands.utl.recover.moves import Moved
+lazy from etcdpy.commands.utl.recover.replaced import OldData
+lazy from etcdpy.commands.utl.recover.way_back import Plan, WayBack
+lazy from etcdpy.operations.backup.catalog import TimelineCatalog
+lazy from etcdpy.server.startup.bootstrap import Layout
+lazy from etcdpy.state.cluster.bootstrap import Cluster
 
 _AFTER_GOING_BACK: Final = (
     "Start the members. Restart the clients that have used the other cluster, because the revision goes back."

@@ -7,8 +7,10 @@ A host also keeps data of clusters that it has left long ago, and that may live 
 those would let it fence the new member. So earlier copies are not named, unless they are sources.
 """
 
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from pathlib import Path
 
 from etcdpy.api.peer.addresses import find_listening, share_address
 from etcdpy.commands.utl.recover.archive import ArchiveSource
@@ -16,15 +18,10 @@ from etcdpy.commands.utl.recover.old_members import check_stopped
 from etcdpy.commands.utl.recover.replaced import OldData
 from etcdpy.commands.utl.recover.source import MemberSource
 from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, Record
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
-    from pathlib import Path
-
-    from etcdpy.commands.utl.recover.facts import Facts
-    from etcdpy.commands.utl.recover.replaced import Replaced
-    from etcdpy.commands.utl.recover.source import Source
-    from etcdpy.operations.fencing.records import History, LogTail
+lazy from etcdpy.commands.utl.recover.facts import Facts
+lazy from etcdpy.commands.utl.recover.replaced import Replaced
+lazy from etcdpy.commands.utl.recover.source import Source
+lazy from etcdpy.operations.fencing.records import History, LogTail
 
 # The record names the uncommitted writes of each log, and this many committed ones. A member that lags
 # further is judged by its terms.

@@ -2,9 +2,11 @@
 
 import json
 from collections import deque
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from itertools import islice
-from typing import IO, TYPE_CHECKING, Final
+from typing import IO, Final
+lazy from pathlib import Path
 
 from google.protobuf.message import DecodeError
 
@@ -29,14 +31,9 @@ from etcdpy.state.mvcc.records import main_of
 from etcdpy.storage.backend import Bucket
 from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, TERM
 from etcdpy.storage.wal.entry_reader import EntryUnavailable
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.utl.recover.directory import DirectorySource
-    from etcdpy.server.core.state import State
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.utl.recover.directory import DirectorySource
+lazy from etcdpy.server.core.state import State
 
 # The log that continues a snapshot must have written this many of its newest records.
 _COMPARED_RECORDS: Final = 10

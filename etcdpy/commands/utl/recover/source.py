@@ -1,23 +1,23 @@
 """The base class of a recovery's sources, and the data that they load."""
 
 from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import IO, TYPE_CHECKING
+lazy from contextlib import AbstractContextManager
+lazy from pathlib import Path
+
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.utl.recover.facts import Facts, Fingerprint
+lazy from etcdpy.commands.utl.recover.old_members import OldMembers
+lazy from etcdpy.operations.backup.archiver.notes import Place
+lazy from etcdpy.operations.fencing.records import Record
+lazy from etcdpy.raft.messages import Entry
+lazy from etcdpy.server.core.state import State
+lazy from etcdpy.state.mvcc.key_index import Row
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping, Sequence
-    from contextlib import AbstractContextManager
-    from pathlib import Path
-
-    from etcdpy.commands.commandline.parser import Options
     from etcdpy.commands.utl.new_member import MemberData
-    from etcdpy.commands.utl.recover.facts import Facts, Fingerprint
-    from etcdpy.commands.utl.recover.old_members import OldMembers
-    from etcdpy.operations.backup.archiver.notes import Place
-    from etcdpy.operations.fencing.records import Record
-    from etcdpy.raft.messages import Entry
-    from etcdpy.server.core.state import State
-    from etcdpy.state.mvcc.key_index import Row
 
 
 @dataclass(frozen=True, slots=True)

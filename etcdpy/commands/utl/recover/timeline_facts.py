@@ -1,8 +1,9 @@
 """Reads from an archive what the choice in `timelines` needs, and the members of a timeline."""
 
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING
+lazy from pathlib import Path
 
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.utl.database import read_bucket
@@ -20,16 +21,11 @@ from etcdpy.operations.backup.workspace import workspace
 from etcdpy.state.mvcc.compaction import SCHEDULED
 from etcdpy.state.mvcc.records import main_of
 from etcdpy.storage.backend import Bucket
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Sequence
-    from pathlib import Path
-
-    from etcdpy.commands.utl.recover.old_members import OldMembers
-    from etcdpy.commands.utl.recover.source import MemberSource
-    from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
-    from etcdpy.operations.backup.format import Anchor
-    from etcdpy.storage.bolt import BoltFile
+lazy from etcdpy.commands.utl.recover.old_members import OldMembers
+lazy from etcdpy.commands.utl.recover.source import MemberSource
+lazy from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
+lazy from etcdpy.operations.backup.format import Anchor
+lazy from etcdpy.storage.bolt import BoltFile
 
 
 class TimelineChoice:

@@ -1,12 +1,11 @@
 """Chooses what `--go-back` restores, on one member or on several. All functions are pure."""
 
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from etcdpy.commands.commandline.errors import CommandError
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
     from etcdpy.commands.utl.recover.facts import Facts
     from etcdpy.commands.utl.recover.replaced import OldData
 

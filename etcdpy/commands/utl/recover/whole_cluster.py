@@ -8,8 +8,9 @@ remedy for that failure, as a command of the script.
 import json
 import os
 import sys
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.utl.data_directory import resolve_layout
@@ -22,11 +23,7 @@ from etcdpy.config.settings import NONE
 from etcdpy.foundation.paths import is_present, size_of
 from etcdpy.operations.backup.errors import BackupError, WrongKeyError
 from etcdpy.server.core.origin import ORIGIN_NAME
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.parser import Options
 
 ARCHIVE: Final = "archive"
 

@@ -1,8 +1,9 @@
 """Rebuilds damaged tables of users, roles and the authentication switch. In doubt, access is denied."""
 
+from collections.abc import Mapping
 from contextlib import suppress
 from itertools import chain
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands.utl.salvage.report import quoted
 from etcdpy.commands.utl.stopped_member import MemoryBuckets
@@ -11,15 +12,11 @@ from etcdpy.state.auth import AuthError, AuthStore
 from etcdpy.state.auth.store import ENABLED_KEY, FIRST_REVISION, REVISION_KEY, ROOT
 from etcdpy.state.auth.tokens import NoTokens
 from etcdpy.storage.backend import Bucket
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
-    from etcdpy.commands.utl.new_member import MemberData
-    from etcdpy.commands.utl.salvage.log import Log
-    from etcdpy.commands.utl.salvage.report import SalvageReport
-    from etcdpy.commands.utl.salvage.small import SmallTable
-    from etcdpy.storage.backend import Backend
+lazy from etcdpy.commands.utl.new_member import MemberData
+lazy from etcdpy.commands.utl.salvage.log import Log
+lazy from etcdpy.commands.utl.salvage.report import SalvageReport
+lazy from etcdpy.commands.utl.salvage.small import SmallTable
+lazy from etcdpy.storage.backend import Backend
 
 BUCKETS: Final = (Bucket.AUTH, Bucket.AUTH_USERS, Bucket.AUTH_ROLES)
 _ROOT: Final = ROOT.encode()

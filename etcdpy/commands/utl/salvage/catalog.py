@@ -7,7 +7,7 @@ continues it.
 
 from dataclasses import dataclass
 from struct import Struct
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands.utl.salvage.log import LAST
 from etcdpy.commands.utl.salvage.shapes import fits
@@ -17,10 +17,8 @@ from etcdpy.storage.backend.checksums import digest_of
 from etcdpy.storage.backend.file_check import PAGE
 from etcdpy.storage.backend.seal import SEAL_NAME, Seal, stored_seal
 from etcdpy.storage.backend.structure import TABLE
-
-if TYPE_CHECKING:
-    from etcdpy.commands.utl.salvage.log import Log
-    from etcdpy.commands.utl.salvage.pages import Pages
+lazy from etcdpy.commands.utl.salvage.log import Log
+lazy from etcdpy.commands.utl.salvage.pages import Pages
 
 # The magic number, the roots of the free list and of the catalog, and the transaction id.
 _META: Final = Struct("=I60xQ40xQ8xQ")

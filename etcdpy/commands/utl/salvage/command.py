@@ -4,9 +4,10 @@ import shutil
 import sqlite3
 import sys
 import tempfile
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Final
+from typing import IO, Final
 
 from etcdpy.commands.commandline.errors import (
     EXIT_BAD_ARGUMENTS,
@@ -28,14 +29,10 @@ from etcdpy.server.startup.unfinished_recovery import unfinished_exchange
 from etcdpy.state.auth import passwords
 from etcdpy.storage import wal
 from etcdpy.storage.backend import Bucket
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from etcdpy.commands.commandline.parser import Options
-    from etcdpy.commands.utl.salvage.rebuild import Rebuilt
-    from etcdpy.server.startup.bootstrap import Layout
-    from etcdpy.state.cluster.bootstrap import Cluster
+lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.utl.salvage.rebuild import Rebuilt
+lazy from etcdpy.server.startup.bootstrap import Layout
+lazy from etcdpy.state.cluster.bootstrap import Cluster
 
 _WRITERS: Final = {"simple": write_text, "json": write_json}
 _SCRATCH_CACHE_KIB: Final = 32 << 10

@@ -5,8 +5,10 @@ has the key and the revisions, `sums` has the checksum, and `links` has the reco
 from the log or from a spare page that gives this checksum is the lost one.
 """
 
+from collections.abc import Iterable, Iterator
 from itertools import chain, groupby
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
+lazy from sqlite3 import Connection
 
 from google_crc32c import value as crc_of
 
@@ -23,15 +25,10 @@ from etcdpy.state.mvcc.key_index import decode_live_entry, describes, record_key
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, is_tombstone, main_of
 from etcdpy.storage.backend import Bucket
 from etcdpy.storage.backend.long_keys import CHUNK
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-    from sqlite3 import Connection
-
-    from etcdpy.commands.utl.salvage.log import Log
-    from etcdpy.commands.utl.salvage.pages import Node
-    from etcdpy.commands.utl.salvage.report import SalvageReport
-    from etcdpy.commands.utl.salvage.tables import Tables
+lazy from etcdpy.commands.utl.salvage.log import Log
+lazy from etcdpy.commands.utl.salvage.pages import Node
+lazy from etcdpy.commands.utl.salvage.report import SalvageReport
+lazy from etcdpy.commands.utl.salvage.tables import Tables
 
 # No primary key is the row's own key alone, because a flipped bit can give two rows the same key.
 _SCHEMA: Final = """

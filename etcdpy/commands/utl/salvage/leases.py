@@ -1,16 +1,14 @@
 """Rebuilds a damaged table of leases from the log and from the keys that name a lease."""
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.commands.utl.salvage.report import Fate
 from etcdpy.proto.lease_pb2 import Lease
 from etcdpy.state.lease.lessor import TTL_MAX_S
-
-if TYPE_CHECKING:
-    from etcdpy.commands.utl.salvage.keys import Keys
-    from etcdpy.commands.utl.salvage.log import Log
-    from etcdpy.commands.utl.salvage.report import SalvageReport
-    from etcdpy.commands.utl.salvage.small import SmallTable
+lazy from etcdpy.commands.utl.salvage.keys import Keys
+lazy from etcdpy.commands.utl.salvage.log import Log
+lazy from etcdpy.commands.utl.salvage.report import SalvageReport
+lazy from etcdpy.commands.utl.salvage.small import SmallTable
 
 # The TTL of a lost lease. Its owner has time to renew it, and a lock without an owner is not held for ever.
 LOST_TTL_S: Final = 3600

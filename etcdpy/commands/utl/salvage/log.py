@@ -5,8 +5,11 @@ a hole cannot be checked, because the CRC before it is lost.
 """
 
 import re
+from collections.abc import Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
+lazy from pathlib import Path
+lazy from sqlite3 import Connection
 
 from google.protobuf.message import DecodeError
 from google_crc32c import extend
@@ -23,14 +26,8 @@ from etcdpy.storage import wal
 from etcdpy.storage.wal.record import FIELD_BYTES, BadRecord, RecordKind, read_head, read_length, read_sizes
 from etcdpy.storage.wal.replacements import Replacements
 from etcdpy.storage.wal.segment import list_segments
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-    from sqlite3 import Connection
-
-    from etcdpy.server.startup.bootstrap import Layout
-    from etcdpy.state.auth import AuthInfo
+lazy from etcdpy.server.startup.bootstrap import Layout
+lazy from etcdpy.state.auth import AuthInfo
 
 LAST: Final = (1 << 62) - 1
 # A hard state also parses as an entry, but has a member id in place of the term.

@@ -6,17 +6,15 @@ Unlike `storage.backend.structure`, nothing here stops at damage: each function 
 import os
 import re
 from bisect import bisect_right
+from collections.abc import Iterator
 from contextlib import suppress
 from struct import Struct
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from etcdpy.foundation.read_errors import is_unreadable
 from etcdpy.foundation.systems.files import posix_files
 from etcdpy.proto.wire.protobuf import read_field
 from etcdpy.storage.backend.file_check import BRANCH, IN_OVERFLOW, LEAF, NO_PAGE, NODE, OVERFLOW, PAGE
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
 
 BLOCK_BYTES: Final = 4096
 _PAGE_SIZES: Final = (4096, 8192, 16384, 32768, 65536)

@@ -4,17 +4,14 @@ Such a key is loaded with its real revisions and a substitute for its value, so 
 deletions have their original outcome. The table `placeholders`, which `keys` fills, lists them.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from sqlite3 import Connection
 
 from etcdpy.commands.utl.salvage.report import Fate
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.state.mvcc.index_scan import range_bound
-
-if TYPE_CHECKING:
-    from sqlite3 import Connection
-
-    from etcdpy.commands.utl.salvage.report import SalvageReport
-    from etcdpy.server.core.state import State
+lazy from etcdpy.commands.utl.salvage.report import SalvageReport
+lazy from etcdpy.server.core.state import State
 
 _KEYS_PER_FLUSH: Final = 64
 

@@ -5,10 +5,13 @@ has any doubt and the log still begins with the cluster's first entry, the whole
 """
 
 import os
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from itertools import chain
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from pathlib import Path
+lazy from sqlite3 import Connection
 
 from google_crc32c import value as crc_of
 
@@ -39,15 +42,9 @@ from etcdpy.state.mvcc.records import encode_revision, main_of
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import Bucket
 from etcdpy.storage.backend.buckets import DIGESTED
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from pathlib import Path
-    from sqlite3 import Connection
-
-    from etcdpy.server.core.state import State
-    from etcdpy.server.startup.bootstrap import Layout
-    from etcdpy.storage.backend import Backend
+lazy from etcdpy.server.core.state import State
+lazy from etcdpy.server.startup.bootstrap import Layout
+lazy from etcdpy.storage.backend import Backend
 
 _SMALL: Final = tuple(bucket for bucket in DIGESTED if bucket not in (Bucket.ATTACHMENTS, Bucket.COUNTS))
 # The new member raises each TTL to its own minimum.

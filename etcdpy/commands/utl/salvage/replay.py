@@ -6,8 +6,10 @@ role, so a replay can decide differently than the member did. `Doubts` says what
 The commit index is saved late, so entries beyond it may have been acknowledged. They are applied too.
 """
 
+from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+lazy from sqlite3 import Connection
 
 from google.protobuf.message import DecodeError
 
@@ -29,17 +31,12 @@ from etcdpy.server.base.errors import UnreadableEntry
 from etcdpy.state.auth.store import ROOT
 from etcdpy.state.mvcc.index_scan import range_bound
 from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-    from sqlite3 import Connection
-
-    from etcdpy.commands.utl.salvage.accounts import Accounts
-    from etcdpy.commands.utl.salvage.log import Log
-    from etcdpy.commands.utl.salvage.report import SalvageReport
-    from etcdpy.proto.raft_pb2 import Entry as WireEntry
-    from etcdpy.server.core.state import State
-    from etcdpy.state.auth import AuthInfo
+lazy from etcdpy.commands.utl.salvage.accounts import Accounts
+lazy from etcdpy.commands.utl.salvage.log import Log
+lazy from etcdpy.commands.utl.salvage.report import SalvageReport
+lazy from etcdpy.proto.raft_pb2 import Entry as WireEntry
+lazy from etcdpy.server.core.state import State
+lazy from etcdpy.state.auth import AuthInfo
 
 # The requests that can take access away. A grant of a permission can replace a wider one.
 _RESTRICTIONS: Final = frozenset(

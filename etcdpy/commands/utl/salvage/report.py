@@ -2,16 +2,16 @@
 
 import base64
 import json
+from collections.abc import Iterator
 from enum import StrEnum
 from itertools import islice
 from typing import IO, TYPE_CHECKING, Final, NamedTuple
+lazy from sqlite3 import Connection
 
 from etcdpy.foundation.escaping import printable
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
     from pathlib import Path
-    from sqlite3 import Connection
 
 
 # The question about a salvage names this many keys. Its report names all.

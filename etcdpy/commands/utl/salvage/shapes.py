@@ -1,6 +1,7 @@
 """Recognises the rows of each table. LMDB's pages do not say which table they belong to."""
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Sequence
+from typing import Final
 
 from google.protobuf.message import DecodeError, Message
 
@@ -15,11 +16,7 @@ from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK
 from etcdpy.storage.backend import Bucket
 from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, TERM
 from etcdpy.storage.backend.long_keys import CHUNK
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from etcdpy.commands.utl.salvage.pages import Node
+lazy from etcdpy.commands.utl.salvage.pages import Node
 
 _SAMPLED_ROWS: Final = 9
 _META_BYTES: Final = {CONSISTENT_INDEX: 8, TERM: 8, SCHEDULED: REVISION_BYTES, FINISHED: REVISION_BYTES}

@@ -1,22 +1,19 @@
 """Reads the tables that have one digest instead of a checksum for each row, and corrects a flipped bit."""
 
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from itertools import chain
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from google_crc32c import extend
 
 from etcdpy.commands.utl.salvage.shapes import fits
 from etcdpy.storage.backend import NAMES
 from etcdpy.storage.backend.checksums import digest_of, row_sum
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from etcdpy.commands.utl.salvage.pages import Node
-    from etcdpy.commands.utl.salvage.report import SalvageReport
-    from etcdpy.commands.utl.salvage.tables import Tables
-    from etcdpy.storage.backend import Bucket
+lazy from etcdpy.commands.utl.salvage.pages import Node
+lazy from etcdpy.commands.utl.salvage.report import SalvageReport
+lazy from etcdpy.commands.utl.salvage.tables import Tables
+lazy from etcdpy.storage.backend import Bucket
 
 # Each bit that is tried matches by chance once in four billion, so larger tables are not corrected.
 _CORRECTED_BYTES_MAX: Final = 128 << 10

@@ -6,8 +6,10 @@ it is in use. The other unreachable leaves are *spare*: they may be older versio
 
 from array import array
 from collections import defaultdict
+from collections.abc import Callable, Iterator
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from sqlite3 import Connection
 
 from etcdpy.commands.utl.salvage.pages import END, Gaps, Node
 from etcdpy.commands.utl.salvage.shapes import fits, owner_of
@@ -16,13 +18,8 @@ from etcdpy.storage.backend import NAMES, Bucket
 from etcdpy.storage.backend.buckets import TAILS_NAME
 from etcdpy.storage.backend.file_check import NO_PAGE
 from etcdpy.storage.backend.long_keys import CHUNK, DIGEST_BYTES
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-    from sqlite3 import Connection
-
-    from etcdpy.commands.utl.salvage.catalog import Catalog
-    from etcdpy.commands.utl.salvage.pages import Pages
+lazy from etcdpy.commands.utl.salvage.catalog import Catalog
+lazy from etcdpy.commands.utl.salvage.pages import Pages
 
 _UNUSED: Final = (Bucket.HISTORY, Bucket.ATTACHMENTS, Bucket.COUNTS)
 

@@ -3,22 +3,19 @@
 Nothing can confirm that such a write succeeded, so each of these keys is listed.
 """
 
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Iterable
+from typing import Any, Final
+lazy from sqlite3 import Connection
 
 from etcdpy.commands.utl.salvage.log import operations_of
 from etcdpy.commands.utl.salvage.report import Fate
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.kv_requests import DecodedDelete, DecodedPut
 from etcdpy.state.mvcc.index_scan import range_bound
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable
-    from sqlite3 import Connection
-
-    from etcdpy.commands.utl.salvage.keys import Keys
-    from etcdpy.commands.utl.salvage.report import SalvageReport
-    from etcdpy.server.core.state import State
-    from etcdpy.state.auth import AuthInfo
+lazy from etcdpy.commands.utl.salvage.keys import Keys
+lazy from etcdpy.commands.utl.salvage.report import SalvageReport
+lazy from etcdpy.server.core.state import State
+lazy from etcdpy.state.auth import AuthInfo
 
 _FLUSHED_KEYS: Final = 64
 

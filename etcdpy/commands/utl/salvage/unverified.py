@@ -4,7 +4,9 @@ A put in the log may have been refused, or be in the branch that was not taken. 
 only if that is the same but for zeroed sectors.
 """
 
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, Final
+lazy from sqlite3 import Connection
 
 from google_crc32c import value as crc_of
 
@@ -12,13 +14,8 @@ from etcdpy.commands.utl.salvage.log import operations_of
 from etcdpy.commands.utl.salvage.report import Fate
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.kv_requests import DecodedPut
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
-    from sqlite3 import Connection
-
-    from etcdpy.commands.utl.salvage.report import SalvageReport
-    from etcdpy.state.auth import AuthInfo
+lazy from etcdpy.commands.utl.salvage.report import SalvageReport
+lazy from etcdpy.state.auth import AuthInfo
 
 _ZEROED_SECTOR: Final = bytes(512)
 _SCHEMA: Final = """

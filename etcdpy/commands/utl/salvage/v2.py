@@ -1,8 +1,9 @@
 """Rebuilds damaged tables of v2 keys and members from a raft snapshot, which contains both."""
 
 import json
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.api.v2.extension import V2Extension
 from etcdpy.api.v2.store.node import Node
@@ -12,13 +13,9 @@ from etcdpy.server.base.extension import CorruptExtension
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
 from etcdpy.state.cluster.membership import CorruptMembership, Membership
 from etcdpy.storage.backend import Bucket
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
-
-    from etcdpy.commands.utl.salvage.log import Log
-    from etcdpy.commands.utl.salvage.report import SalvageReport
-    from etcdpy.commands.utl.salvage.small import Rows, SmallTable
+lazy from etcdpy.commands.utl.salvage.log import Log
+lazy from etcdpy.commands.utl.salvage.report import SalvageReport
+lazy from etcdpy.commands.utl.salvage.small import Rows, SmallTable
 
 # The new member does not inherit these, but each change of them advances the index of the v2 store.
 _MEMBERSHIP: Final = (Bucket.MEMBERS, Bucket.MEMBERS_REMOVED, Bucket.CLUSTER)

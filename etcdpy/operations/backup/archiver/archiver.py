@@ -12,9 +12,9 @@ once, the loser continues after the winner's segment. `lifecycle` has the table 
 """
 
 import math
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup import names
 from etcdpy.operations.backup.archiver.audit import Audit
@@ -33,15 +33,11 @@ from etcdpy.operations.backup.archiver.wall_clock import WallClock
 from etcdpy.operations.backup.errors import BackupError, DamagedError
 from etcdpy.operations.backup.format import Damage, Gap
 from etcdpy.storage.wal import EntryUnavailable
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
-
-    from etcdpy.foundation.metrics import Family
-    from etcdpy.operations.backup.archiver.environment import Environment
-    from etcdpy.operations.backup.archiver.upkeep import BaseCallback
-    from etcdpy.operations.backup.format import BaseManifest, Mark, Period, SegmentHeader, Timeline
-    from etcdpy.raft.messages import Entry
+lazy from etcdpy.foundation.metrics import Family
+lazy from etcdpy.operations.backup.archiver.environment import Environment
+lazy from etcdpy.operations.backup.archiver.upkeep import BaseCallback
+lazy from etcdpy.operations.backup.format import BaseManifest, Mark, Period, SegmentHeader, Timeline
+lazy from etcdpy.raft.messages import Entry
 
 # If the uploader fails, another member must take over, but not all of them at once. These are the ages of an
 # unarchived change, in upload intervals, at which a member takes over. The three constants apply to a new

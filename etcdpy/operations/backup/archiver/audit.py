@@ -1,17 +1,14 @@
 """Schedules a member's checks of the archive, and tracks damage until a new base replaces the file."""
 
 import math
-from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup.archiver.checks import Checks
 from etcdpy.operations.backup.errors import BackupError
-
-if TYPE_CHECKING:
-    from etcdpy.operations.backup.archiver.environment import Environment
-    from etcdpy.operations.backup.archiver.lifecycle import Lifecycle
-    from etcdpy.operations.backup.archiver.report import Reporter
-    from etcdpy.operations.backup.archiver.survey import Survey
-    from etcdpy.operations.backup.format import Damage
+lazy from etcdpy.operations.backup.archiver.environment import Environment
+lazy from etcdpy.operations.backup.archiver.lifecycle import Lifecycle
+lazy from etcdpy.operations.backup.archiver.report import Reporter
+lazy from etcdpy.operations.backup.archiver.survey import Survey
+lazy from etcdpy.operations.backup.format import Damage
 
 # A check that failed to reach the store is retried after this fraction of the check interval.
 RETRY_SHARE = 1 / 60

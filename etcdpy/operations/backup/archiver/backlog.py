@@ -7,8 +7,8 @@ stores only the index, so some marks are saved in `Notes`.
 
 from bisect import bisect_right
 from collections import deque
+from collections.abc import Sequence
 from operator import attrgetter
-from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup.archiver.entries import has_no_effect, is_login
 from etcdpy.operations.backup.archiver.notes import Notes
@@ -20,12 +20,8 @@ from etcdpy.server.space.volumes import WAL
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.storage.wal import EntryUnavailable
 from etcdpy.storage.wal.committed_reader import CommittedReader
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.operations.backup.archiver.environment import Environment
-    from etcdpy.raft.messages import Entry
+lazy from etcdpy.operations.backup.archiver.environment import Environment
+lazy from etcdpy.raft.messages import Entry
 
 # Memory overhead of an entry and of a batch, excluding their data.
 ENTRY_BYTES = 100

@@ -3,10 +3,10 @@
 import hashlib
 import io
 import threading
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup import names
 from etcdpy.operations.backup.archiver.survey import End
@@ -14,16 +14,12 @@ from etcdpy.operations.backup.errors import BackupError
 from etcdpy.operations.backup.format import BaseState
 from etcdpy.server.base.errors import ServerError
 from etcdpy.storage.backend import BackendError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.operations.backup.archive import BaseWriter
-    from etcdpy.operations.backup.archiver.backlog import Backlog
-    from etcdpy.operations.backup.archiver.environment import BaseReader, Environment
-    from etcdpy.operations.backup.archiver.survey import Survey
-    from etcdpy.operations.backup.format import BaseManifest, Damage, Gap
-    from etcdpy.server.base.proposals import Result
+lazy from etcdpy.operations.backup.archive import BaseWriter
+lazy from etcdpy.operations.backup.archiver.backlog import Backlog
+lazy from etcdpy.operations.backup.archiver.environment import BaseReader, Environment
+lazy from etcdpy.operations.backup.archiver.survey import Survey
+lazy from etcdpy.operations.backup.format import BaseManifest, Damage, Gap
+lazy from etcdpy.server.base.proposals import Result
 
 # Bytes read per step, and steps uploaded per background job.
 STEP_BYTES = 64 << 10

@@ -2,19 +2,15 @@
 
 import hashlib
 from collections import deque
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 from etcdpy.operations.backup.archive import FileReading
 from etcdpy.operations.backup.catalog import TimelineCatalog
 from etcdpy.operations.backup.errors import BackupError, DamagedError
 from etcdpy.operations.backup.format import Damage
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.operations.backup.archive import Archive
-    from etcdpy.operations.backup.archiver.survey import Survey
-    from etcdpy.operations.backup.format import BaseManifest
+lazy from etcdpy.operations.backup.archive import Archive
+lazy from etcdpy.operations.backup.archiver.survey import Survey
+lazy from etcdpy.operations.backup.format import BaseManifest
 
 
 class Checks:

@@ -7,17 +7,13 @@ the old cluster's place. Any other member is a copy if an old peer URL accepts c
 timeline has grown since the restore.
 """
 
-from typing import TYPE_CHECKING
-
 from etcdpy.api.peer.addresses import find_listening, share_address
 from etcdpy.operations.backup.archiver.survey import find_revisions
 from etcdpy.operations.backup.errors import BackupError
 from etcdpy.state.cluster.urls import valid_urls
-
-if TYPE_CHECKING:
-    from etcdpy.operations.backup.archiver.environment import Environment
-    from etcdpy.operations.backup.archiver.notes import Notes
-    from etcdpy.operations.backup.archiver.survey import Survey, TimelineListing
+lazy from etcdpy.operations.backup.archiver.environment import Environment
+lazy from etcdpy.operations.backup.archiver.notes import Notes
+lazy from etcdpy.operations.backup.archiver.survey import Survey, TimelineListing
 
 PAUSED = (
     "this member uploads nothing, because it is a copy of a cluster that was still in use after the restore; "

@@ -1,6 +1,6 @@
 """Classifies raft entries for the archiver: logins, account changes, and entries that have no effect."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
 from google.protobuf.message import DecodeError
 
@@ -9,9 +9,6 @@ from etcdpy.proto.rpc_pb2 import AlarmRequest
 from etcdpy.proto.wire.protobuf import encode_varint
 from etcdpy.raft.messages import Entry
 from etcdpy.server.apply.requests import decode_entry, split_request
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
 
 _LOGIN = "authenticate"
 # An entry without these bytes is not a login, so it need not be decoded.

@@ -1,18 +1,17 @@
 """The dependencies and limits that all parts of the archiver share."""
 
 import asyncio
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol, cast
 
 from etcdpy import __version__
 from etcdpy.foundation.memory import scale_to_memory
+lazy from etcdpy.operations.backup.format import BaseManifest, SegmentHeader
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from etcdpy.operations.backup.archive import Archive
-    from etcdpy.operations.backup.format import BaseManifest, SegmentHeader
     from etcdpy.raft.messages import Snapshot
     from etcdpy.server.background.publishing import Publishing
     from etcdpy.server.base.platform import Platform, Worker

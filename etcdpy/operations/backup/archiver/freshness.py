@@ -1,12 +1,10 @@
 """Tracks whether a member applies entries soon after they are committed. Only then are its marks exact."""
 
 from functools import partial
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from etcdpy.operations.backup.archiver.backlog import Backlog
-    from etcdpy.operations.backup.archiver.lifecycle import Lifecycle
-    from etcdpy.server.core.member import Member
+lazy from etcdpy.operations.backup.archiver.backlog import Backlog
+lazy from etcdpy.operations.backup.archiver.lifecycle import Lifecycle
+lazy from etcdpy.server.core.member import Member
 
 # If the process is paused for longer than this, marks are approximate until the member has caught up.
 PAUSE_S = 1.0

@@ -1,11 +1,9 @@
 """The archiver's states and transitions, and the asyncio tasks that are cancelled when it stops."""
 
 import asyncio
+from collections.abc import Callable, Coroutine
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Any, Literal
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
+from typing import Any, Literal
 
 TaskName = Literal["round", "claims", "base", "prune", "check"]
 

@@ -7,16 +7,14 @@ The write-ahead log has these entries, but not their revisions or times. The not
 import json
 import math
 from struct import Struct
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from etcdpy.foundation.durations import duration_text
 from etcdpy.operations.backup.format import Mark
 from etcdpy.server.report.backup_settings import PLACE_KEY, SETTINGS_KEY, Origin, Settings
 from etcdpy.storage.backend import Bucket
-
-if TYPE_CHECKING:
-    from etcdpy.operations.backup.format import Timeline
-    from etcdpy.server.core.member import Member
+lazy from etcdpy.operations.backup.format import Timeline
+lazy from etcdpy.server.core.member import Member
 
 SOURCE_KEY = b"backup_source"
 _BASE_KEY = b"backup_base"

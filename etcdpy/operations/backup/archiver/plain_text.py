@@ -5,14 +5,10 @@ recipient mark the archive before they upload, and the others upload nothing onc
 `--backup-recipient=none` overrides that.
 """
 
-from typing import TYPE_CHECKING
-
 from etcdpy.operations.backup.archiver.survey import has_encrypted_base
 from etcdpy.operations.backup.errors import BackupError
-
-if TYPE_CHECKING:
-    from etcdpy.operations.backup.archiver.environment import Environment
-    from etcdpy.operations.backup.archiver.survey import Survey, TimelineListing
+lazy from etcdpy.operations.backup.archiver.environment import Environment
+lazy from etcdpy.operations.backup.archiver.survey import Survey, TimelineListing
 
 PAUSED = (
     "the backup is paused, because it should be encrypted; set --backup-recipient, or "

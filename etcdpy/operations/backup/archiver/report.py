@@ -1,7 +1,7 @@
 """The log lines and metrics of the archiver."""
 
 import math
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 from etcdpy.foundation.advice import RESTORE_BACKUP, SEE_RECOVERY, fit_to_place
 from etcdpy.foundation.durations import duration_text
@@ -10,14 +10,10 @@ from etcdpy.operations.backup.archiver.timelines import LOST
 from etcdpy.operations.backup.errors import BackupError
 from etcdpy.server.report.metric_names import single
 from etcdpy.server.runtime import NS_PER_S
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.foundation.metrics import Family
-    from etcdpy.operations.backup.archiver.environment import Environment
-    from etcdpy.operations.backup.archiver.survey import Survey
-    from etcdpy.operations.backup.format import BaseManifest, Damage, Gap, SegmentHeader, Timeline
+lazy from etcdpy.foundation.metrics import Family
+lazy from etcdpy.operations.backup.archiver.environment import Environment
+lazy from etcdpy.operations.backup.archiver.survey import Survey
+lazy from etcdpy.operations.backup.format import BaseManifest, Damage, Gap, SegmentHeader, Timeline
 
 # Interval between repeated warnings. Also the age of an unarchived change that triggers `backup is behind`.
 WARNING_S = 60.0

@@ -1,7 +1,6 @@
 """The gRPC service etcdpy.Backup, which makes a base snapshot on request. etcd has no such service."""
 
 from functools import partial
-from typing import TYPE_CHECKING
 
 from etcdpy.api.rpc.grpc.errors import Code, RpcError
 from etcdpy.api.rpc.grpc.permissions import check_admin
@@ -9,12 +8,10 @@ from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method, OnLearner
 from etcdpy.operations.backup.errors import BackupError
 from etcdpy.proto.backup_pb2 import MakeBaseRequest, MakeBaseResponse
-
-if TYPE_CHECKING:
-    from etcdpy.api.rpc.grpc.call import Call
-    from etcdpy.api.rpc.grpc.member_view import MemberView
-    from etcdpy.operations.backup.archiver.archiver import Archiver
-    from etcdpy.operations.backup.format import BaseManifest
+lazy from etcdpy.api.rpc.grpc.call import Call
+lazy from etcdpy.api.rpc.grpc.member_view import MemberView
+lazy from etcdpy.operations.backup.archiver.archiver import Archiver
+lazy from etcdpy.operations.backup.format import BaseManifest
 
 
 def backup_methods(member: MemberView, archiver: Archiver) -> list[Method]:

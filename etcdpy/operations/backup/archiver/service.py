@@ -3,10 +3,11 @@
 import asyncio
 import operator
 import threading
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 from etcdpy.api.callbacks import result_of
 from etcdpy.config.value_types import ConfigError
@@ -29,17 +30,12 @@ from etcdpy.server.space.thresholds import PLENTY_BYTES
 from etcdpy.server.startup.bootstrap import is_prepared, layout
 from etcdpy.storage.backend.volume import volume_of
 from etcdpy.storage.wal import SEGMENT_BYTES, EntryUnavailable
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Collection
-
-    from etcdpy.api.rpc.grpc.router import Method
-    from etcdpy.config.logs.logger import Logger
-    from etcdpy.config.settings import Config
-    from etcdpy.server.base.platform import Platform
-    from etcdpy.server.core.member import Member
-    from etcdpy.server.runtime import Runtime
-
+lazy from etcdpy.api.rpc.grpc.router import Method
+lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.config.settings import Config
+lazy from etcdpy.server.base.platform import Platform
+lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.server.runtime import Runtime
 
 # How long a stopping member waits for its last upload.
 STOP_S = 2.0

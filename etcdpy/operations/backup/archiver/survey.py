@@ -1,9 +1,9 @@
 """Finds the timelines of an archive and the ends of their logs. These functions block."""
 
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import count
-from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup import names
 from etcdpy.operations.backup.catalog import TimelineCatalog
@@ -14,12 +14,8 @@ from etcdpy.operations.backup.errors import (
     StoreError,
 )
 from etcdpy.operations.backup.format import Timeline, recorded_retention_s
-
-if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
-
-    from etcdpy.operations.backup.archive import Archive
-    from etcdpy.operations.backup.format import Anchor, BaseManifest, SegmentHeader
+lazy from etcdpy.operations.backup.archive import Archive
+lazy from etcdpy.operations.backup.format import Anchor, BaseManifest, SegmentHeader
 
 # If there are more new segments than this, one listing is faster than reading their headers one by one.
 FOLLOWED_MAX = 16

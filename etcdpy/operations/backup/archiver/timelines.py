@@ -7,8 +7,8 @@ A new timeline has a random id. To ensure that a cluster creates only one timeli
 *claim*: an empty timeline under an id that all members derive from the listing.
 """
 
+from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup import names
 from etcdpy.operations.backup.archiver.backlog import NotReady
@@ -23,16 +23,12 @@ from etcdpy.operations.backup.archiver.survey import (
 from etcdpy.operations.backup.errors import BackupError
 from etcdpy.operations.backup.format import CLAIM, COPY, Anchor, Timeline
 from etcdpy.operations.backup.store import check_conditional_creation
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from etcdpy.operations.backup.archive import Archive
-    from etcdpy.operations.backup.archiver.backlog import Backlog
-    from etcdpy.operations.backup.archiver.environment import Environment
-    from etcdpy.operations.backup.archiver.plain_text import PlainTextGuard
-    from etcdpy.operations.backup.archiver.report import Reporter
-    from etcdpy.operations.backup.archiver.survey import TimelineListing
+lazy from etcdpy.operations.backup.archive import Archive
+lazy from etcdpy.operations.backup.archiver.backlog import Backlog
+lazy from etcdpy.operations.backup.archiver.environment import Environment
+lazy from etcdpy.operations.backup.archiver.plain_text import PlainTextGuard
+lazy from etcdpy.operations.backup.archiver.report import Reporter
+lazy from etcdpy.operations.backup.archiver.survey import TimelineListing
 
 FIRST = "the first backup of this cluster"
 FORCED = "--force-new-cluster"

@@ -1,25 +1,23 @@
 """Decides when the uploader makes a base and when it prunes. Both run concurrently with segment uploads."""
 
 import math
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from etcdpy.operations.backup.errors import BackupError, DamagedError
 from etcdpy.operations.backup.retention import KnownEnds, Retention, prune
 from etcdpy.server.apply.alarms import CORRUPT
 from etcdpy.server.runtime import NS_PER_S
+lazy from etcdpy.operations.backup.archiver.bases import Bases
+lazy from etcdpy.operations.backup.archiver.environment import Environment
+lazy from etcdpy.operations.backup.archiver.lifecycle import Lifecycle
+lazy from etcdpy.operations.backup.archiver.notes import Notes
+lazy from etcdpy.operations.backup.archiver.plain_text import PlainTextGuard
+lazy from etcdpy.operations.backup.archiver.report import Reporter
+lazy from etcdpy.operations.backup.archiver.survey import Survey
+lazy from etcdpy.operations.backup.format import BaseManifest, Damage, Gap, SegmentHeader, Timeline
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from etcdpy.operations.backup.archiver.bases import Bases
-    from etcdpy.operations.backup.archiver.environment import Environment
-    from etcdpy.operations.backup.archiver.lifecycle import Lifecycle
-    from etcdpy.operations.backup.archiver.notes import Notes
-    from etcdpy.operations.backup.archiver.plain_text import PlainTextGuard
-    from etcdpy.operations.backup.archiver.report import Reporter
-    from etcdpy.operations.backup.archiver.survey import Survey
-    from etcdpy.operations.backup.format import BaseManifest, Damage, Gap, SegmentHeader, Timeline
-
     BaseCallback = Callable[[BaseManifest | BackupError], None]
 
 BASE_S = 24 * 3600.0

@@ -1,13 +1,9 @@
 """Detects when the wall clock is set back, so that the archive can record which timestamps are unreliable."""
 
-from typing import TYPE_CHECKING
-
 from etcdpy.operations.backup.archive import CLOCK_SKEW_NS_MAX, merge_periods
 from etcdpy.operations.backup.format import Period
 from etcdpy.server.runtime import NS_PER_S
-
-if TYPE_CHECKING:
-    from etcdpy.server.base.platform import Platform
+lazy from etcdpy.server.base.platform import Platform
 
 
 class WallClock:

@@ -6,7 +6,7 @@ yield `Unchecked`, because silence would read as a passed check.
 To add a rule, list it in `RULES`, add its finding code to `doctor/pages.py`, and add a row to the manual.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.operations.doctor.report import DoctorReport, Finding, MemberRow, Severity, Unchecked
 from etcdpy.operations.doctor.rules import (
@@ -29,9 +29,7 @@ from etcdpy.operations.doctor.rules import (
     writes,
 )
 from etcdpy.operations.doctor.rules.quorum import MemberState, Quorum, are_writes_stuck, find_quorum, state_of
-
-if TYPE_CHECKING:
-    from etcdpy.operations.doctor.observations import Observations, SeenMember
+lazy from etcdpy.operations.doctor.observations import Observations, SeenMember
 
 RULES: Final = (
     availability.check_endpoints,

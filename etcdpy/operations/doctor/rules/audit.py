@@ -1,14 +1,10 @@
 """The rule about the audit log: requests that it has missed, or will miss."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 from etcdpy.operations.doctor.report import Finding, Severity
 from etcdpy.operations.doctor.rules.backup import is_backup_learner
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.operations.doctor.observations import Observations, SeenMember
+lazy from etcdpy.operations.doctor.observations import Observations, SeenMember
 
 
 def check_audit(seen: Observations) -> Iterator[Finding]:

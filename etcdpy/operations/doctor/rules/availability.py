@@ -1,7 +1,7 @@
 """Rules about the endpoints, the quorum and the versions."""
 
 from collections import defaultdict
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.backup import is_backup_learner
@@ -9,11 +9,7 @@ from etcdpy.operations.doctor.rules.damage import is_halted
 from etcdpy.operations.doctor.rules.links import PEER_NETWORK, is_isolated
 from etcdpy.operations.doctor.rules.quorum import MemberState, find_quorum, state_of
 from etcdpy.operations.doctor.rules.remedies import RECOVER
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.operations.doctor.observations import Observations
+lazy from etcdpy.operations.doctor.observations import Observations
 
 
 def check_endpoints(seen: Observations) -> Iterator[Finding]:

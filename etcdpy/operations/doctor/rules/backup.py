@@ -1,17 +1,14 @@
 """Rules about continuous backup, including a learner that runs the backup on behalf of the voters."""
 
+from collections.abc import Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.foundation.durations import duration_text, parse_duration
 from etcdpy.operations.doctor.report import Finding, Severity
 from etcdpy.operations.doctor.rules.quorum import MemberState, state_of
 from etcdpy.operations.doctor.rules.remedies import START_RESULT
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.operations.doctor.observations import Backup, Observations, SeenMember
+lazy from etcdpy.operations.doctor.observations import Backup, Observations, SeenMember
 
 # The threshold of the EtcdBackupLags alert. Another member takes over from a failed uploader sooner.
 UNARCHIVED_AGE_S_MAX: Final = 60

@@ -1,15 +1,12 @@
 """Rules about damaged databases, their repairs and the scrubber. Only etcdpy members report these."""
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterator
+from typing import Final
 
 from etcdpy.foundation.durations import duration_text
 from etcdpy.operations.doctor.report import Finding, Severity
 from etcdpy.operations.doctor.rules.timing import DAY_S
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.operations.doctor.observations import Integrity, Observations, SeenMember
+lazy from etcdpy.operations.doctor.observations import Integrity, Observations, SeenMember
 
 # A pass is overdue this long after the scrubber's period. A pass over a large database can take hours.
 OVERDUE_S: Final = 2 * DAY_S

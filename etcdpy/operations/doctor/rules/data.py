@@ -2,7 +2,8 @@
 
 import re
 from collections import defaultdict
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Final
 
 from etcdpy.operations.doctor.observations import Hash
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
@@ -15,11 +16,7 @@ from etcdpy.operations.doctor.rules.timing import DAY_S
 from etcdpy.operations.doctor.rules.volumes import quota_bytes
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.state.usage.advice import FULL_SHARE, LONG_TIMEOUT
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
-
-    from etcdpy.operations.doctor.observations import Observations, SeenMember
+lazy from etcdpy.operations.doctor.observations import Observations, SeenMember
 
 # The whitespace in etcd's alarm messages varies.
 _ALARM: Final = re.compile(r"(?:memberID:(\d+)\s+)?alarm:(NOSPACE|CORRUPT)")

@@ -2,15 +2,13 @@
 
 import re
 from dataclasses import asdict, replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.config.flags import FLAGS
 from etcdpy.foundation.deployment import before_host_steps, find_deployment, split_sentences
-
-if TYPE_CHECKING:
-    from etcdpy.foundation.deployment import Deployment
-    from etcdpy.operations.doctor.observations import Observations
-    from etcdpy.operations.doctor.report import Finding
+lazy from etcdpy.foundation.deployment import Deployment
+lazy from etcdpy.operations.doctor.observations import Observations
+lazy from etcdpy.operations.doctor.report import Finding
 
 _KEEP_RIGHT_DATA: Final = (
     "Save a snapshot of each side. If a majority has the right data, replace each other member in turn, "

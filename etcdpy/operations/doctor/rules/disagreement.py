@@ -1,16 +1,13 @@
 """Rules about the differences that the members have found between each other. Only etcdpy reports these."""
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterator
+from typing import Final
 
 from etcdpy.operations.doctor.report import Finding, Severity
 from etcdpy.operations.doctor.rules.remedies import RECOVER_FROM_ONE
 from etcdpy.server.repair.obstacles import NO_MAJORITY, NOT_COMPARED
 from etcdpy.server.report.status_codes import StatusCode
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.operations.doctor.observations import Observations, SeenMember
+lazy from etcdpy.operations.doctor.observations import Observations, SeenMember
 
 _CHOOSE: Final = (
     "Keep a copy of each member's data, and compare `etcdpyctl dump ''` of each side to find out which is "

@@ -1,8 +1,9 @@
 """Rules that detect a split cluster: differing cluster ids, histories, leaders or member lists."""
 
 from collections import defaultdict
+from collections.abc import Iterator
 from itertools import combinations
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.quorum import (
@@ -14,11 +15,7 @@ from etcdpy.operations.doctor.rules.quorum import (
     state_of,
 )
 from etcdpy.operations.doctor.rules.remedies import KEEP_ONE, REPLACE
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.operations.doctor.observations import Contact, Observations
+lazy from etcdpy.operations.doctor.observations import Contact, Observations
 
 # The reported start time of one process varies by less than this between requests.
 START_JITTER_S: Final = 2.0

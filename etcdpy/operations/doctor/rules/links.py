@@ -4,15 +4,12 @@ Two members exchange raft messages if either can dial the other. Snapshots and l
 connections that their sender has dialled.
 """
 
+from collections.abc import Sequence
 from itertools import combinations
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.operations.doctor.rules.volumes import can_replace_full_member
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-    from etcdpy.operations.doctor.observations import Observations, SeenMember
+lazy from etcdpy.operations.doctor.observations import Observations, SeenMember
 
 PEER_NETWORK: Final = "the network, the firewall and the certificates between the peer ports"
 # A nine-member cluster survives this many failures. The limit bounds the number of combinations to try.

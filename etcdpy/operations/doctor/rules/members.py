@@ -1,6 +1,7 @@
 """Rules about individual members that are down, waiting, cut off or lagging, and about learners."""
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterator
+from typing import Final
 
 from etcdpy.operations.doctor.causes import Cause
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
@@ -13,12 +14,8 @@ from etcdpy.operations.doctor.rules.links import PEER_NETWORK, is_isolated
 from etcdpy.operations.doctor.rules.quorum import MemberState, entries_behind, find_quorum, state_of
 from etcdpy.operations.doctor.rules.volumes import has_full_volume, quota_bytes
 from etcdpy.state.cluster.urls import BadUrl, Url
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.operations.doctor.causes import Failure
-    from etcdpy.operations.doctor.observations import Observations, SeenMember
+lazy from etcdpy.operations.doctor.causes import Failure
+lazy from etcdpy.operations.doctor.observations import Observations, SeenMember
 
 _ALL_CHECKS: Final = "the data, volume, flags and version"
 _START: Final = "Read the end of its log, and start it with its data directory."

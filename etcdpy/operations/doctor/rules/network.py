@@ -1,19 +1,15 @@
 """The rules about missing connections between members that respond, and about their peer URLs."""
 
 import shlex
+from collections.abc import Iterator
 from itertools import combinations
-from typing import TYPE_CHECKING
 
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.identity import refused_members
 from etcdpy.operations.doctor.rules.links import PEER_NETWORK, dials, is_isolated
 from etcdpy.operations.doctor.rules.quorum import MemberState, state_of
 from etcdpy.state.cluster.urls import BadUrl, parse_urls
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.operations.doctor.observations import Observations, SeenMember
+lazy from etcdpy.operations.doctor.observations import Observations, SeenMember
 
 
 def check_links(seen: Observations) -> Iterator[Finding | Unchecked]:

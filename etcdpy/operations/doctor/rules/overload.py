@@ -1,15 +1,12 @@
 """The rules about busy members, and about clients that a member throttles. Only etcdpy reports these."""
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterator
+from typing import Final
 
 from etcdpy.operations.doctor.report import Finding, Severity
 from etcdpy.proto.sizes import human_bytes
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.operations.doctor.observations import Observations
-    from etcdpy.proto.overload_pb2 import SlowedClient
+lazy from etcdpy.operations.doctor.observations import Observations
+lazy from etcdpy.proto.overload_pb2 import SlowedClient
 
 _REMEDY: Final = (
     "Its requests are delayed, not rejected, and other clients go first. If that is too slow, make it "

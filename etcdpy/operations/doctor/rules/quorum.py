@@ -4,14 +4,12 @@ import math
 from collections import defaultdict
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from etcdpy.operations.doctor.causes import Cause
 from etcdpy.operations.doctor.rules.links import failures_survived, is_isolated, is_linked
 from etcdpy.operations.doctor.rules.volumes import has_full_volume, quota_bytes
-
-if TYPE_CHECKING:
-    from etcdpy.operations.doctor.observations import Contact, Observations, SeenMember
+lazy from etcdpy.operations.doctor.observations import Contact, Observations, SeenMember
 
 # Failures that mark a member as down if no metrics are available. Other causes imply that a server responded.
 _MAYBE_DOWN: Final = (Cause.UNKNOWN_NAME, Cause.CLOSED_PORT, Cause.NO_ROUTE, Cause.WRONG_URL)

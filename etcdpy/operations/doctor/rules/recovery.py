@@ -1,15 +1,11 @@
 """Rules about a recovered cluster and the one that it has replaced."""
 
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
 
 from etcdpy.foundation.advice import SET_ASIDE
 from etcdpy.operations.doctor.report import Finding, Severity
 from etcdpy.operations.doctor.rules.remedies import KEEP_ONE
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.operations.doctor.observations import Metrics, Observations
+lazy from etcdpy.operations.doctor.observations import Metrics, Observations
 
 
 def check_split_brain(seen: Observations) -> Iterator[Finding]:

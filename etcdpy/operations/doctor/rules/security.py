@@ -1,17 +1,14 @@
 """Rules about expiring certificates, and about ports that are open to the network without authentication."""
 
 import re
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterable, Iterator
+from typing import Final
 
 from etcdpy.operations.doctor.causes import Cause
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.timing import DAY_S, span_text
 from etcdpy.state.cluster.urls import Url, valid_urls
-
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-
-    from etcdpy.operations.doctor.observations import Certificate, Observations, SeenMember
+lazy from etcdpy.operations.doctor.observations import Certificate, Observations, SeenMember
 
 # Warn this long before expiry. cert-manager renews its default 90-day certificates 30 days before expiry.
 RENEWAL_S: Final = 28 * DAY_S

@@ -1,17 +1,14 @@
 """The rule about flags that should be equal on all members. `config.shared_flags` has their table."""
 
 from collections import defaultdict
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterator
+from typing import Final
 
 from etcdpy.config.shared_flags import SHARED_FLAGS
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.backup import is_backup_learner
 from etcdpy.operations.doctor.rules.volumes import quota_bytes
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.operations.doctor.observations import Observations, SeenMember
+lazy from etcdpy.operations.doctor.observations import Observations, SeenMember
 
 _QUOTA: Final = "quota-backend-bytes"
 _QUOTA_EFFECT: Final = "Reaching the smallest quota stops all writes."

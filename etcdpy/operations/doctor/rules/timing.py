@@ -1,13 +1,10 @@
 """Rules about time: disks, round trips, elections and clocks."""
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterator
+from typing import Final
 
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.operations.doctor.observations import Durations, Metrics, Observations, SeenMember
+lazy from etcdpy.operations.doctor.observations import Durations, Metrics, Observations, SeenMember
 
 # A disk is slow if 50 % of its operations exceed the first limit, or 1 % exceed the second. The limits are
 # bucket bounds in etcd's histograms. A minimum count is also required, as any disk is slow now and then.

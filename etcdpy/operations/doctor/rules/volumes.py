@@ -1,16 +1,13 @@
 """The rule about free space on the members' volumes. Only etcdpy members report their free space."""
 
 import math
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterator
+from typing import Final
 
 from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.server.space.thresholds import PEER_BYTES_MIN, is_volume_low, reserve_bytes
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.operations.doctor.observations import Observations, SeenMember, Volume
+lazy from etcdpy.operations.doctor.observations import Observations, SeenMember, Volume
 
 # A volume counts as full if a request of this size, the default maximum, no longer fits.
 REQUEST_BYTES: Final = 3 << 19

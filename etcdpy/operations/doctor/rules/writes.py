@@ -1,15 +1,12 @@
 """Rules about writes that do not commit although reads succeed."""
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Iterator
+from typing import Final
 
 from etcdpy.operations.doctor.report import Finding, Severity
 from etcdpy.operations.doctor.rules.quorum import MemberState, are_writes_stuck, state_of
 from etcdpy.operations.doctor.rules.volumes import has_full_volume
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-    from etcdpy.operations.doctor.observations import Observations
+lazy from etcdpy.operations.doctor.observations import Observations
 
 _CAUSES: Final = (
     "Look in the logs for a disk that hangs. Check whether the network between the members drops large "

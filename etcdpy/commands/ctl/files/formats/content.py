@@ -2,17 +2,15 @@
 
 import io
 import os
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import IO, TYPE_CHECKING, Final
+from typing import IO, Final
 
 from etcdpy.commands.ctl.files.tokens import (
     FileError,
     quote_name,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Collection
 
 # The file is held in memory, at times more than once.
 FILE_BYTES_MAX: Final = 256 << 20

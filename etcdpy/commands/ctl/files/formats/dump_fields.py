@@ -1,6 +1,7 @@
 """Reads the format that `dump` writes."""
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterator
+from typing import Final
 
 from etcdpy.commands.ctl.files.formats.content import KeyFile
 from etcdpy.commands.ctl.files.json_input import json_tokens
@@ -18,9 +19,6 @@ from etcdpy.commands.ctl.files.tokens import (
 from etcdpy.commands.ctl.files.yaml_input import yaml_tokens
 from etcdpy.commands.ctl.files.yaml_output import BEGIN_MARK, END_MARK
 from etcdpy.config.yaml_text import syntax_hint
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
 
 _FIELDS: Final = ("prefix", "keys", "base64_keys")
 _NESTED: Final = (

@@ -5,15 +5,13 @@ The library's `dotenv_values` is not used, because it skips invalid lines and hi
 
 import io
 import re
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable
+from typing import Final
+
+lazy from dotenv.parser import Binding, parse_stream
 
 from etcdpy.commands.ctl.files.formats.content import KeyFile
 from etcdpy.commands.ctl.files.tokens import FileError, line_at
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from dotenv.parser import Binding
 
 # The library needs over 100 bytes of memory for each character in quotes. A request has 1.5 MiB by default.
 QUOTED_LETTERS_MAX: Final = 2 << 20
@@ -57,8 +55,6 @@ _VARIABLE_PROBLEM: Final = (
 
 def parse_env(text: str, show_line: Callable[[int], None]) -> KeyFile:
     """Parse lines of the form NAME=value. Raises FileError, also for a variable in a value."""
-    from dotenv.parser import parse_stream
-
     if found := _FORBIDDEN.search(text):
         problem = f"the character U+{ord(found[0]):04X} is not allowed; remove it, and save the file as UTF-8"
         raise FileError(line_at(text, found.start()), problem)

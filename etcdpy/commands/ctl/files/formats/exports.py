@@ -1,6 +1,7 @@
 """Reads the output of `etcdctl get -w json` and of `consul kv export`. Their names are whole keys."""
 
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterator
+from typing import Final
 
 from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.commands.ctl.files.formats.content import KeyFile
@@ -13,11 +14,7 @@ from etcdpy.commands.ctl.files.tokens import (
     quote_name,
     token_bytes,
 )
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from etcdpy.commands.ctl.files.tokens import Token
+lazy from etcdpy.commands.ctl.files.tokens import Token
 
 # Other fields are refused, because a misspelled `value` would otherwise store an empty one.
 _RESPONSE_FIELDS: Final = ("header", "kvs", "more", "count")

@@ -6,17 +6,14 @@ cannot place makes it ignore all keys. So this module refuses what has no equiva
 """
 
 import re
-from typing import TYPE_CHECKING, Final
+from collections.abc import Callable, Iterator
+from typing import Final
 
 from etcdpy.commands.ctl.files.formats.tree import nested_tokens, read_nested
 from etcdpy.commands.ctl.files.tokens import FileError, Kind, is_null, line_at, quote_name, token_bytes
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
-
-    from etcdpy.commands.ctl.files.formats.content import KeyFile
-    from etcdpy.commands.ctl.files.formats.tree import Node
-    from etcdpy.commands.ctl.files.tokens import Token
+lazy from etcdpy.commands.ctl.files.formats.content import KeyFile
+lazy from etcdpy.commands.ctl.files.formats.tree import Node
+lazy from etcdpy.commands.ctl.files.tokens import Token
 
 _SECTIONS: Final = re.compile(rb"(?i)(http|tcp|udp|tls)(/|\Z)")
 _PLUGIN: Final = rb"\w+/middlewares/[^/]+/plugin/[^/]+"

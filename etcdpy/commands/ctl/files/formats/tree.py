@@ -1,7 +1,8 @@
 """Reads nested YAML, JSON or TOML. The names of the levels are joined with `/`, and items are numbered."""
 
 import re
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Callable, Iterator
+from typing import Final, NamedTuple
 
 from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX, KeyFile, SizeLimit
 from etcdpy.commands.ctl.files.json_input import json_tokens
@@ -21,9 +22,6 @@ from etcdpy.commands.ctl.files.toml_input import toml_tokens
 from etcdpy.commands.ctl.files.yaml_aliases import expand_aliases
 from etcdpy.commands.ctl.files.yaml_input import yaml_tokens
 from etcdpy.config.yaml_text import syntax_hint
-
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
 
 # Maximum size of the names and values that aliases produce. With only the limit for the whole input, a file
 # of a few lines could take several hundred MiB before it is refused.
