@@ -63,9 +63,9 @@ if PURE not in os.environ:
 from etcdpy.commands.ctl import connection_log  # noqa: E402
 from etcdpy.net.tls import watched_files  # noqa: E402
 from etcdpy.server.process import exception_handler  # noqa: E402
-from tests.support import groups, lists, speed  # noqa: E402 - needs the path above
+from tests.support import speed, tiers  # noqa: E402 - needs the path above
 from tests.support.client import Client  # noqa: E402
-from tests.support.programs import Kind, candidate_kind, reference_kind  # noqa: E402
+from tests.support.programs import BOTH_KINDS, Kind, candidate_kind, reference_kind  # noqa: E402
 from tests.support.server import Server, pair  # noqa: E402
 
 if TYPE_CHECKING:
@@ -73,8 +73,7 @@ if TYPE_CHECKING:
 
 
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
-    pluginmanager.register(groups)
-    pluginmanager.register(lists)
+    pluginmanager.register(tiers)
     pluginmanager.register(speed)
     if sys.platform == "win32":
         pluginmanager.import_plugin("tests.windows.skips")
@@ -164,7 +163,7 @@ def loop_name(request: pytest.FixtureRequest) -> str:
     return name
 
 
-@pytest.fixture(scope="module", params=["reference", "candidate"])
+@pytest.fixture(scope="module", params=BOTH_KINDS)
 def either_server(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Server]:

@@ -17,6 +17,8 @@ from etcdpy.client import Client, EtcdError
 from etcdpy.state.auth import passwords
 from tests.support.server import Server
 
+pytestmark = pytest.mark.land
+
 ROOT = Path(__file__).resolve().parent.parent
 SETTINGS = tomllib.loads((ROOT / "pyproject.toml").read_text())
 PROJECT = SETTINGS["project"]
@@ -118,7 +120,6 @@ def test_windows_needs_no_package_that_it_lacks():
     assert not uvloop.marker.evaluate({"sys_platform": "win32"})
 
 
-@pytest.mark.cluster
 def test_a_blocking_client_reconnects_after_a_failed_call(candidate, tmp_path):
     with Server(candidate, tmp_path) as server, Client(server.endpoint, timeout=30) as client:
         client.put("a", "1")

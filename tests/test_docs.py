@@ -5,10 +5,14 @@ import re
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
+import pytest
+
 from tests.repository import ROOT, anchors
 
 if TYPE_CHECKING:
     from pathlib import Path
+
+pytestmark = pytest.mark.land
 
 FOLDERS = ("", "docs/", "docs/*/", "deploy/", "deploy/*/", "benchmarks/", "tests/", "etcdpy/")
 PAGES = sorted(path.relative_to(ROOT) for folder in FOLDERS for path in ROOT.glob(f"{folder}*.md"))

@@ -10,6 +10,8 @@ from benchmarks.figures.rounds import Round
 from benchmarks.figures.summary import CANDIDATE, HALF, HIGHEST, REFERENCE, compare
 from tests.support.programs import Kind
 
+pytestmark = pytest.mark.land
+
 PUT, GET = cases.PUT_100.name, cases.GET_100.name
 
 

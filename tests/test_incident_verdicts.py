@@ -5,6 +5,8 @@ import pytest
 from benchmarks.incidents.incident import Incident, Limit
 from benchmarks.incidents.verdicts import judge, markdown
 
+pytestmark = pytest.mark.land
+
 INCIDENT = Incident("name", "text", None, dict, (Limit("wait", "longest wait", 500, noise=100),))
 
 

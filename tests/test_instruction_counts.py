@@ -12,6 +12,8 @@ import pytest
 from benchmarks.instructions.__main__ import chosen, has_grown
 from benchmarks.instructions.settings import Case
 
+pytestmark = pytest.mark.land
+
 ROOT = Path(__file__).resolve().parents[1]
 
 
@@ -32,8 +34,7 @@ def test_chosen_case_finds_the_store_as_in_a_whole_run():
     assert made == ["put", "txn"]
 
 
-@pytest.mark.slow
-@pytest.mark.external
+@pytest.mark.release
 @pytest.mark.timeout(1200)
 @pytest.mark.skipif(shutil.which("valgrind") is None, reason="needs valgrind")
 def test_command_passes_unchanged_and_fails_with_a_slower_allocator(tmp_path, monkeypatch):

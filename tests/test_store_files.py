@@ -6,6 +6,8 @@ from benchmarks import store_files
 from etcdpy.state.mvcc import Store
 from etcdpy.storage.backend import Backend, Bucket
 
+pytestmark = pytest.mark.land
+
 
 @pytest.mark.parametrize("digits", [3, 8], ids=["two lengths of keys", "one length"])
 def test_appended_tables_equal_those_of_puts(tmp_path, monkeypatch, digits):

@@ -11,10 +11,14 @@ import tomllib
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeGuard
 
+import pytest
+
 from tests.repository import PRODUCT_FOLDERS, ROOT, python_files
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+
+pytestmark = pytest.mark.land
 
 FUNCTION_LINES_MAX, FILE_LINES_MAX = 70, 800
 FOLDERS = ("etcdpy", "protos", "tests", "benchmarks", "examples")

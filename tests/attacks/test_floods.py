@@ -13,7 +13,7 @@ from tests.api.rpc.listening import WATCH
 from tests.attacks.harness import run
 from tests.net.http2 import wire
 from tests.support import tls_records
-from tests.support.groups import sized
+from tests.support.tiers import sized
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -22,7 +22,8 @@ if TYPE_CHECKING:
     from tests.api.rpc.listening import GrpcPeer
     from tests.attacks.harness import AttackedServer
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 RANGE = "/etcdserverpb.KV/Range"
 LAST_PING = b"the last"
@@ -63,7 +64,6 @@ def flood(under_attack: AttackedServer, data: bytes) -> None:
         run(attack)
 
 
-@pytest.mark.sized
 def test_flood_of_requests(under_attack: AttackedServer) -> None:
     flood(under_attack, range_requests(sized(25_000, 100_000)))
 
@@ -92,7 +92,6 @@ def test_floods_of_frames(under_attack: AttackedServer, frames: Callable[[], byt
     flood(under_attack, frames())
 
 
-@pytest.mark.sized
 def test_compressed_messages_with_huge_content(under_attack: AttackedServer) -> None:
     """Each megabyte is decompressed to a gigabyte."""
     # Cancelling an unknown watch has no effect. The padding is an unknown field, which is ignored.
@@ -114,7 +113,6 @@ def test_compressed_messages_with_huge_content(under_attack: AttackedServer) -> 
 
 
 @pytest.mark.parametrize("pause", [b"", wire.window_update(0, 1)], ids=["alone", "between data"])
-@pytest.mark.sized
 def test_flood_of_tls_key_updates(under_attack: AttackedServer, tmp_path: Path, pause: bytes) -> None:
     client, records = tls_records.connect(under_attack.tls_port, tmp_path)
     with client, under_attack.background_client():

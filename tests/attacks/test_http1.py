@@ -11,13 +11,14 @@ from etcdpy.net.http1.limits import HttpLimits
 from etcdpy.server.process.descriptors import FORWARDING_CONNECTIONS_MAX, PEER_CONNECTIONS_MIN
 from tests.api.rpc.listening import Peer
 from tests.attacks.harness import run
-from tests.support.groups import sized
+from tests.support.tiers import sized
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from tests.attacks.harness import AttackedServer
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 PORTS = ("client", "peer")
 # For each port, a path that accepts a body, and one that responds to GET.
@@ -138,7 +139,6 @@ def test_unread_responses(under_attack: AttackedServer) -> None:
 
 
 @pytest.mark.parametrize("port", PORTS)
-@pytest.mark.sized
 def test_thousands_of_idle_connections(under_attack: AttackedServer, port: str) -> None:
     """On the peer port new connections replace idle ones, so that members can always connect."""
     with under_attack.background_client():

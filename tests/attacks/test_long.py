@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 
     from tests.attacks.harness import AttackedServer
 
+pytestmark = pytest.mark.release
+
 MODULES = (test_floods, test_http1, test_memory, test_readers, test_transactions)
 LOG = logging.getLogger(__name__)
 # The allocator keeps less than this.
@@ -62,8 +64,6 @@ def test_each_attack_gets_all_its_arguments():
         assert set(attack.arguments) == parameters - {"under_attack", "tmp_path"}, attack
 
 
-@pytest.mark.cluster
-@pytest.mark.slow
 @pytest.mark.timeout(0)
 def test_memory_does_not_grow_with_repeated_attacks(
     under_attack: AttackedServer, tmp_path: Path, request: pytest.FixtureRequest

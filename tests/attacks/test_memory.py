@@ -24,7 +24,8 @@ if TYPE_CHECKING:
     from tests.attacks.harness import AttackedServer
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 PUT = "/etcdserverpb.KV/Put"
 RANGE = "/etcdserverpb.KV/Range"

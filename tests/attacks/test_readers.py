@@ -9,12 +9,13 @@ from etcdpy.api.rpc.services.paged_reads import RESPONSE_BYTES_MAX
 from etcdpy.proto import rpc_pb2 as pb
 from tests.attacks.harness import run, wait_for_responses
 from tests.support.client import Client
-from tests.support.groups import sized
+from tests.support.tiers import sized
 
 if TYPE_CHECKING:
     from tests.attacks.harness import AttackedServer
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 RANGE = "/etcdserverpb.KV/Range"
 RANGE_STREAM = "/etcdserverpb.KV/RangeStream"
@@ -27,7 +28,6 @@ LARGE_LIST = (10_000, 1_700)
 assert LARGE_LIST[0] * LARGE_LIST[1] > RESPONSE_BYTES_MAX
 
 
-@pytest.mark.sized
 def test_continuous_hashes(under_attack: AttackedServer) -> None:
     server = under_attack.server
     under_attack.fill(sized(4000, 20_000), 100)

@@ -7,12 +7,13 @@ import pytest
 from etcdpy.proto import rpc_pb2 as pb
 from tests.attacks.harness import run, wait_for_responses
 from tests.support.client import Client
-from tests.support.groups import sized
+from tests.support.tiers import sized
 
 if TYPE_CHECKING:
     from tests.attacks.harness import AttackedServer
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 TXN = "/etcdserverpb.KV/Txn"
 # The default of `--max-txn-ops`.
@@ -26,7 +27,6 @@ def with_and_without_writes(first: str, second: str) -> list[tuple[str, bool]]:
 
 
 @pytest.mark.parametrize(("compared", "writes"), with_and_without_writes("VERSION", "VALUE"))
-@pytest.mark.sized
 def test_compares_over_ranges(under_attack: AttackedServer, compared: str, writes: bool) -> None:
     with Client(under_attack.server.endpoint) as client:
         under_attack.fill(sized(6000, 30_000), 100)
@@ -46,7 +46,6 @@ def test_compares_over_ranges(under_attack: AttackedServer, compared: str, write
                 assert response.succeeded
 
 
-@pytest.mark.sized
 @pytest.mark.parametrize(("order", "writes"), with_and_without_writes("NONE", "DESCEND"))
 def test_unread_large_ranges(under_attack: AttackedServer, writes: bool, order: str) -> None:
     keys, value_bytes = sized(10_000, 20_000), 5000

@@ -19,6 +19,7 @@ from tests.client.intermediaries import (
 )
 from tests.client.lease_clock import LeaseClock
 from tests.client.loop_thread import connector
+from tests.support.programs import BOTH_KINDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -35,7 +36,7 @@ elif VIA == "latency":
 
 def pytest_itemcollected(item: pytest.Item) -> None:
     if VIA in PROXIES:
-        item.add_marker("external")
+        item.add_marker("land")
     for limit, names in LIMITS.get(VIA, {}).items():
         if item.name.partition("[")[0] in names:
             item.add_marker(pytest.mark.skip(reason=f"{VIA} {limit}"))
@@ -49,7 +50,7 @@ def candidate_servers(request: pytest.FixtureRequest) -> Iterator[Servers]:
         yield servers
 
 
-@pytest.fixture(scope="module", params=["reference", "candidate"])
+@pytest.fixture(scope="module", params=BOTH_KINDS)
 def either_servers(request: pytest.FixtureRequest) -> Servers:
     """Starts servers of one kind. Tests run twice: on real etcd, and on the candidate."""
     if request.param == "reference":

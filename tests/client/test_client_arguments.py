@@ -24,6 +24,8 @@ from etcdpy.client import (
 from etcdpy.client.settings import Endpoint
 from etcdpy.config.settings import Config
 
+pytestmark = pytest.mark.land
+
 ERRORS = [one for one in vars(errors).values() if isinstance(one, type) and issubclass(one, EtcdError)]
 both_clients = pytest.mark.parametrize("kind", [Client, AsyncClient])
 

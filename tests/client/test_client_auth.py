@@ -25,6 +25,8 @@ if TYPE_CHECKING:
     from etcdpy.testing.servers import Etcd, Servers
     from tests.client.conftest import Connect
 
+pytestmark = pytest.mark.land
+
 
 TTL_S = 1
 # The server removes expired tokens once a second.

@@ -28,6 +28,8 @@ from etcdpy.testing.ports import free_ports
 if TYPE_CHECKING:
     from etcdpy.testing.servers import Etcd
 
+pytestmark = pytest.mark.land
+
 UNREACHABLE = "127.0.0.1:1"
 
 

@@ -19,6 +19,8 @@ from tests.support.waiting import eventually, wait_until
 if TYPE_CHECKING:
     from etcdpy.testing.servers import Etcd
 
+pytestmark = pytest.mark.land
+
 
 TIMEOUT_S = 30.0
 INTERRUPTIONS = 2

@@ -29,6 +29,8 @@ if TYPE_CHECKING:
     from etcdpy.testing.servers import Cluster, Servers
     from tests.client.conftest import Connect
 
+pytestmark = pytest.mark.release
+
 
 @pytest.fixture(scope="module")
 def cluster(either_servers: Servers) -> Iterator[Cluster]:
@@ -75,7 +77,6 @@ def test_defragment_shrinks_the_database(client: Client) -> None:
     assert client.status().db_size < 2_000_000
 
 
-@pytest.mark.external
 def test_etcdutl_restores_the_snapshot(client: Client, tmp_path: Path) -> None:
     client.put("k", "v")
     pieces = b"".join(client.snapshot())

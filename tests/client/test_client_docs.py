@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
     from etcdpy.testing.servers import Etcd
 
+pytestmark = pytest.mark.land
+
 PAGES = Path(__file__).resolve().parents[2] / "docs" / "program"
 USUAL_ENDPOINT = "127.0.0.1:2379"
 

@@ -20,6 +20,8 @@ from etcdpy.net.srv_records import BlockingResolver
 from tests.support.dns_server import dns_server
 from tests.support.pki import Authority
 
+pytestmark = pytest.mark.land
+
 RECORDS = {
     "_etcd-client._tcp.example.test.": ["1 0 2 b.example.test.", "0 0 1 a.example.test."],
     "_etcd-client-ssl._tcp.example.test.": ["0 0 3 c.example.test."],

@@ -2,11 +2,15 @@
 
 from typing import TYPE_CHECKING
 
+import pytest
+
 from etcdpy.client import Client, prefix
 from tests.support.writers import Writer
 
 if TYPE_CHECKING:
     from etcdpy.testing.servers import Servers
+
+pytestmark = pytest.mark.release
 
 
 KILLS = 3

@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.release
+
 PROGRAM = Path(__file__).with_name("forking_program.py")
 
 

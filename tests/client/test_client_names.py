@@ -9,6 +9,8 @@ import pytest
 
 from etcdpy import client
 
+pytestmark = pytest.mark.land
+
 
 def loaded_by(code: str) -> set[str]:
     """Return the modules that a new interpreter has loaded after running this code."""

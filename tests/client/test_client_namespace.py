@@ -26,7 +26,9 @@ from etcdpy.client import (
 )
 from etcdpy.client.namespace import Namespace
 from etcdpy.proto import election_pb2, lock_pb2
-from tests.support.groups import sized
+from tests.support.tiers import sized
+
+pytestmark = pytest.mark.land
 
 # Few letters, so that keys meet, with those at which a prefix or a range ends.
 LETTERS = st.sampled_from([b"\0", b"a", b"b", b"\xfe", b"\xff"])
@@ -116,7 +118,6 @@ def observe(client, operations, keys):
     ]
 
 
-@pytest.mark.sized
 def test_namespace_behaves_like_a_cluster_of_its_own(servers):
     @settings(max_examples=sized(15, 150), deadline=None, suppress_health_check=list(HealthCheck))
     @given(PREFIXES, st.lists(OPERATIONS, max_size=4), RANGES)

@@ -30,6 +30,8 @@ from etcdpy.client.transport import async_transport
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.waiting import eventually, wait_until
 
+pytestmark = pytest.mark.land
+
 TTL_S = 600
 TIMEOUT_S = 30.0
 

@@ -31,6 +31,8 @@ if TYPE_CHECKING:
     from tests.client.conftest import Connect
     from tests.client.scripted_server import Script
 
+pytestmark = pytest.mark.land
+
 
 def abort_with(code: grpc.StatusCode, text: str) -> Script:
     def script(server: ScriptedServer, name: str, context: grpc.ServicerContext) -> None:

@@ -2,11 +2,15 @@
 
 from typing import TYPE_CHECKING, Any
 
+import pytest
+
 from etcdpy.client import rpcs
 from etcdpy.proto import election_pb2, health_pb2, lock_pb2, rpc_pb2
 
 if TYPE_CHECKING:
     from google.protobuf.descriptor import MethodDescriptor
+
+pytestmark = pytest.mark.land
 
 RPC_CLASSES = {
     (False, False): rpcs.UnaryRpc,

@@ -8,6 +8,7 @@ from etcdpy.client import Client, NotSent, PermissionDenied, Tls, Unavailable, p
 from tests.client.intermediaries import with_latency
 from tests.client.tls_server import TlsServer, make_tls_server
 from tests.support.pki import Authority
+from tests.support.programs import BOTH_KINDS
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.usefixtures("one_round")
 
 
-@pytest.fixture(scope="module", params=["reference", "candidate"])
+@pytest.fixture(scope="module", params=BOTH_KINDS)
 def tls_server(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[TlsServer]:
@@ -29,7 +30,7 @@ def tls_server(
         yield secured
 
 
-@pytest.fixture(scope="module", params=["reference", "candidate"])
+@pytest.fixture(scope="module", params=BOTH_KINDS)
 def mutual_tls_server(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[TlsServer]:

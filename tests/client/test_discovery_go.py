@@ -9,8 +9,9 @@ from etcdpy.client import Instance
 from tests.support.programs import built_naming_program
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.release
 
-@pytest.mark.external
+
 def test_go_and_python_find_each_other(either_server):
     command = [built_naming_program(), either_server.endpoint, "shop/web", "go:1"]
     with (

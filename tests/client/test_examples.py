@@ -12,9 +12,9 @@ import pytest
 from etcdpy.client import prefix
 from tests.support.waiting import eventually
 
-EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
+pytestmark = pytest.mark.release
 
-pytestmark = pytest.mark.cluster
+EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 
 
 class Program:

@@ -23,6 +23,8 @@ from etcdpy.client.transport.sync_transport import SyncTransport
 from tests.client.restoring import restore
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.land
+
 WAIT_S = 30
 TTL_S = 600
 HOLDERS = {

@@ -15,8 +15,10 @@ from etcdpy.client import NoLeader, PermissionDenied, op, prefix
 from etcdpy.client.errors import error_from_status
 from etcdpy.client.transport.retry import is_stream_interrupted
 from etcdpy.client.watch.stream import error_from_reason
-from tests.support.groups import needs
 from tests.support.proxies import GrpcProxy
+from tests.support.tiers import needs
+
+pytestmark = pytest.mark.release
 
 HERE = Path(__file__).parent
 WAIT_S = 30
@@ -52,14 +54,11 @@ def run_tests(via, *arguments):
     assert re.search(r"\d+ passed", done.stdout)
 
 
-@pytest.mark.external
 @pytest.mark.parametrize("via", ["gateway", traced])
 def test_examples_of_the_manual(via):
     run_tests(via, "test_client_docs.py", "-k", "candidate and (client.md or table)")
 
 
-@pytest.mark.slow
-@pytest.mark.external
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("via", ["grpc-proxy", "gateway", traced])
 def test_whole_suite(via):
@@ -68,15 +67,12 @@ def test_whole_suite(via):
     run_tests(via, ".", "-n", "3", "--dist", "loadfile", "--timeout=60", "-k", f"not ({others})")
 
 
-@pytest.mark.external
 def test_telling_tests_with_latency():
     names = "token_is_lost or lease_is_renewed_until or concurrent_renewals or revision_above_a_limit"
     files = ("test_client_auth.py", "test_client_lease.py", "test_many_items.py", "test_large_revisions.py")
     run_tests("latency", *files, "-k", names)
 
 
-@pytest.mark.slow
-@pytest.mark.external
 @pytest.mark.timeout(1800)
 def test_whole_suite_with_latency():
     """On etcdpy and on etcd."""

@@ -8,6 +8,8 @@ from etcdpy.client import CompactedError, EtcdError, ResourceExhausted, Settings
 from etcdpy.proto import rpc_pb2 as pb
 from tests.client.loop_thread import unwrapped
 
+pytestmark = pytest.mark.land
+
 WAIT_S = 30
 # A response is split at 2 MiB.
 LIMIT_BYTES = 2_500_000
@@ -96,7 +98,7 @@ def test_progress_and_closing_reach_watches_with_and_without_previous_values(con
     assert [watch.is_open for watch in watches] == [False, False]
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_deletion_of_many_keys_arrives(connect_running, either_server):
     """With fragments, etcd 3.7 would need minutes for it."""
     client = connect_running(either_server.endpoint, timeout=WAIT_S)

@@ -16,6 +16,8 @@ from tests.support.proxies import Gateway, GrpcProxy
 from tests.support.relay import Relay
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.land
+
 TTL_S = 600
 
 

@@ -12,6 +12,8 @@ from etcdpy.client.transport.caller import Caller
 from etcdpy.client.transport.sync_transport import SyncTransport
 from etcdpy.proto import rpc_pb2 as pb
 
+pytestmark = pytest.mark.land
+
 TTL_S = 600
 RESPONSE = pb.LeaseKeepAliveResponse(ID=1, TTL=TTL_S)
 

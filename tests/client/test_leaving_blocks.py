@@ -7,7 +7,7 @@ import pytest
 
 from etcdpy.client import AsyncClient, Client, EtcdError
 
-pytestmark = pytest.mark.usefixtures("one_round")
+pytestmark = [pytest.mark.land, pytest.mark.usefixtures("one_round")]
 
 TTL_S = 600
 RESOURCES = {

@@ -15,6 +15,8 @@ from etcdpy.client import prefix
 from tests.support.programs import clean_environment
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.land
+
 TIMEOUT_S = 30.0
 # The child keeps the pipe open, so the output ends only when the child has ended.
 CHILD = "sh -c 'echo started; exec sleep 100' & wait"

@@ -6,9 +6,13 @@ import signal
 import subprocess
 import sys
 
+import pytest
+
 from etcdpy.client import prefix
 from tests.support.programs import clean_environment
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.land
 
 TIMEOUT_S = 30.0
 # `elect` has no flag for its TTL.

@@ -13,7 +13,9 @@ import pytest
 import etcdpy
 from etcdpy.client import AsyncClient, Settings
 from etcdpy.client.settings import SettingsArguments
-from tests.support.groups import needs
+from tests.support.tiers import needs
+
+pytestmark = pytest.mark.release
 
 ROOT = Path(__file__).resolve().parents[2]
 # gevent and grpcio have no types.

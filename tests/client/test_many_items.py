@@ -24,6 +24,8 @@ from etcdpy.client.recipes.queue_retries import encode_dead_letter
 from etcdpy.client.transport.caller import Caller
 from etcdpy.proto import rpc_pb2 as pb
 
+pytestmark = pytest.mark.land
+
 ITEMS = 200
 WAIT_S = 30
 

@@ -14,6 +14,8 @@ from etcdpy.client.transport.sync_transport import SyncTransport
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.waiting import eventually, wait_until
 
+pytestmark = pytest.mark.land
+
 
 class FakeCluster(SyncTransport):
     """A transport without sockets. `ids` has the cluster id of each host that can be reached."""
@@ -85,7 +87,6 @@ def followers():
     return [thread for thread in threading.enumerate() if thread.name == "etcd-client-members"]
 
 
-@pytest.mark.cluster
 def test_both_clients_outlive_their_only_given_member(either_servers):
     async def main(cluster):
         given = cluster.followers()[0]

@@ -9,6 +9,8 @@ import pytest
 from etcdpy import client as library
 from etcdpy.client import AsyncClient, Client
 
+pytestmark = pytest.mark.land
+
 
 def test_autospec_of_the_blocking_client_checks_arguments():
     client = mock.create_autospec(Client, instance=True)

@@ -25,6 +25,8 @@ from tests.client.queue_faults import (
 )
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.land
+
 # ruff: noqa: F811 - the imported fixture is an argument
 
 

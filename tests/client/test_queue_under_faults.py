@@ -10,16 +10,16 @@ from etcdpy.client import prefix
 from tests.client.faults import TTL_S, WorkerStage
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.release
+
 WAIT_S = 240
 
 
-@pytest.mark.external  # it takes too long for the first group
 def test_few_jobs_are_done_once_or_are_dead_letters(candidate_servers, tmp_path):
     """The delays are so short that a busy machine could stretch the outage beyond them, hence its limit."""
     run_jobs(candidate_servers, tmp_path, count=100, processes=2, deliveries=5, outage=(0.3, 2), rounds=1)
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_many_jobs_are_done_once_or_are_dead_letters(either_servers, tmp_path):
     run_jobs(either_servers, tmp_path, count=1000, processes=5, deliveries=8, outage=(2, 8), rounds=3)

@@ -10,6 +10,8 @@ from tests.client.faults import FAULTS, WAIT_S_MAX, WorkerStage
 from tests.client.recipe_worker import DEFECTS
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.release
+
 CLIENTS = [("sync", "2"), ("asyncio", "3"), ("sync", "3")]
 PROGRESS = {b"held/lock", b"held/election", b"held/semaphore", b"result"}
 ITEMS = b"jobs.queue/items/"
@@ -95,17 +97,14 @@ def finish_items(client):
             item.done(op.put(b"result/" + item.value, str(item.deliveries)))
 
 
-@pytest.mark.external  # it takes too long for the first group
 def test_recipes_under_short_faults(candidate_servers):
     run_recipes(candidate_servers, ["kill_leader", "compact", "kill_client"])
 
 
-@pytest.mark.slow
 def test_recipes_under_all_faults(either_servers, seed, request):
     run_recipes(either_servers, FAULTS * (request.config.getoption("--rounds") or 3), seed)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("defect", "complaint"),
     [

@@ -9,6 +9,8 @@ import pytest
 from etcdpy.client import AsyncClient, DeadlineExceeded, renewal_stream
 from etcdpy.proto import rpc_pb2 as pb
 
+pytestmark = pytest.mark.land
+
 FIRST, SECOND = "127.0.0.1:1", "127.0.0.1:2"
 TIMEOUT_S = 10
 

@@ -8,6 +8,8 @@ import pytest
 from etcdpy.client import NotHeld, Unavailable, op, prefix, rpcs
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.land
+
 TTL_S = 600
 TIMEOUT_S = 30.0
 

@@ -21,6 +21,8 @@ from tests.support.proxies import GrpcProxy
 from tests.support.relay import Relay
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.release
+
 WAIT_S = 30
 
 
@@ -106,7 +108,6 @@ def test_list_does_not_mix_two_histories(candidate_servers, server, monkeypatch)
             assert client.view(prefix("a/")) == {b"a/1": b"new", b"a/2": b"new"}
 
 
-@pytest.mark.slow
 def test_restore_behind_a_proxy_is_noticed(candidate_servers, candidate, tmp_path):
     with candidate_servers.cluster(1) as cluster, cluster.client(timeout=WAIT_S) as admin:
         admin.put("k", "old")
@@ -275,7 +276,6 @@ def test_view_and_registration_outlive_local_errors(shared_server, monkeypatch, 
         registration.close()
 
 
-@pytest.mark.external  # it takes too long for the first group
 def test_frozen_member_is_left_and_a_lost_leader_is_reported(either_servers, connect_both):
     settings = Settings(keepalive_time=5, keepalive_timeout=1)
     with either_servers.cluster(3) as cluster:
@@ -330,7 +330,6 @@ def test_missing_certificate_fails_at_the_call(tmp_path):
         client.view("k")
 
 
-@pytest.mark.external
 def test_progress_of_old_etcd_is_not_trusted(monkeypatch):
     monkeypatch.setattr(view_follower, "STALL_S", 0.01)
     monkeypatch.delattr(view_session.WatchStream, "request_progress")

@@ -9,6 +9,8 @@ import pytest
 from tests.client.faults import FAULTS, WAIT_S_MAX, WorkerStage
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.release
+
 KINDS = ("sync", "asyncio", "sync")
 WRITES_BETWEEN_FAULTS = 5
 
@@ -56,12 +58,10 @@ def run(servers, seed, kinds, faults):
     assert len({pid for pid, source in newest if source == "changes"}) >= len(kinds)
 
 
-@pytest.mark.external
 def test_views_are_exact_under_brief_faults(candidate_servers):
     run(candidate_servers, 1, KINDS[:2], ("kill_leader", "compact"))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2])
 def test_views_are_exact_under_all_faults(either_servers, seed):
     run(either_servers, seed, KINDS, FAULTS * 2)

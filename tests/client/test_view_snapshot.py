@@ -1,10 +1,13 @@
 """The snapshots of a view equal a plain dictionary, and stay as they are."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from etcdpy.client.view.snapshot import Entry, differences, next_snapshot, snapshot_of
-from tests.support.groups import examples
+from tests.support.tiers import examples
+
+pytestmark = pytest.mark.land
 
 KEYS = [b"%02d" % number for number in range(20)]
 TRANSACTIONS = st.lists(st.dictionaries(st.sampled_from(KEYS), st.sampled_from(["put", "delete", "invalid"])))

@@ -12,6 +12,8 @@ from etcdpy.client import Closed, DeadlineExceeded, NotHeld, Unavailable, op, pr
 from etcdpy.client.recipes import waiting_line
 from tests.support.waiting import eventually, wait_until
 
+pytestmark = pytest.mark.land
+
 TTL_S = 600
 WAIT_S = 30
 KINDS = ["lock", "election", "semaphore", "queue"]

@@ -14,6 +14,8 @@ from etcdpy.client.watch.stream import Stage, WatchState, WatchStream, error_fro
 from etcdpy.proto import kv_pb2
 from etcdpy.proto import rpc_pb2 as pb
 
+pytestmark = pytest.mark.land
+
 
 class ListStream(WatchStream):
     """A `WatchStream` that appends its requests to a list."""

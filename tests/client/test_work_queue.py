@@ -29,8 +29,10 @@ from tests.client.queue_faults import (
     no_response,
     revoke_unnoticed,
 )
-from tests.support.groups import sized
+from tests.support.tiers import sized
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.land
 
 client = queue_faults.client
 
@@ -319,7 +321,6 @@ def test_get_can_run_as_a_task(either_server, client):
 # Size.
 
 
-@pytest.mark.sized
 def test_long_queue_is_read_only_near_the_cursor(client):
     queue, count = client.queue("q", lease=client.lease(TTL_S)), sized(2_000, 100_000)
     for start in range(0, count, 100):

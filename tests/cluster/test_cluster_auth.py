@@ -33,6 +33,8 @@ if TYPE_CHECKING:
     from etcdpy import embed
     from tests.support.programs import Kind
 
+pytestmark = pytest.mark.release
+
 
 SMALL_LOG = ("--snapshot-count=100", "--snapshot-catchup-entries=20", "--strict-reconfig-check=false")
 LOGINS = 30
@@ -178,7 +180,6 @@ def test_leases_expire_while_auth_is_enabled(tmp_path: Path) -> None:
     run(scenario())
 
 
-@pytest.mark.cluster
 def test_auth_is_enforced_by_a_new_member_and_after_force_new_cluster(
     candidate: Kind, tmp_path: Path
 ) -> None:
@@ -213,7 +214,6 @@ def test_auth_is_enforced_by_a_new_member_and_after_force_new_cluster(
         members.members = [newcomer]
 
 
-@pytest.mark.cluster
 def test_restart_keeps_users_and_signed_tokens_but_not_simple_tokens(candidate: Kind, tmp_path: Path) -> None:
     """Signed tokens are valid until users or roles change. The quota alarm needs no user."""
     secret = tmp_path / "secret"

@@ -27,10 +27,11 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
+pytestmark = pytest.mark.release
+
 SECONDS_MAX = 30
 
 
-@pytest.mark.cluster
 def test_command_starts_three_members_until_it_is_interrupted() -> None:
     command = [sys.executable, "-m", "etcdpy.testing.cluster"]
     with subprocess.Popen(
@@ -49,7 +50,6 @@ def test_command_starts_three_members_until_it_is_interrupted() -> None:
         assert process.wait(SECONDS_MAX) == 0
 
 
-@pytest.mark.cluster
 def test_member_that_waits_for_the_others_can_be_stopped(candidate: Kind, tmp_path: Path) -> None:
     waiting = MixedCluster(tmp_path, [candidate] * 3)
     member = waiting.members[0]

@@ -16,6 +16,8 @@ from tests.support.waiting import wait_until
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.release
+
 
 def damage(server: embed.Server) -> None:
     """Change the value of the last revision."""

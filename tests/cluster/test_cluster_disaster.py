@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
 
 
 def test_force_new_cluster_creates_a_cluster_of_one_member(candidate: Kind, tmp_path: Path) -> None:

@@ -23,7 +23,8 @@ if TYPE_CHECKING:
     from etcdpy.config.sources import DeferredLog
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 PREFIX = b"/_etcd/registry/%b"
 

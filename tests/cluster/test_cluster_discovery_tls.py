@@ -11,6 +11,7 @@ import pytest
 
 from etcdpy.client import Client, Tls, prefix
 from tests.support.pki import Authority
+from tests.support.programs import BOTH_KINDS
 from tests.support.server import Server
 
 if TYPE_CHECKING:
@@ -19,7 +20,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 SKIP_VERIFY = "--discovery-insecure-skip-tls-verify"
 
@@ -48,7 +50,7 @@ class Registry:
         return self.client.get(prefix(f"/_etcd/registry/{token}/members/")).count
 
 
-@pytest.fixture(scope="module", params=["reference", "candidate"])
+@pytest.fixture(scope="module", params=BOTH_KINDS)
 def kind(request: pytest.FixtureRequest) -> Kind:
     found: Kind = request.getfixturevalue(request.param)
     return found

@@ -15,7 +15,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 VALIDATE, ENABLE, CANCEL = (
     pb.DowngradeRequest.VALIDATE,
@@ -80,7 +81,6 @@ def test_downgrade_is_enabled_kept_after_a_restart_and_canceled(candidate: Kind,
             eventually(lambda: status(client).storageVersion == "3.7.0")
 
 
-@pytest.mark.slow
 def test_cluster_version_of_three_members_falls_and_rises_again(candidate: Kind, tmp_path: Path) -> None:
     with MixedCluster(tmp_path, [candidate] * 3) as cluster:
         follower = next(member for member in cluster.members if member is not cluster.leader())

@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
+pytestmark = pytest.mark.release
+
 
 UNKNOWN_KIND = encode_varint(20_000 << 3 | 2) + b"\0"
 

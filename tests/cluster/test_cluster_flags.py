@@ -32,6 +32,8 @@ if TYPE_CHECKING:
     from etcdpy.server.base.proposals import Result
     from tests.support.programs import Kind
 
+pytestmark = pytest.mark.release
+
 
 def test_members_communicate_over_unix_sockets(tmp_path: Path, socket_dir: Path) -> None:
     async def scenario() -> None:
@@ -127,7 +129,6 @@ def test_bootstrap_defrag_threshold_defragments_at_start(tmp_path: Path) -> None
     run(scenario())
 
 
-@pytest.mark.cluster
 def test_warning_apply_duration_logs_slow_requests(candidate: Kind, tmp_path: Path) -> None:
     with Server(candidate, tmp_path, ["--warning-apply-duration=1ns"]) as server:
         with Client(server.endpoint) as client:
@@ -136,7 +137,6 @@ def test_warning_apply_duration_logs_slow_requests(candidate: Kind, tmp_path: Pa
         assert '"expected-duration":"1ns"' in server.log_tail()
 
 
-@pytest.mark.cluster
 @pytest.mark.parametrize("gate", [True, False])
 def test_defragmentation_reports_not_serving_if_the_feature_gate_is_on(
     candidate: Kind, tmp_path: Path, gate: bool
@@ -224,7 +224,6 @@ def test_lease_is_renewed_without_waiting_if_the_feature_gate_is_on(
     run(scenario())
 
 
-@pytest.mark.cluster
 @pytest.mark.parametrize("threshold", ["1ns", "1h"])
 def test_warning_unary_request_duration_logs_slow_requests(
     candidate: Kind, tmp_path: Path, threshold: str

@@ -13,7 +13,8 @@ from tests.support.programs import clean_environment
 from tests.support.quorum import MixedCluster
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 FORCE = ("--force-new-cluster",)
 WARNING = "--force-new-cluster is still set, and the cluster has other members"
@@ -64,7 +65,6 @@ def test_a_leftover_flag_is_reported_and_refused(candidate, tmp_path):
         assert not (tmp_path / "m1/member/wal/forced").exists()
 
 
-@pytest.mark.slow
 def test_a_voter_that_starts_later_is_awaited_and_the_refusal_can_be_overridden(candidate, tmp_path):
     with MixedCluster(tmp_path, [candidate]) as cluster:
         first, second = forced_and_grown(cluster, candidate)
@@ -81,7 +81,6 @@ def test_a_voter_that_starts_later_is_awaited_and_the_refusal_can_be_overridden(
         assert len(cluster._ids()) == 1
 
 
-@pytest.mark.slow
 def test_a_member_that_reaches_no_other_voter_is_refused(candidate, tmp_path):
     with MixedCluster(tmp_path, [candidate]) as cluster:
         first, second = forced_and_grown(cluster, candidate)
@@ -93,7 +92,6 @@ def test_a_member_that_reaches_no_other_voter_is_refused(candidate, tmp_path):
         assert "does not respond" in first.log_tail(1)
 
 
-@pytest.mark.slow
 def test_a_voter_of_etcd_counts(candidate, reference, tmp_path):
     with MixedCluster(tmp_path, [candidate]) as cluster:
         first, _ = forced_and_grown(cluster, reference)
@@ -103,7 +101,6 @@ def test_a_voter_of_etcd_counts(candidate, reference, tmp_path):
         check_is_refused(first)
 
 
-@pytest.mark.slow
 def test_members_that_all_have_the_flag_refuse_together(candidate, tmp_path):
     with MixedCluster(tmp_path, [candidate] * 3, FORCE) as cluster:
         cluster.kill_all()
@@ -113,7 +110,6 @@ def test_members_that_all_have_the_flag_refuse_together(candidate, tmp_path):
             check_is_refused(member)
 
 
-@pytest.mark.slow
 def test_the_first_use_works_on_a_copy_of_a_running_cluster(candidate, tmp_path):
     with MixedCluster(tmp_path, [candidate] * 3) as cluster:
         original = cluster.members[0]

@@ -14,7 +14,8 @@ from tests.support.waiting import eventually
 if TYPE_CHECKING:
     from etcdpy.testing.cluster import Cluster
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 LEASES = range(1, 11)
 RENEWED = 11

@@ -15,7 +15,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 FLAGS = ("--election-timeout=200", "--heartbeat-interval=20", "--strict-reconfig-check=false")
 NOT_FOR_LEARNERS = "[-]non_learner failed: not supported for learner\n"
@@ -95,7 +96,6 @@ def health_of(kind: Kind, directory: Path) -> list[list[tuple[int, str]]]:
         return found
 
 
-@pytest.mark.slow
 def test_health_of_a_learner_and_without_a_leader_is_that_of_etcd(
     reference: Kind, candidate: Kind, tmp_path: Path
 ) -> None:

@@ -13,7 +13,8 @@ from tests.support.quorum import MixedCluster
 from tests.support.scrape import fetch
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 EARLY_SNAPSHOTS = ("--snapshot-count=5", "--snapshot-catchup-entries=1")
 
@@ -109,7 +110,6 @@ def test_a_restored_member_is_refused_by_the_cluster_from_before_the_restore(can
         cluster.check_equal_data(1)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("has_id", [True, False], ids=["with an id", "without an id"])
 def test_an_old_member_that_still_runs_does_not_undo_a_restore(candidate, tmp_path, has_id):
     with MixedCluster(tmp_path, [candidate] * 3) as cluster:
@@ -135,7 +135,6 @@ def test_an_old_member_that_still_runs_does_not_undo_a_restore(candidate, tmp_pa
                 assert [pair.key for pair in client.range(b"a", range_end=b"z").kvs] == [b"new0", b"saved0"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("flags", [(), EARLY_SNAPSHOTS], ids=["log", "snapshot"])
 def test_a_restore_begins_a_new_history_that_a_late_member_shares(candidate, tmp_path, flags):
     with MixedCluster(tmp_path, [candidate] * 3, flags) as cluster:
@@ -167,7 +166,7 @@ def test_a_restore_begins_a_new_history_that_a_late_member_shares(candidate, tmp
 
 @pytest.mark.parametrize(
     "flags",
-    [pytest.param((), id="log", marks=pytest.mark.slow), pytest.param(EARLY_SNAPSHOTS, id="snapshot")],
+    [pytest.param((), id="log", marks=pytest.mark.release), pytest.param(EARLY_SNAPSHOTS, id="snapshot")],
 )
 def test_a_member_that_joins_gets_the_id_and_an_upgraded_one_has_none(candidate, tmp_path, flags):
     with MixedCluster(tmp_path, [candidate], flags) as cluster:
@@ -186,7 +185,6 @@ def test_a_member_that_joins_gets_the_id_and_an_upgraded_one_has_none(candidate,
         cluster.wait_for_revision(22)
 
 
-@pytest.mark.slow
 def test_a_member_that_joins_a_restored_cluster_gets_the_origin(candidate, tmp_path):
     with MixedCluster(tmp_path, [candidate]) as cluster:
         (first,) = cluster.members
@@ -200,7 +198,6 @@ def test_a_member_that_joins_a_restored_cluster_gets_the_origin(candidate, tmp_p
         assert own.read_bytes() == passed_on.read_bytes()
 
 
-@pytest.mark.slow
 def test_an_id_without_its_log_is_discarded(candidate, tmp_path):
     with MixedCluster(tmp_path, [candidate]) as cluster:
         (member,) = cluster.members

@@ -14,7 +14,6 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
 
 WRITERS = 5
 ELECTION_TIMEOUT_S = 1.0
@@ -55,7 +54,7 @@ def test_acknowledged_writes_survive_killed_members(candidate: Kind, tmp_path: P
         assert len(kill_in_turn(cluster, 4, seed)) == 4
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_acknowledged_writes_survive_fifty_kills(
     candidate: Kind, tmp_path: Path, seed: int, request: pytest.FixtureRequest
 ) -> None:

@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     from etcdpy.server.base.proposals import Result
     from tests.support.programs import Kind
 
+pytestmark = pytest.mark.release
+
 
 DEADLINE_S = 60.0
 
@@ -59,7 +61,6 @@ def test_refused_changes_stay_refused_after_a_restart(tmp_path: Path) -> None:
     asyncio.run(asyncio.wait_for(scenario(), DEADLINE_S))
 
 
-@pytest.mark.cluster
 def test_learner_is_promoted_becomes_leader_and_is_removed(candidate: Kind, tmp_path: Path) -> None:
     with MixedCluster(tmp_path, [candidate] * 3, ["--strict-reconfig-check=false"]) as cluster:
         learner = cluster.new_member("learner", candidate)
@@ -90,7 +91,6 @@ def test_learner_is_promoted_becomes_leader_and_is_removed(candidate: Kind, tmp_
             assert client.range(b"a").count == 1
 
 
-@pytest.mark.cluster
 def test_learner_that_missed_its_removal_ends(candidate: Kind, tmp_path: Path) -> None:
     """It gets no more entries and starts no election. It only notices that its streams are refused."""
     with MixedCluster(tmp_path, [candidate], ["--strict-reconfig-check=false"]) as cluster:
@@ -106,7 +106,6 @@ def test_learner_that_missed_its_removal_ends(candidate: Kind, tmp_path: Path) -
         assert "permanently removed from the cluster" in learner.log_path.read_text()
 
 
-@pytest.mark.cluster
 def test_changes_that_would_endanger_the_quorum_are_refused(candidate: Kind, tmp_path: Path) -> None:
     with MixedCluster(tmp_path, [candidate] * 3) as cluster:
         leader = cluster.leader()

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from etcdpy.testing.firewall import NetworkHost
     from tests.support.programs import Kind
 
-pytestmark = [pytest.mark.cluster, needs_namespaces]
+pytestmark = [pytest.mark.release, needs_namespaces]
 
 DELAY_SECONDS = 0.05
 PUTS = 5
@@ -57,7 +57,7 @@ def putting(endpoints: Sequence[str]) -> Iterator[Writer]:
             assert set(writer.acknowledged.values()) <= stored
 
 
-@pytest.fixture(scope="module", params=["ipv4", pytest.param("ipv6", marks=pytest.mark.slow)])
+@pytest.fixture(scope="module", params=["ipv4", pytest.param("ipv6", marks=pytest.mark.release)])
 def network(request: pytest.FixtureRequest) -> Iterator[Network]:
     with Network(ipv6=request.param == "ipv6") as made:
         yield made

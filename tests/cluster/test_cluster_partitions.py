@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
     from etcdpy.server.base.proposals import Result
 
+pytestmark = pytest.mark.land
+
 
 # A member without a leader campaigns at least once in two election timeouts.
 CAMPAIGNS = 5

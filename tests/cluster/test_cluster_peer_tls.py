@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.support.client import Client
-from tests.support.groups import installed_program
 from tests.support.pki import Authority
 from tests.support.programs import reference_kind
 from tests.support.quorum import MixedCluster, local_revision
+from tests.support.tiers import installed_program
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = [pytest.mark.cluster, pytest.mark.external]
+pytestmark = pytest.mark.release
 
 
 @pytest.fixture(scope="module")

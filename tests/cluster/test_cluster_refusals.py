@@ -25,6 +25,8 @@ if TYPE_CHECKING:
     from etcdpy.server.base.proposals import Result
     from etcdpy.server.core.member import Member
 
+pytestmark = pytest.mark.land
+
 TOO_MANY = Refusal("UNKNOWN", "etcdserver: too many requests")
 TRANSFER = "etcdserver: request timed out, leader transfer took too long"
 CONNECTION_LOST = "etcdserver: request timed out, possibly due to connection lost"

@@ -25,15 +25,16 @@ from tests.support.quorum import MixedCluster
 from tests.support.scrape import fetch
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 FLAGS = ("--unsafe-no-fsync", "--bcrypt-cost=4")
 SERVES = "--learner-serves-clients"
 SECONDS_MAX = 30
 LEADERS = [
     "etcdpy",
-    pytest.param("3.7", marks=pytest.mark.external),
-    *(pytest.param(release, marks=[pytest.mark.external, pytest.mark.slow]) for release in ("3.6", "3.5")),
+    pytest.param("3.7", marks=pytest.mark.land),
+    *(pytest.param(release, marks=[pytest.mark.release]) for release in ("3.6", "3.5")),
 ]
 
 

@@ -15,7 +15,8 @@ from tests.support.application import Application
 from tests.support.quorum import MixedCluster
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 RAISED = ("--bump-revision=1000000", "--mark-compacted")
 NO_DELAY = ("--strict-reconfig-check=false",)
@@ -93,7 +94,6 @@ def test_an_empty_member_stops_whichever_side_connects(candidate, tmp_path, call
         assert first.is_running
 
 
-@pytest.mark.slow
 def test_both_ways_on_after_a_partial_restore(candidate, tmp_path):
     with recovery(candidate, tmp_path) as (cluster, file):
         first, second, third = cluster.members
@@ -108,7 +108,6 @@ def test_both_ways_on_after_a_partial_restore(candidate, tmp_path):
         join(cluster, third)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_rolling", [False, True], ids=["all stopped", "rolling"])
 def test_each_member_is_restored(candidate, tmp_path, is_rolling):
     with recovery(candidate, tmp_path) as (cluster, file):
@@ -120,7 +119,6 @@ def test_each_member_is_restored(candidate, tmp_path, is_rolling):
             launch_restored(cluster, member, file)
 
 
-@pytest.mark.slow
 def test_one_member_is_restored_and_the_others_join(candidate, tmp_path):
     with recovery(candidate, tmp_path) as (cluster, file):
         first, second, third = cluster.members
@@ -135,7 +133,6 @@ def test_one_member_is_restored_and_the_others_join(candidate, tmp_path):
         cluster.start_member(third)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("count", [2, 3])
 def test_members_are_restored_by_etcdutl(candidate, reference, tmp_path, count):
     etcdutl, etcdpyutl = (

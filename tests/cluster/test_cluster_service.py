@@ -16,7 +16,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 # No stall causes an election. A killed leader is replaced sooner, because its port is closed.
 ELECTION_S = 5

@@ -22,6 +22,8 @@ if TYPE_CHECKING:
     from etcdpy.server.core.state import State
     from tests.support.programs import Kind
 
+pytestmark = pytest.mark.release
+
 
 SMALL_LOG = ("--snapshot-count=100", "--snapshot-catchup-entries=20", "--strict-reconfig-check=false")
 
@@ -175,7 +177,6 @@ def events_of(stream: WatchStream) -> list[bytes]:
     return [event.kv.value for response in stream.responses for event in response.events]
 
 
-@pytest.mark.cluster
 def test_saved_snapshot_is_installed_at_the_next_start(candidate: Kind, tmp_path: Path) -> None:
     with MixedCluster(tmp_path, [candidate] * 2, SMALL_LOG) as cluster:
         with Client(cluster.members[0].endpoint) as client:

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = pytest.mark.release
 
 QUOTA = 6 << 20
 PUTS_PER_S = 1000

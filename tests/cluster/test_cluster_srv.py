@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from etcdpy.config.settings import Config
     from etcdpy.net.srv_records import Address
 
+pytestmark = pytest.mark.release
+
 
 class FakeDns:
     """A resolver whose SRV records name a port of this machine for each member."""

@@ -20,10 +20,11 @@ from tests.support.scrape import scrape
 from tests.support.server import Server
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 WAIT_S = 60
-ETCD_PROXY = pytest.param("proxy-before-etcd", marks=pytest.mark.external)
+ETCD_PROXY = pytest.param("proxy-before-etcd", marks=pytest.mark.land)
 
 
 def add_users(endpoint):
@@ -173,7 +174,7 @@ def test_a_new_password_cuts_off_only_those_who_do_not_know_it(scene):
 
 
 @pytest.mark.parametrize("tokens", ["simple", "jwt"])
-@pytest.mark.parametrize("program", ["etcdpyctl", pytest.param("etcdctl", marks=pytest.mark.external)])
+@pytest.mark.parametrize("program", ["etcdpyctl", pytest.param("etcdctl", marks=pytest.mark.land)])
 def test_a_command_logs_in_again_and_names_a_lost_permission(scene, program):
     ours = [sys.executable, "-m", "etcdpy.commands.ctl.main"]
     command = ours if program == "etcdpyctl" else [reference_program(program)]

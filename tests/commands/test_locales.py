@@ -20,10 +20,7 @@ from tests.support.pki import Authority
 from tests.support.programs import clean_environment, etcdpy_command
 from tests.support.waiting import eventually
 
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.skipif(sys.platform != "linux", reason="macOS is always UTF-8"),
-]
+pytestmark = [pytest.mark.land, pytest.mark.skipif(sys.platform != "linux", reason="macOS is always UTF-8")]
 
 WORD = "ключ-日本"
 LATIN_WORD = "grün".encode("latin-1")
@@ -42,7 +39,7 @@ def latin1(tmp_path_factory):
     return clean_environment(LC_ALL="en_US", LOCPATH=str(directory), **STRICT)
 
 
-@pytest.fixture(params=["ascii", pytest.param("iso8859-1", marks=pytest.mark.external)])
+@pytest.fixture(params=["ascii", pytest.param("iso8859-1", marks=pytest.mark.land)])
 def environment(request):
     is_ascii = request.param == "ascii"
     variables = clean_environment(LC_ALL="C", **STRICT) if is_ascii else request.getfixturevalue("latin1")
@@ -131,8 +128,8 @@ def test_a_member_reads_its_file_and_variables_as_utf8(environment, directory):
     run(environment, *UTL, "verify", directory / "data")
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("folder", [WORD, os.fsdecode(LATIN_WORD)], ids=ascii)
-@pytest.mark.slow
 def test_the_tools_pass_bytes_on(environment, tmp_path, folder):
     directory = tmp_path / folder
     directory.mkdir()
@@ -160,7 +157,7 @@ def test_the_tools_pass_bytes_on(environment, tmp_path, folder):
     assert (directory / "second/member").is_dir()
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_proxies_pass_bytes_on(environment, directory):
     proxy, gateway = (f"127.0.0.1:{port}" for port in free_ports(2))
     with member(environment, directory) as (_, client):
@@ -200,7 +197,7 @@ def test_the_libraries_work_in_the_locale_of_their_program(environment, director
     python(environment | {"TMPDIR": str(directory)}, LIBRARIES, directory)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_client_finds_certificates_and_sockets(environment, directory):
     authority = Authority(directory)
     settings = member_settings(directory)
@@ -228,7 +225,6 @@ def test_another_program_that_calls_ours_runs_once(environment, tmp_path):
     assert run(environment, sys.executable, script, "version").count("began") == 1
 
 
-@pytest.mark.external
 def test_a_password_from_a_latin1_terminal_is_refused(latin1):
     variables = latin1 | {"ETCDCTL_ENDPOINTS": f"127.0.0.1:{free_ports(1)[0]}"}
     assert b"must be UTF-8" in type_password(variables, "get", "a", "--user=root")

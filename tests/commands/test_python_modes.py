@@ -14,11 +14,12 @@ from etcdpy.testing.ports import free_ports
 from tests.support.programs import Kind, clean_environment
 from tests.support.server import Server
 
+pytestmark = pytest.mark.land
+
 LAZY = (sys.executable, "-X", "lazy_imports=all")
 CLIENT = "import sys; from etcdpy.client import Client; print(Client(sys.argv[1]).get('key').value)"
 
 
-@pytest.mark.cluster
 def test_the_programs_and_the_client_work_with_lazy_imports(tmp_path):
     def run(*arguments):
         done = subprocess.run(

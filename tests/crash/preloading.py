@@ -3,7 +3,7 @@
 import subprocess
 from pathlib import Path
 
-from tests.support.groups import installed_program
+from tests.support.tiers import installed_program
 
 
 def built_library(name: str, directory: Path) -> Path:

@@ -15,7 +15,7 @@ import pytest
 from tests.crash.lives import SCENARIOS
 from tests.crash.preloading import built_library
 
-pytestmark = pytest.mark.external
+pytestmark = pytest.mark.release
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
@@ -66,7 +66,6 @@ def test_acknowledged_changes_survive_a_stop_at_some_steps(
     assert stop_at_steps(library, place(tmp_path), scenario, 3, every) > 10
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("scenario", [*(name for name in SCENARIOS if name != "replacement"), *ON_SHARES])
 def test_acknowledged_changes_survive_a_stop_at_every_step(

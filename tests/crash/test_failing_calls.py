@@ -14,7 +14,7 @@ import pytest
 from tests.crash.failing_scenarios import SCENARIOS
 from tests.crash.preloading import built_library
 
-pytestmark = pytest.mark.external
+pytestmark = pytest.mark.land
 
 MEMORY = Path("/dev/shm")  # syncs are fast there
 SECONDS_MAX = 900
@@ -76,7 +76,7 @@ def test_the_sweep_notices_an_error_that_is_taken_for_a_missing_file(library: Pa
     assert re.search(r"\0salvage: [^\0]*:open_database", found), done.stdout
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.timeout(SECONDS_MAX)
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_no_failed_call_loses_anything(library: Path, scenario: str) -> None:

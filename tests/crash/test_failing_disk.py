@@ -23,7 +23,8 @@ from tests.support.server import Server
 from tests.support.small_disk import on_small_disk, with_small_disk
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 PAGE_BYTES = 4096
 ENDING = ["server error", "closing etcd server", "closed etcd server"]
@@ -71,7 +72,6 @@ def fill_volume(server: Server, leave_bytes: int = 0) -> Path:
     return path
 
 
-@pytest.mark.external
 def test_a_new_member_limits_writes_before_its_next_tick(tmp_path: Path) -> None:
     flags = ("--heartbeat-interval=5000", "--election-timeout=50000")
     with on_small_disk(tmp_path, "90m", *flags) as server, Client(server.endpoint) as client:
@@ -79,7 +79,6 @@ def test_a_new_member_limits_writes_before_its_next_tick(tmp_path: Path) -> None
         assert any(isinstance(client.outcome(put), Refusal) for put in puts)
 
 
-@pytest.mark.external
 def test_a_single_member_that_fills_its_disk_refuses_writes_and_can_be_repaired(tmp_path: Path) -> None:
     with on_small_disk(tmp_path, "90m") as server, Client(server.endpoint) as client:
         puts = [pb.PutRequest(key=b"%d" % number, value=bytes(1_000_000)) for number in range(100)]
@@ -97,7 +96,6 @@ def test_a_single_member_that_fills_its_disk_refuses_writes_and_can_be_repaired(
         assert "volume is too small" in server.log
 
 
-@pytest.mark.external
 def test_a_volume_full_of_history_is_recovered_by_a_compaction_alone(tmp_path: Path) -> None:
     puts = [pb.PutRequest(key=b"%d" % (number % 65), value=bytes(1_000_000)) for number in range(300)]
     with on_small_disk(tmp_path, "256m") as server, Client(server.endpoint) as client:
@@ -110,7 +108,6 @@ def test_a_volume_full_of_history_is_recovered_by_a_compaction_alone(tmp_path: P
                 client.call(pb.CompactionRequest(revision=revision, physical=True))
 
 
-@pytest.mark.external
 def test_a_single_member_survives_another_program_that_fills_its_disk(tmp_path: Path) -> None:
     with on_small_disk(tmp_path, "90m") as server, Client(server.endpoint) as client:
         client.put(b"key", bytes(300_000))
@@ -120,7 +117,6 @@ def test_a_single_member_survives_another_program_that_fills_its_disk(tmp_path: 
         assert client.range(b"key").count == 1
 
 
-@pytest.mark.external
 def test_writes_that_find_the_disk_full_are_flushed_when_there_is_room_again(tmp_path: Path) -> None:
     server = on_small_disk(tmp_path, "90m")
     server.flags = ("--backend-batch-interval=1h",)
@@ -138,7 +134,6 @@ def test_writes_that_find_the_disk_full_are_flushed_when_there_is_room_again(tmp
         client.call(pb.HashRequest())
 
 
-@pytest.mark.external
 def test_a_full_disk_is_emptied_by_the_deletes_that_the_error_recommends(tmp_path: Path) -> None:
     keys = [b"%0400d" % number for number in range(8000)]
     with on_small_disk(tmp_path, "90m") as server, Client(server.endpoint) as client:
@@ -157,7 +152,6 @@ def test_a_full_disk_is_emptied_by_the_deletes_that_the_error_recommends(tmp_pat
         assert "reads continue" not in server.log
 
 
-@pytest.mark.external
 def test_a_compaction_of_scattered_records_fits_on_a_full_disk(tmp_path: Path) -> None:
     with on_small_disk(tmp_path, "90m") as server, Client(server.endpoint) as client:
         for numbers in (range(12_000), range(0, 12_000, 4)):
@@ -172,7 +166,6 @@ def test_a_compaction_of_scattered_records_fits_on_a_full_disk(tmp_path: Path) -
         client.call(pb.HashRequest())
 
 
-@pytest.mark.external
 def test_a_defragmentation_without_space_fails_alone(tmp_path: Path) -> None:
     with on_small_disk(tmp_path, "100m") as server, Client(server.endpoint) as client:
         for number in range(22):
@@ -182,7 +175,6 @@ def test_a_defragmentation_without_space_fails_alone(tmp_path: Path) -> None:
         client.call(pb.PutRequest(key=b"after"))
 
 
-@pytest.mark.external
 def test_a_restore_to_a_volume_without_a_free_page_says_so_and_leaves_nothing(tmp_path: Path) -> None:
     Backend.open(tmp_path / "db").close()
     restore = '"$0" -m etcdpy.commands.utl.main snapshot restore db --skip-hash-check --data-dir=data/new'

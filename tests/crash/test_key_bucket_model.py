@@ -2,11 +2,15 @@
 
 from typing import TYPE_CHECKING
 
+import pytest
+
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.model import StoreModel
 
 if TYPE_CHECKING:
     from tests.support.client import Client
+
+pytestmark = pytest.mark.land
 
 # The hashes were read from etcd 3.6.5, one after each request, on a store of its own.
 STEPS: tuple[tuple[pb.PutRequest | pb.DeleteRangeRequest, int], ...] = (

@@ -21,7 +21,8 @@ from tests.support.server import Server
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 MIB = 1 << 20
 PUTS_MAX = 10_000

@@ -10,11 +10,11 @@ import pytest
 from etcdpy.client import Client
 from etcdpy.testing.cluster import MemberFailed
 from tests.crash.preloading import built_library
-from tests.support.groups import needs
 from tests.support.programs import Kind, etcdpy_command
 from tests.support.server import Server
+from tests.support.tiers import needs
 
-pytestmark = pytest.mark.external
+pytestmark = pytest.mark.release
 needs_root = needs(lambda: "" if sys.platform == "linux" and os.geteuid() == 0 else "needs root on Linux")
 
 COPIES = ("first", "restored", "exported", "imported", "salvaged", "replayed")
@@ -117,7 +117,7 @@ def live(machine):
             assert client.get("after").value == b"the defragmentation", name
 
 
-@pytest.mark.parametrize("name", ["nfs", "smb", pytest.param("sandbox", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("name", ["nfs", "smb", pytest.param("sandbox", marks=pytest.mark.release)])
 def test_under_the_rules_of_a_file_system(tmp_path, rules, name):
     live(Machine(tmp_path, rules(name)))
     assert not list(tmp_path.glob("*/data/**/*tmp*"))
@@ -126,7 +126,10 @@ def test_under_the_rules_of_a_file_system(tmp_path, rules, name):
 @needs_root
 @pytest.mark.parametrize(
     "directories",
-    ["data wal", pytest.param("data data/member data/member/snap data/member/wal", marks=pytest.mark.slow)],
+    [
+        "data wal",
+        pytest.param("data data/member data/member/snap data/member/wal", marks=pytest.mark.release),
+    ],
 )
 def test_on_mount_points_below_a_read_only_root(tmp_path, directories):
     points = [f"{name}/{one}" for name in COPIES for one in directories.split()] + ["saved", "archive"]
@@ -134,7 +137,6 @@ def test_on_mount_points_below_a_read_only_root(tmp_path, directories):
         live(Machine(tmp_path, prefix, has_wal_dir="wal" in directories.split()))
 
 
-@pytest.mark.slow
 def test_with_closed_standard_streams(tmp_path):
     live(Machine(tmp_path, ("sh", "-c", 'exec "$@" <&- >&- 2>&-', "sh")))
 

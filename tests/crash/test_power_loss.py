@@ -27,7 +27,7 @@ from .flushing import FLUSHES, MAP_BYTES, content_of, contents
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-pytestmark = pytest.mark.external
+pytestmark = pytest.mark.release
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]

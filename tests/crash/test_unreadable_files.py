@@ -34,6 +34,8 @@ if TYPE_CHECKING:
 
     from etcdpy.config.settings import Config
 
+pytestmark = pytest.mark.land
+
 DATABASE = "member/snap/db"
 
 

@@ -3,7 +3,7 @@
 from collections import Counter, defaultdict
 from typing import TYPE_CHECKING
 
-from tests.support.groups import is_short_run
+from tests.support.tiers import is_short_run
 
 if TYPE_CHECKING:
     import pytest

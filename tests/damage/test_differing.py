@@ -19,7 +19,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 KEY = b"the key"
 OUTVOTED, DISAGREEMENTS = "etcdpy_db_outvoted", "etcdpy_db_disagreements"

@@ -18,14 +18,15 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 OFTEN = "--scrub-period=300ms"
 
 
 @pytest.mark.parametrize(
     "release",
-    [*(pytest.param(one, marks=pytest.mark.slow) for one in RELEASES[:-1]), RELEASES[-1]],
+    [*(pytest.param(one, marks=pytest.mark.release) for one in RELEASES[:-1]), RELEASES[-1]],
     ids=lambda path: path.name,
 )
 def test_recorded_directory_is_healthy(release: Path, tmp_path: Path) -> None:
@@ -40,8 +41,6 @@ def test_recorded_directory_is_healthy(release: Path, tmp_path: Path) -> None:
         cluster.stop()
 
 
-@pytest.mark.slow
-@pytest.mark.external
 def test_the_previous_release_changes_the_directory_in_between(tmp_path: Path) -> None:
     earlier, rng = extracted(PREVIOUS_RELEASE, tmp_path / "source"), Random(1)
     cluster = SupervisedCluster(tmp_path, 1)

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-pytestmark = [pytest.mark.external, pytest.mark.cluster]
+pytestmark = pytest.mark.release
 
 KEY, VALUE = b"fragile", b"a value that will be damaged"
 # A busy machine can cause an election, which fails writes at any member.

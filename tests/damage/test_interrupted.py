@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from etcdpy.testing.cluster import ClusterMember
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow]
+pytestmark = pytest.mark.release
 
 
 def test_kill_at_each_step_loses_no_write(tmp_path: Path) -> None:

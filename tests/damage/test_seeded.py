@@ -29,7 +29,8 @@ if TYPE_CHECKING:
 
     from etcdpy.testing.cluster import ClusterMember
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 TABLES = [name.decode() for name in (*NAMES.values(), TAILS_NAME) if name != NAMES[Bucket.HISTORY]]
 SITUATIONS = list(itertools.product(("leader", "follower", "learner"), ("stopped", "running")))
@@ -128,11 +129,10 @@ def stage(stages: list[Stage], tmp_path_factory: pytest.TempPathFactory) -> Iter
 @pytest.mark.parametrize(
     "case",
     [
-        pytest.param(one, id=str(one), marks=[] if str(one) in SHORT_FORM else pytest.mark.slow)
+        pytest.param(one, id=str(one), marks=[] if str(one) in SHORT_FORM else pytest.mark.release)
         for one in all_cases()
     ],
 )
-@pytest.mark.sized
 def test_damage(case: Case, stage: Stage, seed: int, record_property: Callable[[str, object], None]) -> None:
     rng, cluster = Random(f"{seed} {case}"), stage.cluster
     record_property("damage", (case.fault, case.target if case.fault in PAGE_FAULTS else "file"))

@@ -18,11 +18,12 @@ if TYPE_CHECKING:
 
     from etcdpy.testing.cluster import ClusterMember
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 OFTEN = "--scrub-period=500ms"
 KEYS = (b"one", b"two", b"three")
-SLOW = pytest.mark.slow
+SLOW = pytest.mark.release
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
     from etcdpy.testing.cluster import ClusterMember
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
 
 
 def refusal(member: ClusterMember) -> str:

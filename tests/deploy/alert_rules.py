@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import yaml
 
 from tests.deploy.manifests import DEPLOY
-from tests.support.groups import installed_program
+from tests.support.tiers import installed_program
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from tests.deploy.manifests import DEPLOY, environment, expand, objects, probe_port, stateful_set
-from tests.support.groups import needs
 from tests.support.pki import Authority
 from tests.support.programs import clean_environment
 from tests.support.scrape import Page, fetch
+from tests.support.tiers import needs
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:

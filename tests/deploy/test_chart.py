@@ -28,7 +28,7 @@ from tests.deploy.chart import (
 from tests.deploy.generate import chart_files, plain_manifests
 from tests.deploy.manifests import environment, parse_objects, valid_config
 
-pytestmark = pytest.mark.external
+pytestmark = pytest.mark.land
 
 
 def test_lint_passes():

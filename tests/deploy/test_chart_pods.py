@@ -19,7 +19,7 @@ from tests.operations.backup import drill
 from tests.support.programs import reference_kind, reference_program
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.slow, pytest.mark.cluster, pytest.mark.timeout(900), NEEDS_MOUNTS]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(900), NEEDS_MOUNTS]
 PASSWORD = "a'b\"$c:d"
 TIMEOUTS = ("--dial-timeout=30s", "--command-timeout=30s")
 AUTH = {"existingSecret": "root"}

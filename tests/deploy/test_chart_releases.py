@@ -16,7 +16,7 @@ from tests.deploy.control_plane import call, path_with_programs, running_control
 from tests.deploy.manifests import DEPLOY
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.slow, pytest.mark.external, pytest.mark.cluster, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
 NUMBERS = itertools.count()
 
 

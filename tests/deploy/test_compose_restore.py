@@ -29,8 +29,9 @@ from tests.operations.doctor.stage import PATIENT
 from tests.support.backups import sample_snapshot
 from tests.support.console import PASSWORD, enable_auth
 
+pytestmark = pytest.mark.land
+
 # ruff: noqa: F811
-pytestmark = pytest.mark.cluster
 MEMBERS = ("m1", "m2", "m3")
 SNAPSHOT = "--snapshot=backup.db"
 # Stands in for Compose. `run` runs the command in the directory of the member.
@@ -251,7 +252,7 @@ def test_after_ctrl_c_the_script_and_the_members_name_the_same_command(project, 
     assert (project / "m2/resume-command").read_text() == "sh restore.sh --recover"
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("flag", ["--recover", "--timeline=latest", "--go-back"])
 def test_script_that_is_killed_at_any_step_can_be_repeated(project, lost, flag):
@@ -272,7 +273,7 @@ def test_script_that_is_killed_at_any_step_can_be_repeated(project, lost, flag):
     assert step > 10
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_cluster_with_a_login_accepts_data_with_authentication(own_stage, project):
     write_archive(own_stage, project, has_login=True)
     for source in ("--timeline=latest", SNAPSHOT):
@@ -280,7 +281,7 @@ def test_cluster_with_a_login_accepts_data_with_authentication(own_stage, projec
         assert done.returncode == 0, done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_recovery_takes_the_newest_volume(own_stage, project):
     server = write_archive(own_stage, project, had_login=True)  # so that each attempt is refused
     for member in ("m2", "m3"):
@@ -304,7 +305,7 @@ def member_ids(data_dir, bucket):
         return {key for key, _ in contents.items(bucket)}
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.parametrize("flags", [["--timeline=latest"], [SNAPSHOT], ["--recover", "--without=m2"]])
 def test_second_restore_exceeds_and_fences_the_data_of_any_volume(flags, own_stage, project):
     write_archive(own_stage, project)
@@ -320,7 +321,7 @@ def test_second_restore_exceeds_and_fences_the_data_of_any_volume(flags, own_sta
     assert old_id in member_ids(project / "m1", Bucket.MEMBERS_REMOVED)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_volume_that_is_ahead_of_the_archive_is_named(own_stage, project):
     server = write_archive(own_stage, project)
     for member in ("m2", "m3"):
@@ -331,7 +332,7 @@ def test_volume_that_is_ahead_of_the_archive_is_named(own_stage, project):
     assert re.findall(r"(m\d) may be ahead", done.stdout + done.stderr) == ["m2"]
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.parametrize("is_encrypted", [False, True])
 def test_snapshot_exceeds_the_revisions_of_the_archive(is_encrypted, own_stage, project):
     def restore_without_volumes(*flags):
@@ -359,7 +360,7 @@ def test_snapshot_exceeds_the_revisions_of_the_archive(is_encrypted, own_stage, 
     assert "--recover --without=archive" in restore(project, source="--recover").stderr
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_keys_can_be_given_together_with_a_snapshot(own_stage, project):
     identity, recipient = generate_identity()
     (project / "key").write_text(identity, newline="\r\n")
@@ -381,7 +382,7 @@ def test_keys_can_be_given_together_with_a_snapshot(own_stage, project):
             assert sum(bool(record) for _, record in contents.items(Bucket.KEY)) == writes
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_volume_can_be_chosen_without_the_key_of_the_archive(own_stage, project):
     write_archive_beyond_snapshot(own_stage, project, f"--backup-recipient={generate_identity()[1]}")
     assert restore(project, "--without=archive", source=SNAPSHOT).returncode == 0

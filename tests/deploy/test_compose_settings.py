@@ -9,9 +9,9 @@ import sys
 import pytest
 
 from tests.deploy.manifests import DEPLOY
-from tests.support.groups import installed_program
+from tests.support.tiers import installed_program
 
-pytestmark = pytest.mark.external
+pytestmark = pytest.mark.land
 PASSWORD = "ETCD_ROOT_PASSWORD"
 BASE = {name: value for name, value in os.environ.items() if not name.startswith(("ETCD", "COMPOSE"))}
 

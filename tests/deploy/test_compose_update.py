@@ -7,6 +7,8 @@ import pytest
 
 from tests.deploy.manifests import DEPLOY
 
+pytestmark = pytest.mark.land
+
 # Prints what it does to members. DOWN never works, and REFUSING fails its check.
 DOCKER = """#!/bin/sh
 shift
@@ -64,7 +66,6 @@ def test_container_that_only_has_the_labels_of_the_image_hides_no_other_clone(up
     assert update(STARTED_IN=f"\n{tmp_path}") == (1, [])
 
 
-@pytest.mark.external
 def test_clone_in_the_home_of_another_user_counts(update, tmp_path):
     home = tmp_path / "alice"
     (home / "src/store").mkdir(parents=True)

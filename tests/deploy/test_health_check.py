@@ -13,6 +13,8 @@ from tests.support.forking import ForkingCluster
 from tests.support.programs import clean_environment, etcdpy_command
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.land
+
 
 def is_healthy(client_port, metrics_urls):
     text = (DEPLOY.parent / "Dockerfile").read_text().replace("\\\n", "")
@@ -22,8 +24,6 @@ def is_healthy(client_port, metrics_urls):
     return done.returncode == 0
 
 
-@pytest.mark.external
-@pytest.mark.cluster
 def test_check_prefers_a_plain_metrics_port(tmp_path):
     port, closed = free_ports(2)
     flags = [f"--listen-metrics-urls=http://127.0.0.1:{port}"]
@@ -34,7 +34,6 @@ def test_check_prefers_a_plain_metrics_port(tmp_path):
         assert not is_healthy(closed, f"https://127.0.0.1:{port}")
 
 
-@pytest.mark.external
 def test_check_ends_if_the_member_waits_for_a_quorum():
     """The engine kills only the shell of a check that takes too long, so its children would pile up."""
     with socket.create_server(("127.0.0.1", 0)) as silent:

@@ -46,7 +46,10 @@ etcdutl() {
 }
 """
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the steps use GNU's mv and sed")
+pytestmark = [
+    pytest.mark.land,
+    pytest.mark.skipif(sys.platform != "linux", reason="the steps use GNU's mv and sed"),
+]
 
 
 class Node:
@@ -183,7 +186,6 @@ def test_check_fails_while_etcd_runs(tmp_path, build, code):
     assert Node(tmp_path).paste(healthy + check) == code
 
 
-@pytest.mark.cluster
 def test_real_member_is_converted_and_goes_back(tmp_path, reference, candidate):
     node = Node(tmp_path)
     tool = f'etcdutl() {{ {sys.executable} -m etcdpy.commands.utl.main "$@"; }}\n'

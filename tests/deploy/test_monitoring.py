@@ -19,6 +19,8 @@ from tests.support.waiting import eventually
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.land
+
 
 def alert_queries() -> list[str]:
     return [rule["expr"] for rule in alerts()]
@@ -41,13 +43,11 @@ def test_each_alert_links_to_its_remedy() -> None:
         assert link == f"{page}#{name.lower()}"
 
 
-@pytest.mark.external
 def test_alerts_fire_as_described() -> None:
     promtool("check", "config", "prometheus.yml")
     promtool("test", "rules", "alerts_test.yml")
 
 
-@pytest.mark.external
 def test_dashboard_has_valid_queries(tmp_path: Path) -> None:
     queries = [query.replace("$__rate_interval", "5m") for query in dashboard_queries()]
     rules = [{"record": f"query:{number}", "expr": query} for number, query in enumerate(queries)]
@@ -62,7 +62,6 @@ def test_stat_panels_show_only_the_present() -> None:
     assert [target["expr"] for target in targets if not target.get("instant")] == []
 
 
-@pytest.mark.external
 @pytest.mark.parametrize(
     ("title", "values_by_series", "expected"),
     [
@@ -106,7 +105,6 @@ def test_panel_combines_the_series_of_three_members(
     promtool("test", "rules", file)
 
 
-@pytest.mark.cluster
 def test_members_export_all_used_metrics(tmp_path: Path) -> None:
     used = set(METRIC.findall("\n".join([*alert_queries(), *dashboard_queries()])))
     assert len(used) > 20

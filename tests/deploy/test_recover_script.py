@@ -15,8 +15,9 @@ from tests.commands.utl.outages import digest_of_files, stored_keys
 from tests.commands.utl.salvaging import DATABASE, append, copy, overwrite, put, replace_in, segment
 from tests.deploy.fake_namespace import FakeNamespace, Interrupted, ended
 
+pytestmark = pytest.mark.land
+
 # ruff: noqa: F811
-pytestmark = pytest.mark.cluster
 
 
 def directories(space):
@@ -65,7 +66,7 @@ ALL_REQUESTS = (*SOME_REQUESTS, "create", "delete", "exec", "patch")
     [
         ("volume", SOME_REQUESTS),
         *(
-            pytest.param(source, ALL_REQUESTS, marks=pytest.mark.slow)
+            pytest.param(source, ALL_REQUESTS, marks=pytest.mark.release)
             for source in ("volume", "revision", "snapshot")
         ),
     ],
@@ -97,7 +98,7 @@ def test_repetition_after_any_request_builds_one_cluster_and_keeps_the_old_data(
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("kinds", [("replace",), pytest.param(ALL_REQUESTS, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("kinds", [("replace",), pytest.param(ALL_REQUESTS, marks=pytest.mark.release)])
 def test_going_back_can_be_repeated_after_any_request(tmp_path, lost, kinds):
     for number in itertools.count(1):
         space = FakeNamespace(tmp_path / str(number), *lost.volumes, backup_url=lost.archive)

@@ -9,7 +9,7 @@ import pytest
 
 from tests.deploy.manifests import DEPLOY
 
-pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="it is a shell script")
+pytestmark = [pytest.mark.land, pytest.mark.skipif(sys.platform == "win32", reason="it is a shell script")]
 # All three programs log their arguments. The file `replicas` is the StatefulSet's number of pods.
 PROGRAM = """#!/bin/sh
 echo "${0##*/} $*" >>log

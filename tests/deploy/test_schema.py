@@ -9,7 +9,7 @@ from tests.deploy.manifests import MANIFESTS, objects
 from tests.support.go_tests import run_go_test
 from tests.support.programs import built_kubernetes_tests
 
-pytestmark = pytest.mark.external
+pytestmark = pytest.mark.release
 
 
 @pytest.mark.timeout(1500)  # includes the first build of the Go program

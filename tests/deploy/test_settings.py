@@ -8,7 +8,9 @@ import yaml
 
 from etcdpy import __version__
 from tests.deploy.manifests import DEPLOY, environment, stateful_set, static_pod, valid_config
-from tests.support.groups import installed_program
+from tests.support.tiers import installed_program
+
+pytestmark = pytest.mark.land
 
 UNIT = DEPLOY / "systemd/etcdpy.service"
 
@@ -61,7 +63,6 @@ def test_compose_names_the_image_after_the_project_and_the_release() -> None:
         assert images == [f"${{COMPOSE_PROJECT_NAME}}-etcdpy:{__version__}"]
 
 
-@pytest.mark.external
 def test_systemd_accepts_the_unit() -> None:
     program = installed_program("systemd-analyze")
     done = subprocess.run([program, "verify", UNIT], capture_output=True, text=True, check=False)

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-pytestmark = [pytest.mark.cluster, NEEDS_MOUNTS]
+pytestmark = [pytest.mark.release, NEEDS_MOUNTS]
 
 
 @pytest.fixture
@@ -106,7 +106,6 @@ def test_cluster_is_created_and_changed_as_documented(pods: list[Pod], client: C
     assert client.get("greeting").value == b"hello"
 
 
-@pytest.mark.slow
 def test_pod_is_replaced_by_hand(pods: list[Pod], client: Client) -> None:
     pods[1].lose_data()
     eventually(lambda: bool(client.member_remove(member_id(client, pods[1]))))
@@ -117,7 +116,6 @@ def test_pod_is_replaced_by_hand(pods: list[Pod], client: Client) -> None:
     assert member_id(client, pods[1]) == announced_id
 
 
-@pytest.mark.slow
 def test_cluster_is_recovered_from_one_pod(pods: list[Pod], client: Client, application: Application) -> None:
     *lost, survivor, _ = pods
     for pod in lost:
@@ -138,7 +136,6 @@ def test_cluster_is_recovered_from_one_pod(pods: list[Pod], client: Client, appl
     application.check()
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_down", [False, True])
 def test_cluster_is_recovered_from_a_fourth_pod(
     pods: list[Pod], client: Client, application: Application, tmp_path: Path, is_down: bool
@@ -176,7 +173,6 @@ def test_cluster_is_recovered_from_a_fourth_pod(
     application.check()
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("pods", [5], indirect=True)
 def test_five_pods_with_authentication_are_recovered_from_two_survivors(
@@ -224,7 +220,6 @@ def test_five_pods_with_authentication_are_recovered_from_two_survivors(
     assert "hello" in run(first, "etcdctl --user=root:secret get greeting")
 
 
-@pytest.mark.slow
 def test_cluster_is_restored_from_its_archive(
     pods: list[Pod], client: Client, application: Application, tmp_path: Path
 ) -> None:
@@ -256,7 +251,6 @@ def test_cluster_is_restored_from_its_archive(
     application.check()
 
 
-@pytest.mark.slow
 def test_the_newest_claim_is_recovered(
     pods: list[Pod], client: Client, application: Application, tmp_path: Path
 ) -> None:

@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
     from pathlib import Path
 
+pytestmark = pytest.mark.land
+
 ADDRESS = "127.0.0.2"  # stands for the node's address, beside 127.0.0.1
 
 
@@ -40,7 +42,6 @@ def replaced(arguments: Iterable[str], replacements: dict[str, str]) -> list[str
     return [re.sub(pattern, lambda old: replacements[old[0]], one) for one in arguments]
 
 
-@pytest.mark.cluster
 def test_member_starts_and_answers_the_probes(tmp_path: Path) -> None:
     (container,) = static_pod()["containers"]
     client_port, peer_port, metrics_port = free_ports(3)

@@ -21,7 +21,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 SERVICES: Any = pb.DESCRIPTOR.services_by_name
 CALLS = {

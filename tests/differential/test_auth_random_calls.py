@@ -27,7 +27,8 @@ if TYPE_CHECKING:
     from tests.support.programs import Kind
     from tests.support.server import Server
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 USERS = ("root", "ann", "bob", "cy", "nopass")
 ROLES = ("root", "r1", "r2", "r3", "absent")

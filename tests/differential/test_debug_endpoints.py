@@ -14,7 +14,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 Servers = tuple[Server, Server]
 
@@ -105,7 +106,6 @@ def test_cors_headers_of_streams(
 
 @pytest.mark.parametrize(("method", "path", "body"), V2_STREAMS)
 @pytest.mark.parametrize("origin", [ORIGIN, OTHER_ORIGIN])
-@pytest.mark.external
 def test_cors_headers_of_v2_waits(
     v2_servers: Servers, method: str, path: str, body: str | None, origin: str
 ) -> None:

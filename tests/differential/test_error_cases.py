@@ -27,6 +27,7 @@ from tests.differential.error_cases import (
 )
 from tests.state.auth.conftest import QUICK_PASSWORDS, READ, grant, make_root, make_user
 from tests.support.client import Client, Refusal
+from tests.support.programs import BOTH_KINDS
 from tests.support.server import Server
 from tests.support.waiting import eventually
 
@@ -35,7 +36,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
 
 
 @contextmanager
@@ -47,7 +48,7 @@ def start_server(kind: Kind, directory: pytest.TempPathFactory) -> Iterator[Cont
         yield Context(server, client, ann, anonymous, me, pb.Member())
 
 
-@pytest.fixture(scope="module", params=["reference", "candidate"])
+@pytest.fixture(scope="module", params=BOTH_KINDS)
 def server_without_auth(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Context]:
@@ -56,7 +57,7 @@ def server_without_auth(
         yield context
 
 
-@pytest.fixture(scope="module", params=["reference", "candidate"])
+@pytest.fixture(scope="module", params=BOTH_KINDS)
 def server_with_auth(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Context]:
@@ -102,6 +103,7 @@ def test_errors_during_a_downgrade(
                 assert context.client.outcome(enable) == expected
 
 
+@pytest.mark.release
 def test_errors_about_root_role_and_unstarted_members(
     reference: Kind, candidate: Kind, tmp_path_factory: pytest.TempPathFactory
 ) -> None:

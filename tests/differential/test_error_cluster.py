@@ -25,7 +25,8 @@ if TYPE_CHECKING:
     from etcdpy.testing.cluster import ClusterMember
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 FLAGS = ("--election-timeout=500", "--heartbeat-interval=50")
 """With this election timeout, requests time out after six seconds."""

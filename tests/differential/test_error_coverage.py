@@ -16,6 +16,8 @@ from tests.conftest import ROOT
 from tests.differential.error_cases import CASES_WITH_AUTH, CASES_WITHOUT_AUTH
 from tests.differential.refused_requests import REFUSED
 
+pytestmark = pytest.mark.land
+
 ERRORS: dict[str, str] = {
     # Requests and MVCC.
     "etcdserver: key is not provided": "INVALID_ARGUMENT",

@@ -24,7 +24,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 Servers = tuple[Server, Server]
 
@@ -98,7 +99,6 @@ NEVER_SENT = {
 
 
 @pytest.mark.parametrize("name", REFUSED)
-@pytest.mark.external
 def test_errors_of_v2_keys(v2_servers: Servers, name: str) -> None:
     code, status, request = REFUSED[name]
     responses = []
@@ -142,7 +142,6 @@ MEMBERS: list[tuple[str, str, str | None, dict[str, str], int]] = [
 
 
 @pytest.mark.parametrize("request_", MEMBERS, ids=lambda request: f"{request[0]} {request[1]}")
-@pytest.mark.external
 def test_errors_of_other_v2_endpoints(
     v2_servers: Servers, request_: tuple[str, str, str | None, dict[str, str], int]
 ) -> None:
@@ -200,7 +199,6 @@ def test_unusual_requests(servers: Servers, method: str, path: str) -> None:
 
 
 @pytest.mark.parametrize(("method", "path"), UNUSUAL_V2_REQUESTS)
-@pytest.mark.external
 def test_unusual_v2_requests(v2_servers: Servers, method: str, path: str) -> None:
     check_same_page(v2_servers, method, path)
 

@@ -16,8 +16,7 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
 
 
 COMPACTED = Refusal("OUT_OF_RANGE", "etcdserver: mvcc: required revision has been compacted")

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
 
 
 def base64_text(data: bytes) -> str:

@@ -16,7 +16,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 SECONDS_MAX = 60.0
 

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
+pytestmark = pytest.mark.land
+
 Servers = tuple[Server, Server]
 
 ORIGIN = "http://a.example:80"

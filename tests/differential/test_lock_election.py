@@ -22,7 +22,8 @@ if TYPE_CHECKING:
     from tests.support.client import WatchStream
     from tests.support.server import Server
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 SECONDS_MAX = 60.0
 # Long enough for the write of a waiter's key on a busy machine.

@@ -16,7 +16,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 SECONDS_MAX = 10.0
 FLAGS = ("--host-whitelist=good.example,127.0.0.1",)
@@ -134,7 +135,6 @@ def level_request(method: str, body: bytes) -> bytes:
     return health(HOST, b"Content-Length: %d" % len(body), line=line) + body
 
 
-@pytest.mark.external
 def test_log_level_is_changed_as_in_3_4(candidate: Kind, tmp_path: Path) -> None:
     older = system_etcd_kind()
     if older is None:

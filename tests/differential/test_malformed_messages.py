@@ -8,6 +8,8 @@ import pytest
 if TYPE_CHECKING:
     from tests.support.server import Server
 
+pytestmark = pytest.mark.land
+
 SECONDS_MAX = 60
 # The first field has a length without the bytes that it announces.
 MALFORMED = b"\x0a\xff"

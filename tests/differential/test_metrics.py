@@ -32,6 +32,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
+pytestmark = pytest.mark.land
+
 PROPOSAL_DIFFERENCE_MAX = 4
 """Members also propose their attributes and the cluster version, and may repeat these proposals."""
 

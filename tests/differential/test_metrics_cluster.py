@@ -32,7 +32,8 @@ if TYPE_CHECKING:
     from etcdpy.testing.cluster import ClusterMember
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 LEADER, FOLLOWER, OTHER, LEARNER = "leader", "follower", "other", "learner"
 ROLES = (LEADER, FOLLOWER)

@@ -16,7 +16,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 # The length of the keys, and the lengths of the values, which follow each other at random.
 SHAPES = {

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
+pytestmark = pytest.mark.land
+
 # A long sequence has to contain all of these calls.
 CALLS_EXPECTED = {
     "RangeRequest",
@@ -35,7 +37,6 @@ CALLS_EXPECTED = {
 }
 
 
-@pytest.mark.cluster
 @pytest.mark.timeout(1_800)
 def test_random_calls_have_equal_responses(
     reference: Kind, candidate: Kind, seed: int, pytestconfig: pytest.Config, tmp_path: Path

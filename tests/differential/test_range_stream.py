@@ -16,7 +16,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 KEYS = 40
 REVISIONS = 60

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
 
 
 @pytest.fixture(scope="module")
@@ -180,7 +180,6 @@ def test_random_requests(pair: ServerPair, seed: int) -> None:
     run_random_requests(pair, seed)
 
 
-@pytest.mark.external
 def test_random_requests_compared_with_3_4(tmp_path: Path, candidate: Kind) -> None:
     older = system_etcd_kind()
     if older is None:

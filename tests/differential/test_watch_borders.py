@@ -19,7 +19,8 @@ from etcdpy.proto import rpc_pb2 as pb
 from tests.support.client import Client
 from tests.support.proxies import GrpcProxy
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 SECONDS_MAX = 60.0
 WRITERS = 20

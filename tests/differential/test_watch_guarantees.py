@@ -11,7 +11,8 @@ from etcdpy.proto import rpc_pb2 as pb
 if TYPE_CHECKING:
     from tests.support.client import Client, WatchStream
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 FRAGMENT_BYTES_MAX = (
     1_572_864 + 512 * 1024

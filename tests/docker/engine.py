@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.support.groups import sized
 from tests.support.programs import locked_cache
+from tests.support.tiers import sized
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:

@@ -25,7 +25,7 @@ from tests.docker.clone import (
 from tests.docker.engine import ROOT, docker, missing_requirement
 from tests.operations.backup import drill
 from tests.support.application import FOLDER
-from tests.support.groups import needs
+from tests.support.tiers import needs
 from tests.support.waiting import eventually
 
 COMPOSE = re.search(r"`([^`\n]*docker compose[^`]+)`", (ROOT / "README.md").read_text())[1]
@@ -50,11 +50,8 @@ with Client.from_env(timeout=60) as client:
         print(error)
 '"""
 
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.timeout(1200),  # includes making the images
-    needs(missing_requirement),
-]
+# The timeout includes making the images.
+pytestmark = [pytest.mark.release, pytest.mark.timeout(1200), needs(missing_requirement)]
 
 
 def test_fresh_clone_serves_only_this_machine_and_survives_the_loss_of_each_member(project):
@@ -105,7 +102,6 @@ for url in ("http://m1:2379/version", "http://m1:2380/members", *["https://m1:23
     assert answers.split() == ["200", "refused", "refused", "refused"]
 
 
-@pytest.mark.slow
 def test_other_address_needs_a_protection_and_the_refusal_stops_nothing(project):
     project.run(START)
     running = project.starts()
@@ -124,7 +120,6 @@ def test_other_address_needs_a_protection_and_the_refusal_stops_nothing(project)
     project.lose_volume("m3")
 
 
-@pytest.mark.slow
 def test_ten_quotas_of_writes_to_a_few_keys_cause_no_outage(project):
     project.set(f"ETCD_QUOTA_BACKEND_BYTES={QUOTA_BYTES}")
     project.run(START)
@@ -133,7 +128,6 @@ def test_ten_quotas_of_writes_to_a_few_keys_cause_no_outage(project):
     assert "alarms" not in project.ctl("alarm list")
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(3600)
 def test_each_change_keeps_the_cluster_and_lets_a_member_replace_itself(project):
     project.set(f"ETCD_QUOTA_BACKEND_BYTES={QUOTA_BYTES}")
@@ -176,7 +170,6 @@ def test_each_change_keeps_the_cluster_and_lets_a_member_replace_itself(project)
     project.check_members()
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("state", ["running", "stop", "down"])
 def test_each_procedure_works_from_a_running_and_a_stopped_cluster(state, project):
@@ -211,7 +204,6 @@ def test_each_procedure_works_from_a_running_and_a_stopped_cluster(state, projec
     assert [one.get("isLearner") for one in project.ctl("member list", 42379)["members"]] == [None] * 4
 
 
-@pytest.mark.slow
 def test_cluster_gets_a_new_ca_after_its_directory_is_lost(project):
     project.set("ETCDPY_TLS=true")
     project.login = WITH_CA
@@ -221,7 +213,6 @@ def test_cluster_gets_a_new_ca_after_its_directory_is_lost(project):
     project.check_members()
 
 
-@pytest.mark.slow
 def test_scripts_work_from_the_example_and_never_stop_its_service(project):
     def run(commands):
         return project.run(f"cd examples/compose\n{commands.replace('deploy/', '../../deploy/')}")

@@ -7,11 +7,11 @@ import pytest
 from tests.docker.clone import PORTS, REPLACE, START, UPDATE, Clone
 from tests.docker.engine import missing_requirement
 from tests.operations.backup import drill
-from tests.support.groups import needs
 from tests.support.releases import PREVIOUS_RELEASE
+from tests.support.tiers import needs
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.slow, pytest.mark.cluster, pytest.mark.timeout(2400), needs(missing_requirement)]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(2400), needs(missing_requirement)]
 
 
 @pytest.fixture

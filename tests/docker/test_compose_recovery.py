@@ -12,7 +12,7 @@ from tests.deploy.interrupting import INTERRUPTER
 from tests.docker.clone import AS_ROOT, ETCDPYCTL, PORTS, RECOVER, START, STOP, TURN_ON_BACKUP, WITH_CA, Clone
 from tests.docker.engine import missing_requirement
 from tests.operations.backup import drill
-from tests.support.groups import needs
+from tests.support.tiers import needs
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
@@ -24,11 +24,8 @@ DRILL = STOP_AND_RECOVER.replace("--recover", "--timeline=latest")
 RESTORE = STOP_AND_RECOVER.replace("--recover", "--snapshot=backup.db")
 URL = "http://127.0.0.1:2379"
 
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.timeout(1200),  # includes making the images
-    needs(missing_requirement),
-]
+# The timeout includes making the images.
+pytestmark = [pytest.mark.release, pytest.mark.timeout(1200), needs(missing_requirement)]
 
 
 def start_secure(project: Clone) -> None:
@@ -37,7 +34,6 @@ def start_secure(project: Clone) -> None:
     project.login = f"{AS_ROOT}; {WITH_CA}"
 
 
-@pytest.mark.slow
 def test_up_refuses_after_the_loss_of_all_volumes_and_its_command_restores_everything(project: Clone) -> None:
     project.set("ETCD_BACKUP_URL=file:///backup")
     start_secure(project)
@@ -62,7 +58,6 @@ def test_up_refuses_after_the_loss_of_all_volumes_and_its_command_restores_every
     send("kept")
 
 
-@pytest.mark.slow
 def test_cluster_is_recovered_from_one_volume_and_from_a_backup(project: Clone) -> None:
     project.run(START)
     project.put("kept")
@@ -90,7 +85,6 @@ def test_cluster_is_recovered_from_one_volume_and_from_a_backup(project: Clone) 
     check_application()
 
 
-@pytest.mark.slow
 def test_archive_is_restored_after_a_snapshot_and_to_ever_earlier_moments(project: Clone) -> None:
     put_and_archive = start_with_backup(project)
     first = put_and_archive("first")
@@ -102,7 +96,6 @@ def test_archive_is_restored_after_a_snapshot_and_to_ever_earlier_moments(projec
         project.check_members(keys)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["plain", "secure"])
 def test_drill_restores_the_archive_twice(kind: str, project: Clone) -> None:
     """The archive of the cluster without a login is encrypted."""
@@ -155,7 +148,6 @@ def start_with_backup(project: Clone) -> Callable[[str], int]:
     return put_and_archive
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(1200)
 def test_each_recovery_can_be_undone_as_far_as_volumes_are_left(project: Clone) -> None:
     put_and_archive = start_with_backup(project)
@@ -196,7 +188,6 @@ def test_each_recovery_can_be_undone_as_far_as_volumes_are_left(project: Clone) 
         project.check_members(5)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("has_backup", [False, True])
 def test_printed_commands_undo_a_wrong_restore_after_two_lost_volumes(
     project: Clone, has_backup: bool
@@ -237,7 +228,6 @@ def test_printed_commands_undo_a_wrong_restore_after_two_lost_volumes(
         project.check_members(2)
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(4000)
 def test_members_that_start_after_a_killed_restore_form_one_cluster_at_most(project: Clone) -> None:
     start_with_backup(project)("kept")
@@ -264,7 +254,6 @@ def test_members_that_start_after_a_killed_restore_form_one_cluster_at_most(proj
     assert step > 10
 
 
-@pytest.mark.slow
 def test_encrypted_archive_wins_over_an_older_snapshot_when_all_volumes_are_lost(project: Clone) -> None:
     """The key and the snapshot share the container's standard input."""
     private, public = generate_identity()
@@ -283,7 +272,6 @@ def test_encrypted_archive_wins_over_an_older_snapshot_when_all_volumes_are_lost
     project.check_members(2)
 
 
-@pytest.mark.slow
 def test_restore_does_not_open_a_cluster_unasked(project: Clone) -> None:
     start_secure(project)
     project.run(TURN_ON_BACKUP)

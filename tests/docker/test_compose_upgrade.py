@@ -6,7 +6,7 @@ from etcdpy import __version__
 from tests.docker.clone import AS_ROOT, ETCDPYCTL, PORTS, RECOVER, START, STOP, UPDATE, WITH_CA, Clone, blocks
 from tests.docker.engine import docker, missing_requirement
 from tests.operations.backup import drill
-from tests.support.groups import needs
+from tests.support.tiers import needs
 
 RELEASE = "f34cd77d"
 SAVE, UPGRADE = blocks("Upgrade")
@@ -17,7 +17,7 @@ cp deploy/compose/backup.yml docker-compose.override.yml
 echo ETCD_BACKUP_URL=file:///backup >backup.env
 """
 
-pytestmark = [pytest.mark.slow, pytest.mark.cluster, pytest.mark.timeout(2400), needs(missing_requirement)]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(2400), needs(missing_requirement)]
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from packaging.utils import canonicalize_name
 
 from etcdpy import __version__
 from tests.docker.engine import ROOT, SLIM, docker, is_pure, missing_requirement
-from tests.support.groups import needs
+from tests.support.tiers import needs
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
@@ -24,11 +24,8 @@ BUILD, RUN = (re.search(rf"docker {verb}[^`&]+", README)[0].strip() for verb in 
 URL = "http://127.0.0.1:2379"
 MEGABYTE = 1_000_000
 
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.timeout(1200),  # includes making the images
-    needs(missing_requirement),
-]
+# The timeout includes making the images.
+pytestmark = [pytest.mark.release, pytest.mark.timeout(1200), needs(missing_requirement)]
 
 
 @pytest.fixture(scope="module")
@@ -36,7 +33,6 @@ def image(inside: tuple[str, ...]) -> None:
     docker(*BUILD.split()[1:], "--build-arg=ETCDPY_PURE")
 
 
-@pytest.mark.sized
 @pytest.mark.usefixtures("image")
 def test_readme_command_runs_a_member(clone: Clone) -> None:
     with subprocess.Popen(RUN.split(), stdout=subprocess.DEVNULL) as command:
@@ -94,7 +90,6 @@ def test_image_has_labels() -> None:
     assert {name: labels[f"org.opencontainers.image.{name}"] for name in expected} == expected
 
 
-@pytest.mark.sized
 @pytest.mark.usefixtures("image")
 def test_image_is_compiled_unless_it_is_built_pure() -> None:
     compiled = docker("run", "--rm", "etcdpy", "find", "/opt/etcdpy", "-name", "etcdpy__mypyc*")

@@ -8,6 +8,8 @@ import pytest
 
 from tests.support import call_path
 
+pytestmark = pytest.mark.land
+
 ROOT = Path(__file__).resolve().parents[2]
 # Lower a number when a path gets shorter; do not raise one. The coding of numbers in `wire` does not count.
 CALLS_MAX = {"put": 160, "range": 46, "append": 200}

@@ -10,7 +10,8 @@ from tests.operations.doctor.stage import finding
 from tests.support.scrape import scrape
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 EXPIRY = "etcdpy_certificate_expiry_timestamp_seconds"
 

@@ -12,6 +12,8 @@ from etcdpy.config.logs.logger import Level, Logger
 from etcdpy.config.settings import Config
 from etcdpy.foundation.slow_checksums import slow_checksums_warning
 
+pytestmark = pytest.mark.land
+
 
 @pytest.mark.parametrize(("implementation", "warnings"), [("c", 0), ("python", 1)])
 def test_a_member_warns_about_slow_checksums(tmp_path, monkeypatch, implementation, warnings):

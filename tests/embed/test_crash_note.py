@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
+pytestmark = pytest.mark.land
+
 CHECKING = "checking the whole database"
 
 

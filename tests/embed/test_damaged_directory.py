@@ -34,6 +34,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
+pytestmark = pytest.mark.release
+
 PAGE_BYTES = 4096
 
 
@@ -117,7 +119,6 @@ def test_shorter_log_of_another_member_is_refused(directory: Path, tmp_path: Pat
         run_member(directory, 1)
 
 
-@pytest.mark.cluster
 def test_database_and_log_of_different_times_are_refused_as_by_etcd(
     reference: Kind, candidate: Kind, tmp_path: Path
 ) -> None:

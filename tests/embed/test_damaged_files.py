@@ -4,6 +4,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from unittest.mock import Mock
 
+import pytest
+
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
 from etcdpy.server.startup import bootstrap
@@ -12,9 +14,9 @@ from tests.support.bad_sector import fail_with_eio
 from tests.support.server import Server
 
 if TYPE_CHECKING:
-    import pytest
-
     from tests.support.programs import Kind
+
+pytestmark = pytest.mark.land
 
 
 def test_a_discarded_tail_is_logged(candidate: Kind, tmp_path: Path) -> None:

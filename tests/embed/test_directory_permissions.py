@@ -4,12 +4,16 @@ import asyncio
 import json
 from typing import TYPE_CHECKING
 
+import pytest
+
 from etcdpy import embed
 from etcdpy.config.logs.logger import Level, Logger
 from etcdpy.config.settings import Config
 
 if TYPE_CHECKING:
     from pathlib import Path
+
+pytestmark = pytest.mark.land
 
 
 class PermissionWarnings:

@@ -13,6 +13,8 @@ from etcdpy.storage.wal import WalError
 from etcdpy.testing.ports import free_ports
 from tests.embed.used_directory import run_member
 
+pytestmark = pytest.mark.land
+
 
 def test_leftover_that_cannot_be_removed(tmp_path):
     run_member(tmp_path, 1)

@@ -15,6 +15,8 @@ from etcdpy.config.sources import load
 from etcdpy.operations.join import joiner
 from etcdpy.testing.ports import free_ports
 
+pytestmark = pytest.mark.land
+
 LISTEN_FLAGS = [f"--listen-{kind}-urls" for kind in ("peer", "client", "client-http", "metrics")]
 MISSING_FILES = "--cert-file=missing --key-file=missing --peer-auto-tls"
 

@@ -14,6 +14,8 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.base.scheduler import ROWS_MAX
 from etcdpy.server.startup.bootstrap import layout
 
+pytestmark = pytest.mark.land
+
 
 async def call(start):
     done = asyncio.get_running_loop().create_future()

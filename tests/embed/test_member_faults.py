@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
     from etcdpy.server.snapshots import SnapshotReader
 
+pytestmark = pytest.mark.land
+
 
 class InternalError(Exception):
     pass

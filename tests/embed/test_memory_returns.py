@@ -19,12 +19,14 @@ from etcdpy.testing.ports import free_ports
 from tests.api.rpc.listening import run_on
 from tests.embed import visits
 from tests.embed.visits import AUTH, KV, LEASE, Target
-from tests.support.groups import sized
 from tests.support.pki import Authority
+from tests.support.tiers import sized
 from tests.support.waiting import SECONDS_MAX, eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+
+pytestmark = pytest.mark.release
 
 
 # What a member keeps, up to a limit: the raft log, the v2 history, tokens, hashes and parsed headers.

@@ -6,6 +6,8 @@ import socket
 from contextlib import suppress
 from pathlib import Path
 
+import pytest
+
 from etcdpy import embed
 from etcdpy.client import Client
 from etcdpy.config.logs.logger import Logger
@@ -17,6 +19,8 @@ from tests.support.programs import Kind
 from tests.support.server import Server
 from tests.support.span_receiver import SpanReceiver
 from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.land
 
 
 def keepalive_of_other_end(client):

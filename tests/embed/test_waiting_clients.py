@@ -17,6 +17,8 @@ from etcdpy.testing.ports import free_ports
 from tests.support.inprocess import configurations, run
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.land
+
 RANGE = b'POST /v3/kv/range HTTP/1.0\r\nContent-Length: 14\r\n\r\n{"key":"YQ=="}'
 
 

@@ -6,6 +6,8 @@ from tests.faults import checkers
 from tests.faults.history import Change, History, LeaseEnd, Operation, Outcome, Promise
 from tests.faults.run import find_violations
 
+pytestmark = pytest.mark.land
+
 A, B = Change(2, "k", "a", 1), Change(3, "k", "b", 2)
 A_AGAIN = Change(3, "k", "a", 2)
 DELETED = Change(3, "k", None, 0)

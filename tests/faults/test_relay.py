@@ -13,6 +13,8 @@ from tests.faults.relay import Action, FaultyRelay, Rule
 from tests.support.relay import HOST
 from tests.support.waiting import SECONDS_MAX, wait_until
 
+pytestmark = pytest.mark.land
+
 REQUEST = b"POST /raft HTTP/1.1\r\nX-Server-From: ab\r\n\r\n"
 
 

@@ -4,8 +4,9 @@ import pytest
 
 from tests.faults.run import main, parse_options
 
+pytestmark = pytest.mark.release
 
-@pytest.mark.external
+
 @pytest.mark.timeout(600)
 def test_short_run(tmp_path, seed):
     scenarios = "break_forwarded_requests,break_client_connections,isolate_starved_leader,kill_members"
@@ -14,8 +15,6 @@ def test_short_run(tmp_path, seed):
     )
 
 
-@pytest.mark.slow
-@pytest.mark.external
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("members", ["--members=3", "--members=5", "--members=5 --etcd=3.5,3.6,3.7"])
 def test_long_run(tmp_path, seed, members):

@@ -11,10 +11,9 @@ from etcdpy.client import Client
 from tests.support.programs import Kind, clean_environment, reference_program
 from tests.support.server import Server
 
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.skipif(sys.platform != "linux", reason="the imitation translates to the calls of Linux"),
-]
+pytestmark = pytest.mark.skipif(
+    sys.platform != "linux", reason="the imitation translates to the calls of Linux"
+)
 
 ROOT = Path(__file__).parents[2]
 SIMULATE = (sys.executable, str(ROOT / "tests" / "support" / "other_systems.py"))
@@ -92,14 +91,14 @@ def test_macos_caps_descriptors_and_refuses_options_after_a_reset(tmp_path):
     assert done.returncode == 0, done.stderr.decode()
 
 
-@pytest.mark.external
+@pytest.mark.land
 def test_member_on_macos_serves_etcdctl(server):
     etcdctl = [reference_program("etcdctl"), f"--endpoints={server.endpoint}", "--command-timeout=1m"]
     for command, output in (("put greeting hello", b"OK\n"), ("get greeting", b"greeting\nhello\n")):
         assert subprocess.check_output([*etcdctl, *command.split()], env=clean_environment()) == output
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.timeout(1200)
 def test_tests_of_the_readme_pass_on_macos():
     with tempfile.TemporaryDirectory() as short:
@@ -109,7 +108,7 @@ def test_tests_of_the_readme_pass_on_macos():
         subprocess.run(command, cwd=ROOT, env=clean_environment(TMPDIR=str(temporary)), check=True)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_client_and_commands_run(server, tmp_path):
     (tmp_path / "program.py").write_text(PROGRAM)
     done = run("darwin", "program", server.endpoint, directory=tmp_path)
@@ -117,6 +116,6 @@ def test_client_and_commands_run(server, tmp_path):
     assert (tmp_path / "db").stat().st_size
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_memory_is_locked_only_on_linux(tmp_path):
     assert b"works only on Linux" in run("darwin", "etcdpy", "--memory-mlock", directory=tmp_path).stderr

@@ -8,8 +8,8 @@ import sys
 import pytest
 
 from etcdpy.foundation.systems.shells import PosixShell, PowerShell
-from tests.support.groups import installed_program
 from tests.support.programs import conda_program
+from tests.support.tiers import installed_program
 
 PRINT = [sys.executable, "-c", "import json, os, sys; print(json.dumps([os.getenv('A'), *sys.argv[1:]]))"]
 WORDS = [
@@ -19,7 +19,7 @@ WORDS = [
 ]
 
 
-@pytest.fixture(params=["bash", pytest.param("pwsh", marks=pytest.mark.slow)])
+@pytest.fixture(params=["bash", pytest.param("pwsh", marks=pytest.mark.release)])
 def shell(request, tmp_path):
     """A syntax, and a function that returns what the lines of a script in that syntax have printed."""
     is_bash = request.param == "bash"
@@ -40,7 +40,7 @@ def shell(request, tmp_path):
     return PosixShell() if is_bash else PowerShell(), run
 
 
-@pytest.mark.external
+@pytest.mark.land
 def test_words_arrive_unchanged(shell, tmp_path):
     syntax, run = shell
     program = tmp_path / "my python"
@@ -50,7 +50,7 @@ def test_words_arrive_unchanged(shell, tmp_path):
     assert run(command) == [["before", *WORDS]]
 
 
-@pytest.mark.external
+@pytest.mark.land
 @pytest.mark.parametrize("variables", [{"A": "a,b"}, {"B": "1", "A": "a,b"}])
 def test_variables_apply_to_one_command(shell, variables):
     syntax, run = shell
@@ -58,7 +58,7 @@ def test_variables_apply_to_one_command(shell, variables):
     assert run(syntax.with_variables(variables, command), command) == [["a,b"], ["before"]]
 
 
-@pytest.mark.external
+@pytest.mark.land
 @pytest.mark.parametrize("names", [[], ["a", "b"]])
 def test_command_runs_once_for_each_word(shell, names):
     syntax, run = shell
@@ -66,7 +66,7 @@ def test_command_runs_once_for_each_word(shell, names):
     assert run(syntax.for_each_word(listing, syntax.command(PRINT))) == [["before", name] for name in names]
 
 
-@pytest.mark.external
+@pytest.mark.land
 @pytest.mark.parametrize("code", [0, 1])
 def test_second_command_needs_the_success_of_the_first(shell, code):
     syntax, run = shell

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = [pytest.mark.cluster, pytest.mark.external]
+pytestmark = pytest.mark.release
 
 SECONDS_MAX = 30.0
 QUOTA_BYTES = 32 * 1024 * 1024
@@ -244,7 +244,6 @@ def test_move_leader_changes_the_leader(etcdctl: Etcdctl, cluster: MixedCluster)
             eventually(lambda member=target: cluster.leader() is member)
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize("members", [1, 3])
 @pytest.mark.parametrize("version", ["3.5", "3.4"])
@@ -264,7 +263,6 @@ def test_check_datascale_passes(candidate: Kind, tmp_path: Path, version: str, m
             assert "PASS: " in printed
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(200)
 @pytest.mark.parametrize("members", [1, 3])
 @pytest.mark.parametrize("program", ["etcdctl 3.5", "etcdctl 3.4", "etcdpyctl"])

@@ -35,7 +35,8 @@ if TYPE_CHECKING:
     from etcdpy.testing.cluster import ClusterMember
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 FREQUENT_SNAPSHOTS = ("--snapshot-count=100", "--strict-reconfig-check=false")
 # Number of entries that etcd keeps in its log behind a raft snapshot.
@@ -73,7 +74,7 @@ def use_token(clients: list[Client], token: str) -> None:
     eventually(lambda: BAD_TOKEN not in [client.outcome(pb.RangeRequest(key=b"k")) for client in clients])
 
 
-@pytest.mark.parametrize("leader", [pytest.param(0, marks=pytest.mark.slow), 2])
+@pytest.mark.parametrize("leader", [pytest.param(0, marks=pytest.mark.release), 2])
 def test_users_and_tokens_are_valid_on_both_kinds(
     reference: Kind, candidate: Kind, tmp_path: Path, leader: int
 ) -> None:
@@ -133,7 +134,7 @@ def test_users_and_tokens_are_valid_on_both_kinds(
             )
 
 
-SLOW_METHODS = [pytest.param(method, marks=pytest.mark.slow) for method in ("PS384", "HS512")]
+SLOW_METHODS = [pytest.param(method, marks=pytest.mark.release) for method in ("PS384", "HS512")]
 
 
 @pytest.mark.parametrize("method", ["RS256", "ES256", *SLOW_METHODS])

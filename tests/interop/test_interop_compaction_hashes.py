@@ -17,7 +17,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 GATE = ("--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=100ms")
 FAST_ELECTIONS = ("--heartbeat-interval=30", "--election-timeout=300")

@@ -12,7 +12,7 @@ from tests.support.writers import Writers
 if TYPE_CHECKING:
     from pathlib import Path
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
     from etcdpy.testing.cluster import ClusterMember
 
-pytestmark = [pytest.mark.cluster, pytest.mark.external]
+pytestmark = pytest.mark.release
 
 IN_PROGRESS = "Error: etcdserver: cluster has a downgrade job in progress"
 BAD_TARGET = "Error: etcdserver: invalid downgrade target version"
@@ -36,7 +36,7 @@ def downgrade(member: ClusterMember, *arguments: str) -> str:
     return done.stdout.splitlines()[-1]
 
 
-@pytest.mark.parametrize("leader", [pytest.param(0, marks=pytest.mark.slow), 2])
+@pytest.mark.parametrize("leader", [pytest.param(0, marks=pytest.mark.release), 2])
 def test_etcd_member_is_downgraded_and_upgraded_again(tmp_path: Path, leader: int) -> None:
     with MixedCluster(tmp_path, kinds_of("3.7 3.7 ours")) as cluster:
         wait_for_version(cluster, "3.7")

@@ -8,13 +8,14 @@ import pytest
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.proto import rpc_pb2 as pb
 from tests.state.auth.conftest import QUICK_PASSWORDS
-from tests.support.groups import sized
 from tests.support.quorum import MixedCluster
 from tests.support.releases import kinds_of, wait_for_version
 from tests.support.server import Server
+from tests.support.tiers import sized
 from tests.support.unusual_encodings import LOGGED_PATHS, WRITE_PATHS, UnusualEncoder
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 RELEASES = "3.5 3.6 3.7 ours"
 REQUESTS = sized(500, 2000)
@@ -50,7 +51,6 @@ def undo(channel, path, data, response):
         )
 
 
-@pytest.mark.sized
 def test_all_members_read_them_like_etcd_3_7(reference, seed, tmp_path):
     """A single etcd 3.7 gets the same requests. It must give the same statuses and end with the same keys."""
     encoder, accepted = UnusualEncoder(seed), Counter()

@@ -10,7 +10,8 @@ from tests.support.quorum import MixedCluster
 from tests.support.scrape import scrape
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 TXNS, PUTS, LEASE = 300, 128, 7
 

@@ -19,7 +19,8 @@ if TYPE_CHECKING:
 
     from etcdpy.testing.cluster import ClusterMember
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 FLAGS = ("--strict-reconfig-check=false",)
 

@@ -23,7 +23,8 @@ from tests.support.writers import Writers
 if TYPE_CHECKING:
     from pathlib import Path
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 # etcd keeps 5000 entries behind a raft snapshot. It sends a snapshot only to members that need older entries.
 CATCH_UP_ENTRIES = 5000
@@ -84,6 +85,7 @@ def test_every_member_leads_in_turn_under_load(tmp_path: Path, releases: str) ->
         check_no_alarm(cluster)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("releases", [mix("3.7 3.5 ours"), mix(ALL_RELEASES, slow=True)])
 def test_large_values_are_replicated(tmp_path: Path, releases: str) -> None:
     with MixedCluster(tmp_path, with_corruption_checks(kinds_of(releases))) as cluster:
@@ -95,6 +97,7 @@ def test_large_values_are_replicated(tmp_path: Path, releases: str) -> None:
         check_no_alarm(cluster)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "releases",
     [mix("3.7 3.6 ours"), mix("3.7 3.5.1 ours", slow=True), mix("3.7 3.6 3.5.1 ours ours", slow=True)],
@@ -118,6 +121,7 @@ def test_members_are_killed_in_turn_under_load(tmp_path: Path, releases: str) ->
         check_no_alarm(cluster)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("releases", [mix("3.7 ours ours"), mix("3.5.1 3.6 ours", slow=True)])
 def test_leases_are_renewed_at_every_member_under_every_leader(tmp_path: Path, releases: str) -> None:
     with MixedCluster(tmp_path, kinds_of(releases)) as cluster:
@@ -141,6 +145,7 @@ def test_leases_are_renewed_at_every_member_under_every_leader(tmp_path: Path, r
         cluster.check_equal_data()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("releases", "newcomer"),
     [
@@ -179,6 +184,7 @@ def test_new_member_catches_up_by_snapshot(tmp_path: Path, releases: str, newcom
         cluster.check_equal_data()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("releases", "learners"),
     [
@@ -210,6 +216,7 @@ def test_learners_of_each_kind_are_promoted(tmp_path: Path, releases: str, learn
         writers.check_history()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("releases", "revisions"),
     [mix("3.7 3.7 ours", 1), mix("3.6 3.6 ours", 2, slow=True), mix("3.5.1 3.5.1 ours", 2, slow=True)],

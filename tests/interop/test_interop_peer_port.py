@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 UNKNOWN_MEMBER = "1234"
 HEADERS = {"X-Server-From": UNKNOWN_MEMBER, "X-Server-Version": "3.5.0", "X-Min-Cluster-Version": "3.0.0"}

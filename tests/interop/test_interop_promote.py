@@ -21,7 +21,8 @@ if TYPE_CHECKING:
     from etcdpy.testing.cluster import ClusterMember
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 # A forwarded promotion times out after 5 s plus two election timeouts.
 FLAGS = (
@@ -69,7 +70,6 @@ def is_promoted(outcome: object) -> bool:
     return isinstance(outcome, pb.MemberPromoteResponse)
 
 
-@pytest.mark.external
 def test_token_is_forwarded_to_the_leader(candidate: Kind, tmp_path: Path) -> None:
     """etcd 3.7 does the same."""
     with cluster_with_learner(tmp_path, [candidate] * 2, candidate) as (cluster, identity, root, ann):
@@ -99,8 +99,6 @@ def test_promotion_without_a_token_is_refused(reference: Kind, candidate: Kind, 
             eventually(lambda: is_promoted(promote_at(cluster.members[0], identity, root)))
 
 
-@pytest.mark.slow
-@pytest.mark.external
 def test_leader_of_3_5_1_refuses_forwarded_promotions(candidate: Kind, tmp_path: Path) -> None:
     """It ignores the token of forwarded calls, so the calls time out at followers of both kinds."""
     kinds = [old_kind(), old_kind(), candidate]

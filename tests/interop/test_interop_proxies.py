@@ -15,7 +15,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 PROXIES = [(maker, proxy) for maker in ("reference", "candidate") for proxy in (Gateway, GrpcProxy)]
 

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from etcdpy.testing.cluster import ClusterMember
     from tests.support.programs import Kind
 
-pytestmark = [pytest.mark.cluster, pytest.mark.external]
+pytestmark = pytest.mark.release
 
 
 def test_member_restarts_with_entries_of_a_newer_leader(candidate: Kind, tmp_path: Path) -> None:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = [pytest.mark.cluster, pytest.mark.external]
+pytestmark = pytest.mark.release
 
 
 @pytest.fixture
@@ -46,7 +46,7 @@ def accepts_writes(node: PatroniNode, statement: str) -> bool:
     return True
 
 
-@pytest.mark.parametrize("members", [1, pytest.param(3, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("members", [1, pytest.param(3, marks=pytest.mark.release)])
 def test_replica_takes_over_when_the_primary_is_killed(
     candidate: Kind, tmp_path: Path, short_directory: Path, programs: Path, members: int
 ) -> None:

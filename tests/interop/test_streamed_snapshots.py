@@ -18,7 +18,7 @@ from tests.support.small_disk import on_small_disk
 from tests.support.waiting import eventually
 from tests.support.writers import Writers
 
-pytestmark = [pytest.mark.cluster, pytest.mark.external]
+pytestmark = pytest.mark.release
 
 
 def contents(client):
@@ -55,7 +55,7 @@ async def snapshot_during_a_compaction(release):
 
 
 @pytest.mark.parametrize(
-    "release", ["3.7", *(pytest.param(old, marks=pytest.mark.slow) for old in ("3.6", "3.5", "3.5.1"))]
+    "release", ["3.7", *(pytest.param(old, marks=pytest.mark.release) for old in ("3.6", "3.5", "3.5.1"))]
 )
 def test_etcd_finishes_the_compaction_that_a_snapshot_has_interrupted(tmp_path, release):
     data, expected, digest = asyncio.run(snapshot_during_a_compaction(release))

@@ -6,13 +6,15 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.interop_clients.endpoints import SESSIONS, run_python_session, run_session
-from tests.support.groups import check_marker
 from tests.support.npm import install_package
+from tests.support.tiers import check_marker
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     from tests.interop_clients.endpoints import Endpoint
+
+pytestmark = pytest.mark.release
 
 
 NPM_PACKAGE = "etcd3@1.1.2"
@@ -39,7 +41,6 @@ def test_grpcio(endpoint: Endpoint) -> None:
     ]
 
 
-@pytest.mark.external
 def test_aetcd(endpoint: Endpoint) -> None:
     skip_without("aetcd")
     assert run_python_session(endpoint, "aetcd_session.py") == [
@@ -51,7 +52,6 @@ def test_aetcd(endpoint: Endpoint) -> None:
     ]
 
 
-@pytest.mark.external
 def test_etcetra(endpoint: Endpoint) -> None:
     skip_without("etcetra")
     assert run_python_session(endpoint, "etcetra_session.py") == [
@@ -62,7 +62,6 @@ def test_etcetra(endpoint: Endpoint) -> None:
     ]
 
 
-@pytest.mark.external
 def test_etcd3gw(endpoint: Endpoint) -> None:
     skip_without("etcd3gw")
     assert run_python_session(endpoint, "etcd3gw_session.py") == [
@@ -80,7 +79,6 @@ def node_modules(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return install_package(NPM_PACKAGE, tmp_path_factory.mktemp("node"))
 
 
-@pytest.mark.external
 def test_etcd3_for_node(endpoint: Endpoint, node_modules: Path) -> None:
     command = ["node", str(SESSIONS / "etcd3_session.js")]
     assert run_session(endpoint, command, NODE_PATH=str(node_modules)) == [

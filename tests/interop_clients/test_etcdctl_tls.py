@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
     from tests.interop_clients.endpoints import Endpoint
 
-pytestmark = pytest.mark.external
+pytestmark = pytest.mark.release
 
 SECONDS_MAX = 30.0
 VERSIONS = ("3.5", "3.4")

@@ -8,15 +8,15 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.api.rpc.grpc_wire import pack_message
-from tests.support.groups import installed_program
 from tests.support.programs import clean_environment
+from tests.support.tiers import installed_program
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     from tests.interop_clients.endpoints import Endpoint
 
-pytestmark = pytest.mark.external
+pytestmark = pytest.mark.release
 
 SECONDS_MAX = 60.0
 RANGE = "/etcdserverpb.KV/Range"

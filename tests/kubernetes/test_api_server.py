@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from etcdpy.testing.cluster import ClusterMember
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.external
+pytestmark = pytest.mark.release
 
 GO_TEST = "TestCustomResources"
 FIRST_OBJECT = b"/custom-resources/mygroup.example.com/noxus/object-0000"
@@ -30,8 +30,6 @@ KILLS_MIN = 12
 LINES_MAX = 50
 
 
-@pytest.mark.slow
-@pytest.mark.cluster
 @pytest.mark.timeout(1500)  # includes the first build of the Go program
 def test_api_servers_survive_killed_members(candidate: Kind, tmp_path: Path) -> None:
     program = built_kubernetes_tests("apiserver")

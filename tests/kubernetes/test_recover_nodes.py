@@ -17,7 +17,7 @@ from tests.operations.backup.drill import wait_until_archived
 from tests.support.pki import Authority
 from tests.support.programs import clean_environment
 
-pytestmark = [pytest.mark.external, pytest.mark.slow, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(1200)]
 STOP, SOURCES, RECOVER, JOIN, START, CHECK = blocks("deploy/kubeadm/README.md", "Disaster recovery")
 # With a version, a socket and an address, kubeadm looks nothing up.
 INIT = """kubernetesVersion: {version}

@@ -22,7 +22,7 @@ from tests.support.programs import clean_environment, conda_program
 from tests.support.server import Server
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.external, pytest.mark.slow]
+pytestmark = pytest.mark.release
 
 TOKEN = "test-token"
 SECONDS_MAX = 180

@@ -31,11 +31,8 @@ PROGRESS = "--watch-progress-notify-interval=1s"
 ONLY_FOR_CACHE = "scenario not supported"
 GO_TESTS = re.findall(r"^func (Test\w+)", (KUBERNETES_MODULE / "storage_test.go").read_text(), re.MULTILINE)
 
-pytestmark = [
-    pytest.mark.external,
-    pytest.mark.cluster,
-    pytest.mark.timeout(1500),  # includes the first build of the Go program
-]
+# The timeout includes the first build of the Go program.
+pytestmark = [pytest.mark.release, pytest.mark.timeout(1500)]
 
 
 @pytest.fixture(scope="module")
@@ -55,7 +52,7 @@ def follower(kind: Kind, directory: Path) -> Iterator[str]:
         yield cluster.followers()[0].endpoint
 
 
-@pytest.mark.parametrize("server", [single_member, pytest.param(follower, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("server", [single_member, pytest.param(follower, marks=pytest.mark.release)])
 @pytest.mark.parametrize("name", GO_TESTS)
 def test_kubernetes_storage_test_passes(
     candidate: Kind,

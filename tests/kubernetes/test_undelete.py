@@ -13,7 +13,7 @@ from tests.kubernetes import undeleting as steps
 from tests.kubernetes.node import Node, patiently
 from tests.kubernetes.shop import Office, Shop
 
-pytestmark = [pytest.mark.external, pytest.mark.slow, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(1800)]
 SETTLE_SECONDS = 120
 
 

@@ -14,9 +14,9 @@ import pytest
 from tests.kubernetes import undeleting as steps
 from tests.kubernetes.node import Node, patiently
 from tests.kubernetes.shop import Namespace, Office, workload
-from tests.support.programs import conda_program
+from tests.support.programs import BOTH_KINDS, conda_program
 
-pytestmark = [pytest.mark.external, pytest.mark.slow, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(1200)]
 COMPARED = "deploy,rs,svc,sa,cm,clusterroles,clusterrolebindings,validatingwebhookconfigurations"
 CLUSTER_SCOPED = """
 apiVersion: rbac.authorization.k8s.io/v1
@@ -104,7 +104,7 @@ class Administrator:
         return {item["metadata"]["uid"]: [item.get(field) for field in fields] for item in items}
 
 
-@pytest.fixture(scope="module", params=["candidate", "reference"])
+@pytest.fixture(scope="module", params=BOTH_KINDS)
 def admin(request, tmp_path_factory):
     root = tmp_path_factory.mktemp("mistakes") / "node1"
     with (

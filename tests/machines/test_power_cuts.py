@@ -10,10 +10,10 @@ from etcdpy.testing.ports import free_ports
 from tests.machines.cluster import SECONDS_MAX, LostWrites, MachineCluster
 from tests.machines.image import build_image, find_problem
 from tests.machines.machine import connected_machines
-from tests.support.groups import needs
+from tests.support.tiers import needs
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.slow, needs(find_problem), pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.release, needs(find_problem), pytest.mark.timeout(3600)]
 
 ROUNDS = 3
 

@@ -44,8 +44,6 @@ def script_of(page: str) -> str:
         elif name == "test":
             commands = textwrap.dedent(argument).strip()
             steps.append(f"echo '=== line {line}'\n{_hidden(commands, page, part.start(), part.end())}")
-        elif name.strip() == "slow":
-            continue
         elif page[part.end() :].lstrip(" ").startswith("```"):
             directive = (name.strip(), argument.strip())
         else:

@@ -16,8 +16,8 @@ from pathlib import Path
 
 from tests.manual.page import ROOT
 from tests.support.false_alarms import DISAGREEMENT, false_alarms
-from tests.support.groups import installed_program, needs
 from tests.support.programs import clean_environment, reference_program
+from tests.support.tiers import installed_program, needs
 
 HERE = Path(__file__).parent
 INSTALLED = Path(sys.executable).parent

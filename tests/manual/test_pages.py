@@ -5,10 +5,11 @@ import pytest
 from tests.manual import shell
 from tests.manual.page import ROOT, BadPage, script_of
 
+pytestmark = pytest.mark.land
+
 PAGES = [ROOT / "docs" / "start.md", *sorted((ROOT / "docs" / "operate").glob("*.md"))]
 ON_NODES = ("undelete",)  # tests/kubernetes runs its commands
 TEXTS = {page.stem: page.read_text() for page in PAGES if page.stem not in ON_NODES}
-SLOW = "<!-- slow -->"
 
 
 @pytest.mark.parametrize("name", TEXTS)
@@ -22,17 +23,15 @@ def test_page_for_nodes_follows_the_rules(name):
 
 
 @shell.NEEDS_NAMESPACE
-@pytest.mark.cluster
 @pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=[pytest.mark.slow] * (SLOW in text)) for name, text in TEXTS.items()]
+    "name", [pytest.param(name, marks=() if name == "start" else pytest.mark.release) for name in TEXTS]
 )
 def test_commands_work(name, tmp_path):
     shell.run(script_of(TEXTS[name]), tmp_path)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @shell.NEEDS_NAMESPACE
-@pytest.mark.cluster
 def test_disaster_recovery_works_twice_in_a_row(tmp_path):
     page = TEXTS["disaster-recovery"]
     first = page[: page.index("## Go back")]

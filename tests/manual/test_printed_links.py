@@ -7,6 +7,8 @@ import pytest
 from etcdpy.operations.doctor.pages import PAGES, page_of
 from tests.repository import ROOT, anchors
 
+pytestmark = pytest.mark.land
+
 LINK = re.compile(r"docs/[\w/-]+\.md(?:#[\w-]+)?")
 
 

@@ -7,8 +7,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from etcdpy.testing.servers import Servers
 from tests.manual.page import ROOT
+
+pytestmark = pytest.mark.land
 
 
 def test_the_undo_prints_what_readme_shows():

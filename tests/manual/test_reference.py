@@ -2,9 +2,13 @@
 
 import re
 
+import pytest
+
 from etcdpy.foundation.metrics.process import HAS_PROC
 from tests.manual import reference
 from tests.repository import ROOT, python_files
+
+pytestmark = pytest.mark.land
 
 
 def test_reference_is_current():

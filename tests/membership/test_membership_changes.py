@@ -33,8 +33,8 @@ from etcdpy.state.cluster.v2_format import ClusterState, dump_store, load_store
 from etcdpy.state.cluster.version import BadVersion, Version
 from etcdpy.storage.backend import Backend, Bucket
 from tests.membership.changes import add, membership_of, promote, url_of
-from tests.support.groups import examples
 from tests.support.memory_buckets import MemoryBuckets
+from tests.support.tiers import examples
 
 if TYPE_CHECKING:
     from pathlib import Path

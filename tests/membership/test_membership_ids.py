@@ -24,7 +24,7 @@ from etcdpy.state.cluster.version import (
     is_too_old,
     minimum_version,
 )
-from tests.support.groups import examples
+from tests.support.tiers import examples
 
 some = settings(derandomize=True, deadline=None, max_examples=examples(200))
 

@@ -26,7 +26,7 @@ from etcdpy.state.cluster.v2_format import (
     load_store,
 )
 from etcdpy.state.cluster.version import Version
-from tests.support.groups import examples
+from tests.support.tiers import examples
 
 some = settings(derandomize=True, deadline=None, max_examples=examples(200))
 ids = st.integers(min_value=1, max_value=2**64 - 1)

@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     from etcdpy.state.cluster.member import MemberRecord
     from tests.support.programs import Kind
 
+pytestmark = pytest.mark.land
+
 TOKEN = "token of this test"
 
 

@@ -24,7 +24,7 @@ from tests.net.http1.serving import serving
 from tests.support.loopback import needs_more_addresses
 from tests.support.pki import Authority
 
-pytestmark = needs_more_addresses
+pytestmark = [pytest.mark.land, needs_more_addresses]
 needs_silence = pytest.mark.skipif(sys.platform != "linux", reason="only Linux is silent at a full backlog")
 
 NAME = "member.test"

@@ -12,7 +12,10 @@ from tests.support.dns_server import DnsServer
 
 LOCAL = ["127.0.0.1", "::1"]
 
-pytestmark = pytest.mark.skipif(sys.platform == "win32", reason="Windows has no resolv.conf")
+pytestmark = [
+    pytest.mark.land,
+    pytest.mark.skipif(sys.platform == "win32", reason="Windows has no resolv.conf"),
+]
 
 
 @pytest.fixture

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.node.rig import Node
-from tests.support.groups import installed_program
 from tests.support.programs import built_programs
+from tests.support.tiers import installed_program
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

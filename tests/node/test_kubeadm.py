@@ -4,12 +4,7 @@ import pytest
 
 from tests.node.rig import blocks
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.external,
-    pytest.mark.timeout(2400),
-    pytest.mark.usefixtures("namespace"),
-]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(2400), pytest.mark.usefixtures("namespace")]
 PAGE = "deploy/kubeadm/README.md"
 MARK = "kubectl -n etcd create configmap"
 

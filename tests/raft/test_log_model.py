@@ -8,10 +8,9 @@ import pytest
 from etcdpy.raft.errors import LogDiverged
 from etcdpy.raft.log import Log
 from etcdpy.raft.messages import ConfState, Entry, EntryType, Snapshot
-from tests.support.groups import sized
+from tests.support.tiers import sized
 
 
-@pytest.mark.sized
 @pytest.mark.parametrize("seed", range(sized(10, 200)))
 def test_log_equals_the_model(seed: int) -> None:
     rng = random.Random(seed)

@@ -5,9 +5,7 @@ import random
 import pytest
 
 from tests.raft.chaos import Chaos
-from tests.support.groups import sized
-
-pytestmark = pytest.mark.sized
+from tests.support.tiers import sized
 
 STEPS = 2000
 SEEDS = range(sized(12, 30))

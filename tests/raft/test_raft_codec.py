@@ -22,7 +22,7 @@ from etcdpy.raft.messages import (
     MessageType,
     Snapshot,
 )
-from tests.support.groups import examples
+from tests.support.tiers import examples
 
 if TYPE_CHECKING:
     from collections.abc import Callable

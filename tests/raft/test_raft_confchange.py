@@ -8,7 +8,7 @@ from etcdpy.raft.errors import IllegalConfChange
 from etcdpy.raft.messages import ConfChange, ConfChangeType, ConfState
 from etcdpy.raft.raw_node import RawNode
 from tests.raft.network import member_with
-from tests.support.groups import examples
+from tests.support.tiers import examples
 
 _KINDS = {"+": ConfChangeType.ADD_NODE, "-": ConfChangeType.REMOVE_NODE, "~": ConfChangeType.ADD_LEARNER_NODE,
           "=": ConfChangeType.UPDATE_NODE}  # fmt: skip

@@ -5,7 +5,7 @@ from hypothesis import strategies as st
 
 from etcdpy.raft.messages import ConfState
 from etcdpy.raft.tracker import ProgressTracker, VoteResult, majority_index
-from tests.support.groups import examples
+from tests.support.tiers import examples
 
 IDS = st.sets(st.integers(1, 9), min_size=1, max_size=7)
 MATCHES = st.fixed_dictionaries({id_: st.integers(0, 6) for id_ in range(1, 10)})

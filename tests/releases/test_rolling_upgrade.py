@@ -5,13 +5,15 @@ import pytest
 from etcdpy import __version__
 from tests.support.accounts_and_leases import change_accounts_and_leases
 from tests.support.false_alarms import false_alarms
-from tests.support.groups import sized
 from tests.support.programs import candidate_kind
 from tests.support.quorum import MixedCluster
 from tests.support.releases import PREVIOUS_RELEASE, PREVIOUS_VERSION, extracted
 from tests.support.scrape import scrape
+from tests.support.tiers import sized
 from tests.support.waiting import eventually
 from tests.support.writers import Writers
+
+pytestmark = pytest.mark.land
 
 # A member that misses 50 writes of each writer needs a snapshot.
 FLAGS = ("--snapshot-count=20", "--snapshot-catchup-entries=5", "--scrub-period=2s", "--bcrypt-cost=4")
@@ -21,9 +23,6 @@ def runs(member, version):
     return scrape(member.endpoint).value("etcdpy_build_info", version=version) == 1
 
 
-@pytest.mark.sized
-@pytest.mark.cluster
-@pytest.mark.external
 @pytest.mark.timeout(900)  # fifteen restarts at full size
 def test_three_members_upgrade_and_go_back_without_a_lost_write_or_an_alarm(tmp_path):
     previous = extracted(PREVIOUS_RELEASE, tmp_path / "source")

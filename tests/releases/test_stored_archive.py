@@ -22,6 +22,8 @@ from tests.releases.stored_archive import (
 )
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.land
+
 OF_FORMATS = [ARCHIVES / f"format-{number}" for number in range(1, FORMAT + 1)]
 
 
@@ -58,7 +60,6 @@ def test_only_the_encrypted_archive_needs_its_test_key(recorded, tmp_path):
         assert (tmp_path / KEY).read_text().startswith(KEY_NOTICE)
 
 
-@pytest.mark.cluster
 @pytest.mark.parametrize("recorded", [*OF_FORMATS, *OF_RELEASES], ids=name_of)
 def test_an_archive_is_restored(recorded, tmp_path):
     stored_data.unpack(recorded / "files.tar.xz", tmp_path)
@@ -67,7 +68,6 @@ def test_an_archive_is_restored(recorded, tmp_path):
     check_restores(tmp_path, states)
 
 
-@pytest.mark.cluster
 @pytest.mark.parametrize("recorded", OF_RELEASES, ids=name_of)
 def test_an_upgraded_member_continues_its_archive_with_a_new_base(recorded, tmp_path):
     stored_data.unpack(recorded / "files.tar.xz", tmp_path)

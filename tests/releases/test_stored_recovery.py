@@ -9,6 +9,8 @@ from etcdpy.commands.utl.main import main as etcdpyutl
 from tests.releases import stored_data
 from tests.releases.stored_recovery import NEW_KEY, OLD_KEY, Site
 
+pytestmark = pytest.mark.land
+
 RECORDED = sorted(Path(__file__).parent.glob("*/recovery"))
 
 
@@ -16,7 +18,6 @@ def test_the_directories_of_each_release_are_recorded():
     assert {"27ca04bf", "712c46bc", "f34cd77d"} <= {recorded.parent.name for recorded in RECORDED}
 
 
-@pytest.mark.cluster
 @pytest.mark.parametrize("recorded", RECORDED, ids=lambda path: path.parent.name)
 def test_they_start_stay_out_and_go_back(recorded, tmp_path):
     stored_data.unpack(recorded / "files.tar.xz", tmp_path)

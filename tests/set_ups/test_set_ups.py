@@ -20,6 +20,8 @@ from tests.support.pki import Authority
 from tests.support.programs import clean_environment, etcdpy_command, reference_program
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.land
+
 STARTED_IN_CI = ("etcd-sample-config", "bitnami-image-with-password-file")
 
 
@@ -90,7 +92,7 @@ def three_starts(command, row, directory):
 
 @NEEDS_NAMESPACE
 @pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=() if name in STARTED_IN_CI else pytest.mark.slow) for name in TABLE]
+    "name", [pytest.param(name, marks=() if name in STARTED_IN_CI else pytest.mark.release) for name in TABLE]
 )
 def test_real_starts(tmp_path, name):
     row = TABLE[name]
@@ -104,8 +106,8 @@ def test_real_starts(tmp_path, name):
         assert bool(read_switch(database)) == ("ALLOW_NONE_AUTHENTICATION=no" in row.variables)
 
 
+@pytest.mark.release
 @NEEDS_NAMESPACE
-@pytest.mark.slow
 @pytest.mark.parametrize("name", TABLE)
 def test_etcd_starts_too(tmp_path, name):
     assert three_starts([reference_program("etcd")], TABLE[name], tmp_path).stat().st_size

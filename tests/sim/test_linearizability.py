@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.simulation.linearizability import Call, Kind, check_history, is_linearizable
-from tests.support.groups import examples
+from tests.support.tiers import examples
 
 KEY = b"k"
 

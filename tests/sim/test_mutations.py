@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from tests.sim.scenarios import Scenario
 
-pytestmark = pytest.mark.patches
+pytestmark = [pytest.mark.release, pytest.mark.patches]
 
 # These bugs take a scenario, or many seeds or turns.
 RARE = frozenset(
@@ -40,14 +40,12 @@ def test_a_mutation_is_found(name: str, record_property: Callable[[str, object],
     assert_found(name, record_property)
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(10 * SEEDS_MAX)  # a seed can take five seconds of CPU time
 @pytest.mark.parametrize("name", sorted(RARE))
 def test_a_rare_mutation_is_found(name: str, record_property: Callable[[str, object], None]) -> None:
     assert_found(name, record_property)
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(20 * len(SCENARIO_SEEDS))
 @pytest.mark.parametrize("scenario", dict.fromkeys(SCENARIOS.values()))
 def test_a_scenario_passes_without_a_mutation(scenario: type[Scenario]) -> None:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from etcdpy.server.agreement.peer import Peer
     from tests.simulation.machine import Machine
 
-pytestmark = pytest.mark.patches  # the simulator replaces the disk
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator replaces the disk
 
 
 def is_sound(machine: Machine) -> bool:

@@ -11,6 +11,8 @@ from tests.simulation.clock import SimClock
 from tests.simulation.loop import Cpu, SimLoop
 from tests.simulation.network import Cut, SimNetwork
 
+pytestmark = pytest.mark.land
+
 DATA = bytes(range(20))
 
 

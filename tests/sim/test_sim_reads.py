@@ -10,7 +10,7 @@ from tests.sim.quiet_cluster import Scenario
 from tests.simulation.operators import HistoryOperator
 from tests.simulation.reads import try_read
 
-pytestmark = pytest.mark.patches  # the simulator replaces the disk
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator replaces the disk
 
 
 @pytest.mark.parametrize("reader", ["client", "hash"])

@@ -13,12 +13,12 @@ from etcdpy.raft.messages import Entry, Ready
 from tests.sim import mutations, run
 from tests.simulation.conditions import REPLICA_SEEDS, WITH_REPLICA
 from tests.simulation.simulator import Simulator
-from tests.support.groups import sized
+from tests.support.tiers import sized
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-pytestmark = pytest.mark.patches  # the simulator replaces the disk
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator replaces the disk
 
 SEEDS, TURNS = sized(10, 30), 5000
 # The rarest events take dozens of seeds, so only the full form waits for them.
@@ -34,7 +34,6 @@ def check(seed: int, members: int, turns: int) -> run.Outcome:
     return outcome
 
 
-@pytest.mark.sized
 @pytest.mark.timeout(900)  # up to three times SEEDS
 def test_clusters_are_correct_under_faults() -> None:
     outcomes = [check(seed, run.size_of(seed), TURNS) for seed in range(1, SEEDS + 1)]
@@ -49,6 +48,7 @@ def test_clusters_are_correct_under_faults() -> None:
     assert len(missing_events(outcomes)) <= MISSING_EVENTS_MAX, missing_events(outcomes)
 
 
+@pytest.mark.release
 def test_clients_of_a_read_replica_are_checked_through_partitions_and_its_promotion() -> None:
     missing = {event for event in run.EVENTS if event.startswith("replica: ")}
     seeds = [seed for seed in range(200) if seed % REPLICA_SEEDS in WITH_REPLICA]
@@ -67,7 +67,7 @@ def missing_events(outcomes: list[run.Outcome]) -> frozenset[str]:
     return run.EVENTS - set(run.events_of(outcomes))
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.timeout(0)
 def test_new_seeds_are_correct() -> None:
     first = time.time_ns() // 1000
@@ -78,6 +78,7 @@ def test_new_seeds_are_correct() -> None:
         seed += 1
 
 
+@pytest.mark.release
 def test_a_run_only_depends_on_its_seed(pytestconfig: pytest.Config) -> None:
     code = (
         "from tests.simulation.simulator import Simulator\n"
@@ -97,6 +98,7 @@ def test_a_run_only_depends_on_its_seed(pytestconfig: pytest.Config) -> None:
     assert len(set(prints.pop().split())) == 3
 
 
+@pytest.mark.release
 def test_a_run_does_not_depend_on_the_real_disk(request: pytest.FixtureRequest) -> None:
     def fingerprint() -> int:
         simulator = Simulator(2, 3)
@@ -136,6 +138,7 @@ def test_the_last_copy_is_not_damaged_beside_a_learner_without_data() -> None:
     assert run.run_seed(1910, 3, 10_000).failure == ""
 
 
+@pytest.mark.release
 def test_a_failed_run_prints_the_command_that_replays_it(capsys: pytest.CaptureFixture[str]) -> None:
     with mutations.MUTATIONS["send_before_save"]():
         status = run.main(["--seed", "1", "--seeds", "20", "--turns", "2000"])

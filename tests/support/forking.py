@@ -1,6 +1,6 @@
 """Starts members by fork, which saves half a second of imports for each.
 
-Slow tests of the second group and benchmarks start the installed program, as do tests that change its command
+Runs with `--long` and benchmarks start the installed program, as do tests that change its command
 or Python's environment.
 """
 
@@ -12,8 +12,8 @@ import sys
 from etcdpy.testing.cluster import Cluster, ClusterMember
 from etcdpy.testing.starter import Starter, can_fork
 
-from .groups import is_in_first_group, is_short_run
 from .programs import etcdpy_command
+from .tiers import is_short_run
 
 
 def _import_settings() -> dict[str, str]:
@@ -31,8 +31,7 @@ class ForkingCluster(Cluster):
 
     def launch(self, member: ClusterMember) -> None:
         is_usual = self.command in USUAL_COMMANDS and not member.command_prefix
-        is_wanted = is_in_first_group() or is_short_run()
-        forks = is_usual and is_wanted and can_fork() and _import_settings() == _FIRST_SETTINGS
+        forks = is_usual and is_short_run() and can_fork() and _import_settings() == _FIRST_SETTINGS
         self._starter = _shared_starter() if forks else None
         super().launch(member)
 

@@ -2,7 +2,7 @@
 
 from etcdpy.testing import namespaces
 
-from .groups import needs
+from .tiers import needs
 
 needs_namespaces = needs(
     lambda: "" if namespaces.is_available() else "needs root, iptables, iproute2 and util-linux"

@@ -3,7 +3,7 @@
 import subprocess
 from typing import TYPE_CHECKING
 
-from .groups import installed_program
+from .tiers import installed_program
 
 if TYPE_CHECKING:
     from pathlib import Path

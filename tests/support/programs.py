@@ -29,7 +29,7 @@ import pytest
 
 from etcdpy.foundation.systems import locks
 
-from .groups import check_marker, installed_program, is_in_first_group
+from .tiers import check_marker, installed_program, is_in_readme_test
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -41,6 +41,8 @@ GO_MODULES = Path(__file__).parent.parent / "go"
 GO_RELEASES = ("3.5.1", "3.5", "3.6", "3.7")
 REFERENCE_RELEASE = "3.7"
 OLD_RELEASE = "3.5.1"
+# The names of two fixtures, for tests that run on both servers. The run on etcd checks the test, not etcdpy.
+BOTH_KINDS = ("candidate", pytest.param("reference", marks=pytest.mark.release))
 KUBERNETES_MODULE = Path(__file__).parent.parent / "kubernetes"
 JETCD_PROJECT = Path(__file__).parent.parent / "interop_clients" / "jetcd"
 
@@ -89,8 +91,8 @@ def etcdpy_command() -> tuple[str, ...]:
 
 
 def ctl_command() -> tuple[str, ...]:
-    """Return a tool that prepares or changes a cluster: etcdpyctl in the first group, otherwise etcdctl."""
-    if is_in_first_group():
+    """Return a tool that prepares or changes a cluster: etcdpyctl in README's tests, otherwise etcdctl."""
+    if is_in_readme_test():
         return (sys.executable, "-m", "etcdpy.commands.ctl.main")
     return (reference_program("etcdctl"),)
 

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from packaging.version import Version
 
-from .groups import installed_program
 from .programs import Kind, built_kind, candidate_kind
+from .tiers import installed_program
 from .waiting import eventually
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ PREVIOUS_VERSION = (RELEASES[-1] / "version.txt").read_text().strip()
 
 def mix(text: str, *values: Any, slow: bool = False) -> ParameterSet:
     """Return a test parameter with the releases of the members and more values."""
-    marks = [pytest.mark.external, pytest.mark.slow] if slow else [pytest.mark.external]
+    marks = [pytest.mark.release] if slow else [pytest.mark.land]
     return pytest.param(text, *values, marks=marks, id="-".join([text.replace(" ", "-"), *map(str, values)]))
 
 

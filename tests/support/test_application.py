@@ -7,9 +7,9 @@ import pytest
 from tests.support.application import Application
 from tests.support.server import Server
 
+pytestmark = pytest.mark.release
 
-@pytest.mark.slow
-@pytest.mark.cluster
+
 def test_application_fails_if_the_revision_goes_back(candidate, tmp_path):
     with Server(candidate, tmp_path) as server, Application(server.endpoint) as running:
         running.check()

@@ -2,8 +2,11 @@
 
 import importlib
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+
+pytestmark = pytest.mark.land
 
 
 def test_an_imported_module_changes_no_example(tmp_path, monkeypatch):

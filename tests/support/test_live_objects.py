@@ -3,7 +3,11 @@
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event
 
+import pytest
+
 from tests.support.live_objects import live_objects
+
+pytestmark = pytest.mark.land
 
 
 def test_a_tuple_can_be_finished_while_objects_are_examined():

@@ -14,6 +14,8 @@ from tests.support.streams import StreamServer
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+pytestmark = pytest.mark.land
+
 
 @pytest.fixture
 def clients() -> Iterator[ExitStack]:

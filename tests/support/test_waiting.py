@@ -6,6 +6,8 @@ import pytest
 
 from tests.support.waiting import eventually, wait_until
 
+pytestmark = pytest.mark.land
+
 
 def test_false_results_and_exceptions_mean_not_yet() -> None:
     divisors = [1, -1, 0]

@@ -8,6 +8,8 @@ import pytest
 from etcdpy.client import EtcdError
 from tests.support.writers import Writer
 
+pytestmark = pytest.mark.land
+
 
 def test_journal_has_each_result_and_an_unexpected_error_is_raised():
     errors = {

@@ -1,13 +1,13 @@
 """A pytest plugin for Windows that skips the tests in `skipped.txt`.
 
-Each paragraph there has a reason in its first line, and then names tests as in `tests/costly.txt`.
+Each paragraph there has a reason in its first line, and then names tests as `lists.py` describes.
 """
 
 from pathlib import Path
 
 import pytest
 
-from tests.support.lists import Listed
+from tests.windows.lists import Listed
 
 PARAGRAPHS = Path(__file__).with_name("skipped.txt").read_text("utf-8").strip().split("\n\n")
 LISTS = {text.partition("\n")[0].removeprefix("# "): Listed(text) for text in PARAGRAPHS}

@@ -18,6 +18,8 @@ from etcdpy.foundation.systems import processes
 from tests.support.programs import clean_environment
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.explore
+
 CTL = str(Path(sysconfig.get_path("scripts"), "etcdpyctl.exe"))
 WAITER = """
 import signal, sys, threading, time

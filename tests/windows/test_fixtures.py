@@ -14,6 +14,8 @@ from etcdpy.testing.firewall import Firewall, FirewallUnavailable
 from etcdpy.testing.namespaces import Network, NetworkError
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.explore
+
 README = Path(__file__).parents[2] / "README.md"
 PIPES = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
 KILLED_TESTS = """

@@ -18,6 +18,8 @@ from tests.support.pki import Authority
 from tests.support.waiting import eventually
 from tests.support.writers import Writers
 
+pytestmark = pytest.mark.explore
+
 LARGE_VALUE_BYTES = 1_000_000
 SECONDS_MAX = 120
 

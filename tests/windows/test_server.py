@@ -27,6 +27,8 @@ from tests.support.pki import Authority
 from tests.support.waiting import eventually
 from tests.support.writers import Writers
 
+pytestmark = pytest.mark.explore
+
 PIPES = {
     "stdin": subprocess.DEVNULL,
     "stdout": subprocess.PIPE,

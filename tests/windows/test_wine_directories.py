@@ -3,9 +3,11 @@
 import subprocess
 import sys
 
+import pytest
+
 from tests.windows import wine
 
-pytestmark = wine.MARKS
+pytestmark = [pytest.mark.release, wine.MARKS]
 
 # Prints the hash that it finds, adds more than the first map of Windows holds, and prints the new hash.
 VISIT = """

@@ -2,10 +2,12 @@
 
 import subprocess
 
+import pytest
+
 from tests.support.programs import reference_program
 from tests.windows import wine
 
-pytestmark = wine.MARKS
+pytestmark = [pytest.mark.release, wine.MARKS]
 
 SESSION = """
 cd "$1"

@@ -20,8 +20,8 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 
-from tests.support.groups import needs
 from tests.support.programs import CACHE, locked_cache
+from tests.support.tiers import needs
 
 ROOT = Path(__file__).resolve().parents[2]
 # No build of 3.15 for Windows was available from conda-forge. Its UTF-8 mode is set below.
@@ -59,7 +59,7 @@ def find_problem() -> str:
 
 
 # For the tests in `test_wine_*.py`. The first one may have to wait for the installation.
-MARKS = [pytest.mark.slow, needs(find_problem), pytest.mark.timeout(900)]
+MARKS = [pytest.mark.release, needs(find_problem), pytest.mark.timeout(900)]
 
 
 def run(command: list[str], **options) -> subprocess.CompletedProcess:

@@ -11,6 +11,8 @@ from etcdpy.api.peer.probing import DRIFT_WARNING_INTERVAL_S, Prober
 from etcdpy.net.http1.client import ClientResponse
 from tests.api.rpc.listening import LogRecorder
 
+pytestmark = pytest.mark.land
+
 DRIFT = "prober found high clock drift"
 
 

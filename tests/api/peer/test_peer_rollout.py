@@ -10,7 +10,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from tests.server.three_members import ThreeMembers
 from tests.simulation.network import Cut
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 
 
 def awaited(process):

@@ -14,6 +14,8 @@ from etcdpy.server.startup.peer_url import is_flag_ignored
 from etcdpy.state.cluster.member import MemberRecord
 from etcdpy.state.cluster.urls import parse_urls
 
+pytestmark = pytest.mark.land
+
 FLAG = "--initial-advertise-peer-urls"
 OLD = "http://10.0.0.1:2380"
 NEW = "http://10.0.0.2:2380"

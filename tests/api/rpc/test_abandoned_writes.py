@@ -29,7 +29,10 @@ from tests.support.quorum import MixedCluster
 from tests.support.server import Server
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells the age of received data")
+pytestmark = [
+    pytest.mark.land,
+    pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells the age of received data"),
+]
 
 # How long the impatient clients wait for a response.
 TIMEOUT_S = 0.7

@@ -60,6 +60,8 @@ from tests.api.rpc.listening import (
 from tests.net.http2 import wire
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.land
+
 
 @pytest.fixture(params=["warm", "slow", pytest.param("cold", marks=pytest.mark.patches)])
 def _disk(request, monkeypatch):

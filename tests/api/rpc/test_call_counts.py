@@ -14,6 +14,8 @@ from tests.api.rpc.grpc_wire import MemoryClient, NoMember, pack_message, router
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call
 
+pytestmark = pytest.mark.land
+
 PATH = "/test.Service/Method"
 VERSION = ("client-api-version", "3.5")
 

@@ -8,7 +8,9 @@ from hypothesis import strategies as st
 
 from etcdpy.api.rpc.port.timer_wheel import SLOT_S, SLOTS, TimerWheel
 from tests.api.rpc.clocks import FakeClock
-from tests.support.groups import examples
+from tests.support.tiers import examples
+
+pytestmark = pytest.mark.land
 
 ROUND_S = SLOT_S * SLOTS
 

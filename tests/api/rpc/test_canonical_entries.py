@@ -21,6 +21,8 @@ from tests.api.rpc.fakes import RecordingCall
 from tests.server.three_members import LEASE, ThreeMembers
 from tests.support.unusual_encodings import LOGGED_PATHS, WRITE_PATHS, UnusualEncoder, is_canonical
 
+pytestmark = pytest.mark.land
+
 PUT, DELETE, TXN = WRITE_PATHS
 # The simulator puts its own disk under the member.
 simulated = pytest.mark.patches

@@ -17,6 +17,8 @@ from tests.support.pki import Authority, Identity
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.land
+
 
 @pytest.fixture(scope="module")
 def authority(tmp_path_factory: pytest.TempPathFactory) -> Authority:

@@ -35,11 +35,13 @@ from etcdpy.server.base.errors import (
     TxnTooDeep,
     ValueProvided,
 )
-from tests.support.groups import examples
 from tests.support.nested_txns import nested_put
+from tests.support.tiers import examples
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
+
+pytestmark = pytest.mark.land
 
 
 def put(key: bytes, **fields: object) -> RequestOp:

@@ -40,6 +40,8 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.port.listeners import Listeners
     from tests.api.rpc.fakes import FakeMember
 
+pytestmark = pytest.mark.land
+
 
 RANGE = "/etcdserverpb.KV/Range"
 
@@ -171,6 +173,7 @@ async def test_reset_calls_count_against_the_limit_of_streams_until_their_work_e
         await wait_until(lambda: not listeners.port.request_bytes)
 
 
+@pytest.mark.release
 @on_both_loops
 async def test_streams_above_the_limit_are_refused_and_streams_need_little_memory(tmp_path: Path) -> None:
     streams_max, extra = 12_000, 300
@@ -370,6 +373,7 @@ def test_floods_close_the_connection(tmp_path: Path, flood: str) -> None:
     run("uvloop")  # type: ignore[call-arg]  # the decorator adds the name
 
 
+@pytest.mark.release
 @on_both_loops
 async def test_unread_acknowledgements_are_limited(tmp_path: Path) -> None:
     """Each PING and SETTINGS is acknowledged, so acknowledgements accumulate if the client does not read."""

@@ -33,6 +33,8 @@ if TYPE_CHECKING:
     from etcdpy.api.rpc.port.listeners import Listeners
     from tests.api.rpc.fakes import FakeMember
 
+pytestmark = pytest.mark.land
+
 
 RANGE = "/etcdserverpb.KV/Range"
 REVOKE = "/etcdserverpb.Lease/LeaseRevoke"
@@ -314,6 +316,7 @@ async def call_until_the_server_stops(server: ServerUnderTest, first_calls_done:
         return
 
 
+@pytest.mark.release
 @on_both_loops
 async def test_a_thousand_clients_leak_no_memory(tmp_path: Path, settings: dict[str, Any]) -> None:
     async def use_client_once(server: ServerUnderTest) -> None:

@@ -38,6 +38,8 @@ from tests.support.waiting import wait_until
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.land
+
 URL = "https://127.0.0.1:0"
 REJECTED = "rejected connection on client endpoint"
 

@@ -28,6 +28,8 @@ from tests.api.rpc.large_lists import (
 )
 from tests.net.http2 import wire
 
+pytestmark = pytest.mark.land
+
 LINE = "ended a response that delayed a compaction"
 LARGE_KEYS = 20
 ALL = pb.RangeRequest(key=b"k", range_end=b"l")

@@ -24,6 +24,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
+pytestmark = pytest.mark.land
+
 TLS_URL = "https://127.0.0.1:0"
 CHUNKED = POST + b"Transfer-Encoding: chunked\r\n\r\n"
 

@@ -1,5 +1,6 @@
 """The fast response encoders give the same bytes as protobuf messages."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -21,7 +22,9 @@ from etcdpy.proto.wire.responses import (
     encode_stream_chunk,
     range_tail,
 )
-from tests.support.groups import examples
+from tests.support.tiers import examples
+
+pytestmark = pytest.mark.land
 
 ids = st.integers(0, (1 << 64) - 1)
 revisions = st.integers(0, (1 << 63) - 1)

@@ -12,7 +12,7 @@ from etcdpy.state.mvcc import Compacted, MvccError
 from tests.api.rpc.fakes import FakeMember
 from tests.api.rpc.harness import run_async, serving_member
 
-pytestmark = pytest.mark.usefixtures("transport")
+pytestmark = [pytest.mark.land, pytest.mark.usefixtures("transport")]
 
 PUT = "/etcdserverpb.KV/Put"
 

@@ -9,6 +9,8 @@ from etcdpy.api.rpc.port.connection import FlushQueue
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+pytestmark = pytest.mark.land
+
 
 class Loop:
     """An event loop whose iterations are run by the test."""

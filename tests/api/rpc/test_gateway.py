@@ -24,6 +24,8 @@ from tests.support.waiting import wait_until
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.land
+
 RECEIVE_BYTES_MAX = 1_572_864 + 512 * 1024
 
 

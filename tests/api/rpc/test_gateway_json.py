@@ -20,7 +20,7 @@ from etcdpy.api.rpc.http.gateway_json import (
 from etcdpy.proto import election_pb2, lock_pb2, rpc_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import Event, KeyValue
-from tests.support.groups import examples
+from tests.support.tiers import examples
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message

@@ -8,7 +8,9 @@ from hypothesis import strategies as st
 
 from tests.api.rpc.fuzz_grpc import messages_of, run_and_check
 from tests.api.rpc.grpc_wire import pack_message
-from tests.support.groups import examples
+from tests.support.tiers import examples
+
+pytestmark = pytest.mark.land
 
 CORPUS = sorted(Path(__file__).parent.joinpath("corpus").iterdir())
 ACTIONS = st.one_of(st.integers(0, 12), st.sampled_from(list(b"pefr")), st.integers(0, 255))

@@ -13,7 +13,7 @@ from etcdpy.api.rpc.port.http2_calls import TOO_MANY_REQUEST_BYTES
 from etcdpy.net.http2 import ErrorCode, Limits
 from tests.api.rpc.grpc_wire import PATH, RECEIVE_BYTES_MAX, MemoryClient, pack_message, router_of
 from tests.net.http2 import wire
-from tests.support.groups import examples
+from tests.support.tiers import examples
 
 if TYPE_CHECKING:
     from etcdpy.api.rpc.grpc.call import Call

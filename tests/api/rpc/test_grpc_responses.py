@@ -24,12 +24,14 @@ from etcdpy.config.settings import Config
 from etcdpy.net.http2 import ErrorCode, Limits
 from tests.api.rpc.grpc_wire import PATH, WINDOW_DEFAULT, MemoryClient, NoMember, pack_message, router_of
 from tests.net.http2 import wire
-from tests.support.groups import examples
+from tests.support.tiers import examples
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from etcdpy.api.rpc.grpc.call import Call
+
+pytestmark = pytest.mark.land
 
 MIB = 1024 * 1024
 

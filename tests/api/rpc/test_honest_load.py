@@ -32,6 +32,8 @@ from tests.api.rpc.listening import GrpcPeer, Peer, run_on
 from tests.net.http2 import wire
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.land
+
 
 def test_forty_of_the_largest_requests_and_responses_fit_into_the_least_memory():
     message, calls = bytes(Config().max_request_bytes), []
@@ -104,7 +106,7 @@ def test_the_gateway_takes_as_many_operations_as_max_txn_ops_allows(tmp_path):
     run_on("asyncio", scenario)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_thousand_passwords_wait_together(tmp_path):
     config = Config.for_test(tmp_path)
     config.bcrypt_cost = 4

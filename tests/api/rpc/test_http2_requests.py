@@ -16,6 +16,8 @@ from tests.net.http2 import wire
 if TYPE_CHECKING:
     from etcdpy.net.http1.messages import Request
 
+pytestmark = pytest.mark.land
+
 
 @run_async
 async def test_handler_receives_path_query_and_headers() -> None:

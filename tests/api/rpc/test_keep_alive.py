@@ -15,6 +15,8 @@ from tests.api.rpc.fakes import FakeMember
 from tests.api.rpc.grpc_wire import MemoryClient, StreamResponse, pack_message
 from tests.net.http2 import wire
 
+pytestmark = pytest.mark.land
+
 KEEP_ALIVE = "/etcdserverpb.Lease/LeaseKeepAlive"
 TIMEOUT = ("grpc-timeout", "5S")
 LEASE, LONG_LEASE, UNKNOWN = 7, 0x694D_8F3C_2211_0000, 8

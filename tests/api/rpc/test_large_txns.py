@@ -21,11 +21,13 @@ from tests.api.rpc.fakes import FakeMember, ModelStore, read_range
 from tests.api.rpc.harness import run_async, serving_member
 from tests.api.rpc.txn_operations import NullBackend, delete, get, nested, put
 from tests.support.applying import apply_txn
-from tests.support.groups import examples
+from tests.support.tiers import examples
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
+
+pytestmark = pytest.mark.land
 
 TXN = "/etcdserverpb.KV/Txn"
 KEYS = st.integers(0, 30).map(lambda number: b"k%02d" % number)

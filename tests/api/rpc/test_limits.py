@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 
     from etcdpy.api.rpc.grpc.call import Call
 
+pytestmark = pytest.mark.land
+
 MIB = 1024 * 1024
 
 

@@ -29,6 +29,8 @@ from tests.api.rpc.listening import connections, open_peer
 from tests.net.http2 import wire
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.land
+
 LARGE_KEYS = 22
 # An eighth of this budget holds one list, but not two.
 BUDGET = 256 * MIB

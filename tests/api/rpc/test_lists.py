@@ -16,6 +16,8 @@ from tests.api.rpc.harness import run_async, serving_member
 from tests.net.http2 import wire
 from tests.support.collector import without_collector
 
+pytestmark = pytest.mark.land
+
 RANGE = "/etcdserverpb.KV/Range"
 ALL = pb.RangeRequest(key=b"k", range_end=b"l")
 

@@ -35,6 +35,8 @@ from tests.api.rpc.large_lists import (
 from tests.api.rpc.listening import open_peer
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.land
+
 SMALL = {"key": b"s", "range_end": b"t"}
 MODEST_RANGES = [
     pb.RangeRequest(**SMALL, limit=10),

@@ -18,7 +18,7 @@ from etcdpy.state.mvcc.errors import Finding
 from tests.api.rpc.bench import KEYS, MEMORY_BYTES, Bench
 from tests.api.rpc.fakes import RecordingCall
 
-pytestmark = pytest.mark.patches
+pytestmark = [pytest.mark.land, pytest.mark.patches]
 
 KEY = b"k9"
 SECRET = b"written after the change"

@@ -20,6 +20,8 @@ from tests.api.rpc.grpc_wire import MemoryClient, router_of
 from tests.api.rpc.harness import run_async
 from tests.api.rpc.listening import GrpcPeer, Peer, client_port, on_both_loops, port_member
 
+pytestmark = pytest.mark.land
+
 GO = ("user-agent", "kube-apiserver grpc-go/1.83.2")
 PUT, RANGE = "/etcdserverpb.KV/Put", "/etcdserverpb.KV/Range"
 REQUEST = pb.PutRequest(key=b"key").SerializeToString()

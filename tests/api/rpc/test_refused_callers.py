@@ -11,7 +11,7 @@ from etcdpy.server.space import volumes
 from tests.api.rpc.fakes import RecordingCall
 from tests.server.space_cluster import MB, SpaceCluster, set_free
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 
 KV, LEASE, AUTH = "/etcdserverpb.KV/", "/etcdserverpb.Lease/", "/etcdserverpb.Auth/"
 NO_LOGIN, DENIED = "etcdserver: user name is empty", "etcdserver: permission denied"

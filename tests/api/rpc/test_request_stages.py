@@ -9,7 +9,7 @@ from etcdpy.server.base.errors import DataLoss, FlushStalled
 from etcdpy.server.repair.damage_guard import Guard
 from tests.api.rpc.bench import KEYS, Bench
 
-pytestmark = pytest.mark.patches
+pytestmark = [pytest.mark.land, pytest.mark.patches]
 
 COMPARE = pb.Compare(**KEYS, target="VERSION", version=1)
 READS = {

@@ -1,9 +1,13 @@
 """`/readyz?rollout` on a fake member. tests/api/peer/test_peer_rollout.py covers for whom a member waits."""
 
+import pytest
+
 from etcdpy.api.rpc.port.member_port import member_listeners
 from etcdpy.config.settings import Config
 from etcdpy.state.cluster.urls import Url
 from tests.api.rpc.listening import LogRecorder, Peer, on_both_loops, port_member
+
+pytestmark = pytest.mark.land
 
 ROLLOUT = "/readyz?rollout"
 

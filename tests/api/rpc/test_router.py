@@ -14,6 +14,8 @@ from etcdpy.proto.rpc_pb2 import PutRequest, RangeRequest, StatusRequest
 from etcdpy.server.base.proposals import Result
 from tests.api.rpc.fakes import FakeMember, FakeSnapshot, RecordingCall
 
+pytestmark = pytest.mark.land
+
 NOT_CAPABLE = "etcdserver: not capable"
 LEARNER = "etcdserver: rpc not supported for learner"
 VERSION = "etcdserver: invalid client api version"

@@ -9,6 +9,8 @@ from etcdpy.config.settings import Config
 from etcdpy.foundation.systems.limits import raise_descriptor_limit
 from etcdpy.server.process.descriptors import client_connections_max, peer_connections_max
 
+pytestmark = pytest.mark.land
+
 
 class FakeDescriptorLimit:
     """Replaces the process's limit of open files."""

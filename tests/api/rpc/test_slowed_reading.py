@@ -17,6 +17,8 @@ from tests.api.rpc.grpc_wire import pack_message
 from tests.api.rpc.ticking_port import CALL_S, ECHO, HOLD, MIB, STREAM, Server, Socket
 from tests.net.http2 import wire
 
+pytestmark = pytest.mark.land
+
 PING = wire.frame(wire.PING, 0, 0, bytes(8))
 WASTED_MAX = Limits().wasted_frames_max
 

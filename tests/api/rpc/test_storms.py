@@ -21,6 +21,8 @@ from tests.net.http2 import wire
 from tests.support.pki import Authority
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.land
+
 AUTH = "/etcdserverpb.Auth/"
 PASSWORD = "secret"
 REQUESTS = {

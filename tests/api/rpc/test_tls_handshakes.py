@@ -15,7 +15,7 @@ from tests.api.rpc.listening import GrpcPeer, Peer, client_port, on_both_loops
 from tests.support.pki import Authority
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.patches
+pytestmark = [pytest.mark.land, pytest.mark.patches]
 
 SERVER_HELLO = b"\x16"
 HANG_S = 30

@@ -10,6 +10,8 @@ from tests.api.rpc.listening import LogRecorder, client_port, on_both_loops
 from tests.support.pki import Authority
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.land
+
 
 class Warnings(LogRecorder):
     """A recorder that keeps the fields of warnings separately too."""

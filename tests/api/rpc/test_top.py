@@ -23,7 +23,7 @@ from tests.support.client import Client
 from tests.support.console import PASSWORD, enable_auth
 from tests.support.waiting import SECONDS_MAX, eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
 
 
 class Member:

@@ -9,6 +9,8 @@ from etcdpy.api.rpc.grpc.traffic_tables import FLOWS_MAX, ROWS_MAX, Tables
 from etcdpy.proto import election_pb2, lock_pb2
 from etcdpy.proto import rpc_pb2 as pb
 
+pytestmark = pytest.mark.land
+
 KV = "/etcdserverpb.KV/"
 PREFIXES = Prefixes(b"/", 2)
 KEY = b"/a/b/c"

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from etcdpy.state.mvcc import Store
 
-pytestmark = pytest.mark.patches
+pytestmark = [pytest.mark.land, pytest.mark.patches]
 
 TXN = "/etcdserverpb.KV/Txn"
 SIZES = (100, 800)

@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from etcdpy.api.rpc.grpc.router import Kind, Method, Router
 from etcdpy.api.rpc.port.http2_call import BATCH_BYTES
 from etcdpy.api.rpc.services.watch import COPIED_BYTES_MAX, PROXY_PENDING_BYTES_MAX
@@ -9,6 +11,8 @@ from etcdpy.api.rpc.services.watch_packs import PACKS_METADATA, unpack
 from etcdpy.proto import rpc_pb2 as pb
 from tests.api.rpc.fakes import WATCH, FakeMember, Stream
 from tests.api.rpc.harness import run_async, serving, serving_member
+
+pytestmark = pytest.mark.land
 
 KEYS = [b"%03d" % number for number in range(100)]
 LAST_VALUE = b"last"

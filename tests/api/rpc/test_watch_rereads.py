@@ -6,7 +6,7 @@ from etcdpy.api.rpc.services.watch import Watch
 from etcdpy.proto import rpc_pb2 as pb
 from tests.api.rpc.fakes import FakeMember, RecordingCall
 
-pytestmark = pytest.mark.patches
+pytestmark = [pytest.mark.land, pytest.mark.patches]
 
 WATCHES = 8
 KEYS = [b"%d/%03d" % (watch, number) for watch in range(WATCHES) for number in range(200)]

@@ -14,6 +14,8 @@ from tests.api.rpc.fakes import FakeMember, Stream
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+pytestmark = pytest.mark.land
+
 FAR = 1 + AHEAD_MAX + 1  # an empty store is at revision 1
 
 

@@ -8,7 +8,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.auth import InvalidAuthToken, SimpleTokens
 from tests.api.rpc.fakes import FakeMember, Stream
 
-pytestmark = pytest.mark.usefixtures("transport")
+pytestmark = [pytest.mark.land, pytest.mark.usefixtures("transport")]
 
 TTL_S = 300
 CREATED = ""

@@ -21,6 +21,8 @@ from tests.support.proxies import GrpcProxy
 from tests.support.scrape import fetch
 from tests.support.server import Server
 
+pytestmark = pytest.mark.land
+
 FOREIGN = {"Origin": "https://other.example"}
 REFUSED = (
     "web pages from https://other.example may not use this server; "

@@ -1,11 +1,15 @@
 """During a NOSPACE alarm, v2 writes succeed only if they do not grow the store."""
 
+import pytest
+
 from etcdpy.api.v2.extension import store_of
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.apply.alarms import NOSPACE
 from etcdpy.server.space.allowance import ALLOWED_BYTES
 from tests.api.v2.running_member import with_member
 from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.land
 
 NO_SPACE = "etcdserver: mvcc: database space exceeded"
 

@@ -16,7 +16,7 @@ from tests.support.console import PASSWORD, enable_auth
 from tests.support.v2_client import V2Client
 
 FLAGS = ("--enable-v2", "--bcrypt-cost=4")
-pytestmark = pytest.mark.etcd(*FLAGS)
+pytestmark = [pytest.mark.land, pytest.mark.etcd(*FLAGS)]
 
 WITHDRAWALS = {
     "revoke": lambda root: root.user_revoke_role("bob", "root"),

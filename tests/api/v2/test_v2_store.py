@@ -19,6 +19,8 @@ from etcdpy.state.cluster.v2_format import ClusterState, MalformedStore, load_st
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+pytestmark = pytest.mark.land
+
 NOW_NS = 1_800_000_000 * SECOND_NS
 
 

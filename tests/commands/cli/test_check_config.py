@@ -132,14 +132,12 @@ def test_warnings_name_their_line_and_do_not_fail(check):
     assert lines[1].endswith("only if DNS gives both the same address")
 
 
-@pytest.mark.cluster
 def test_running_member_is_checked_without_its_initial_cluster(check, candidate, tmp_path_factory):
     with Server(candidate, tmp_path_factory.mktemp("running")) as server:
         flags = ("--name=a", f"--data-dir={server.data_directory}", "--initial-cluster=b=http://127.0.0.1:1")
         assert check(*flags) == (0, [])
 
 
-@pytest.mark.cluster
 @pytest.mark.parametrize("snapshot_count", [1, 10_000])
 def test_peer_url_is_compared_with_the_stored_one(check, candidate, tmp_path, snapshot_count):
     def warnings(*urls):
@@ -165,7 +163,6 @@ def test_peer_url_is_compared_with_the_stored_one(check, candidate, tmp_path, sn
     assert warnings(moved) == []
 
 
-@pytest.mark.cluster
 def test_a_force_flag_that_is_left_from_the_previous_start(check, candidate, tmp_path):
     with Server(candidate, tmp_path / "member", ["--force-new-cluster"]) as server:
         pass

@@ -14,6 +14,8 @@ import pytest
 import etcdpy
 from etcdpy.foundation.compilation import is_compiled
 
+pytestmark = pytest.mark.land
+
 ROOT = Path(__file__).resolve().parents[3]
 SETTINGS = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["etcdpy"]
 COMPILED = SETTINGS["compiled"]

@@ -20,10 +20,12 @@ from etcdpy.config.logs.logger import Level, Logger, open_logger
 from etcdpy.config.logs.outputs import BadLogSetting, RotatedFile, Rotation
 from etcdpy.config.settings import Config
 from etcdpy.server.process.exception_handler import capture_python_logs
-from tests.support.groups import examples
+from tests.support.tiers import examples
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+pytestmark = pytest.mark.land
 
 
 class RecordingSink:

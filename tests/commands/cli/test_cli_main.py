@@ -182,16 +182,16 @@ def compare(
     assert variables_in(output) == variables_in(expected)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("arguments", REFUSED_FLAGS, ids=" ".join)
-@pytest.mark.external
 def test_flags_are_refused_like_etcd(
     arguments: list[str], tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     compare(arguments, tmp_path, {}, capfd)
 
 
+@pytest.mark.land
 @pytest.mark.parametrize("variables", REFUSED_VARIABLES, ids=str)
-@pytest.mark.external
 def test_variables_are_refused_like_etcd(
     variables: dict[str, str],
     tmp_path: Path,
@@ -203,8 +203,8 @@ def test_variables_are_refused_like_etcd(
     compare([], tmp_path, variables, capfd)
 
 
+@pytest.mark.land
 @pytest.mark.parametrize("value", ["a", ""])
-@pytest.mark.external
 def test_shadowed_variable_is_fatal_like_etcd(
     value: str, tmp_path: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -218,14 +218,14 @@ def test_shadowed_variable_is_fatal_like_etcd(
         assert line[key] == log_lines(expected)[-1][key]
 
 
+@pytest.mark.land
 @pytest.mark.parametrize("text", REFUSED_FILES)
-@pytest.mark.external
 def test_files_are_refused_like_etcd(text: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "c.yml").write_text(text + "\n")
     compare(["--config-file=c.yml"], tmp_path, {}, capfd)
 
 
-@pytest.mark.external
+@pytest.mark.land
 def test_every_flag_of_etcd_is_known() -> None:
     done = subprocess.run(
         [reference_program("etcd"), "--help"], capture_output=True, text=True, timeout=30, check=False

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.testing.ports import free_ports
-from tests.support.programs import clean_environment
+from tests.support.programs import BOTH_KINDS, clean_environment
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -18,10 +18,12 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
+pytestmark = pytest.mark.land
+
 SECONDS_MAX = 30.0
 
 
-@pytest.fixture(params=["reference", "candidate"])
+@pytest.fixture(params=BOTH_KINDS)
 def kind(request: pytest.FixtureRequest) -> Kind:
     found: Kind = request.getfixturevalue(request.param)
     return found
@@ -52,7 +54,6 @@ def line_with(process: subprocess.Popen[str], text: str) -> str:
     return next(line for line in process.stderr if text in line)
 
 
-@pytest.mark.cluster
 @pytest.mark.parametrize("is_abstract", [False, True], ids=["path", "abstract"])
 def test_systemd_is_notified_when_clients_are_served(kind: Kind, tmp_path: Path, is_abstract: bool) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notices:
@@ -66,7 +67,6 @@ def test_systemd_is_notified_when_clients_are_served(kind: Kind, tmp_path: Path,
             assert line_with(process, "successfully notified init daemon")
 
 
-@pytest.mark.cluster
 def test_member_runs_although_the_notification_fails(kind: Kind, tmp_path: Path) -> None:
     with running(kind, tmp_path, str(tmp_path / "none")) as (process, url):
         assert '"level":"error"' in line_with(process, "failed to notify systemd for readiness")

@@ -14,7 +14,9 @@ from etcdpy.config.validation import check
 from etcdpy.config.value_types import ConfigError
 from tests.commands.cli.running import error_in, run_etcd
 from tests.support.alias_bombs import BOMBS
-from tests.support.groups import examples
+from tests.support.tiers import examples
+
+pytestmark = pytest.mark.land
 
 # etcd refuses this timeout and names it, which shows that it has read the file.
 CONTENT = {"name": "grün", "election-timeout": 77, "client-transport-security": {"auto-tls": True}}
@@ -67,7 +69,6 @@ def test_file_is_read_in_every_form(form):
     assert (config.name, config.election_timeout_ms, config.auto_tls, warnings) == ("grün", 77, True, [])
 
 
-@pytest.mark.external
 def test_etcd_reads_the_same_forms(tmp_path):
     for form, content in ACCEPTED_BY_ETCD.items():
         (tmp_path / "c.yml").write_bytes(content)

@@ -17,6 +17,8 @@ from etcdpy.server.report.startup_settings import settings
 from etcdpy.state.cluster.urls import BadUrl, parse_urls
 from tests.api.rpc.listening import Peer, client_port, on_both_loops
 
+pytestmark = pytest.mark.land
+
 # Command lines, and how they are shown.
 SECRETS = [
     (["--discovery-password=tiger"], ["--discovery-password=***"]),

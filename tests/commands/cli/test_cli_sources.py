@@ -18,7 +18,9 @@ from etcdpy.config.sources import (
     load,
 )
 from etcdpy.config.value_types import ConfigError
-from tests.support.groups import examples
+from tests.support.tiers import examples
+
+pytestmark = pytest.mark.land
 
 
 def load_arguments(*arguments: str, **environment: str) -> Config:

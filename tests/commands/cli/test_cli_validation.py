@@ -8,6 +8,8 @@ from etcdpy.config.sources import load
 from etcdpy.config.validation import UnsetAdvertiseClientUrls, check, check_initial_cluster, find_warnings
 from etcdpy.config.value_types import ConfigError
 
+pytestmark = pytest.mark.land
+
 URL = "http://127.0.0.1:12379"
 
 

@@ -15,7 +15,9 @@ from etcdpy.config.value_types import (
     WrongType,
 )
 from etcdpy.foundation.durations import duration_text
-from tests.support.groups import examples
+from tests.support.tiers import examples
+
+pytestmark = pytest.mark.land
 
 
 @pytest.mark.parametrize(

@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
     from etcdpy.server.base.proposals import Result
 
+pytestmark = pytest.mark.land
+
 MODULE = (sys.executable, "-m", "etcdpy.commands.container")
 
 

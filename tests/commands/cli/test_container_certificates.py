@@ -12,6 +12,8 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 from etcdpy.commands import container_certificates
 from tests.support.pki import Authority
 
+pytestmark = pytest.mark.land
+
 
 def run(directory, *flags):
     return container_certificates.main([str(directory), "--members=m1,m2", f"--user={os.getuid()}", *flags])

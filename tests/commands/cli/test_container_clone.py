@@ -10,6 +10,8 @@ import pytest
 from etcdpy.commands import container_certificates, container_clone
 from etcdpy.config.value_types import ConfigError
 
+pytestmark = pytest.mark.land
+
 
 class Clone:
     """A clone's directory. The volumes of all clones are beside it."""

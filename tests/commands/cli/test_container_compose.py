@@ -23,6 +23,8 @@ from etcdpy.state.cluster import MemberRecord
 from tests.commands.cli.proposing import propose
 from tests.support.inprocess import configurations, run
 
+pytestmark = pytest.mark.land
+
 PUBLIC = {"ETCDPY_PUBLISH_IP": "0.0.0.0"}
 CERTIFICATES = {"ETCD_CLIENT_CERT_AUTH": "true"}
 SECURE_FILES = "COMPOSE_FILE=docker-compose.yml:deploy/compose/secure.yml:docker-compose.override.yml"

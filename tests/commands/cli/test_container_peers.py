@@ -11,12 +11,13 @@ from etcdpy import embed
 from etcdpy.commands import container_certificates, container_legacy
 from etcdpy.config.logs.logger import Logger
 from etcdpy.state.cluster.urls import valid_urls
-from tests.support.groups import installed_program
 from tests.support.inprocess import configurations, run
 from tests.support.pki import Authority
+from tests.support.tiers import installed_program
+
+pytestmark = pytest.mark.land
 
 
-@pytest.mark.external
 def test_ca_without_a_key_usage_is_accepted_and_a_wrong_one_is_reported(tmp_path, monkeypatch, capsys):
     create = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=own -keyout ca-key.pem"
     subprocess.run([installed_program("openssl"), *create.split(), "-out=ca.pem"], cwd=tmp_path, check=True)

@@ -17,6 +17,8 @@ from etcdpy.config.value_types import ConfigError
 from etcdpy.server.core.origin import ORIGIN_NAME
 from tests.support.inprocess import run
 
+pytestmark = pytest.mark.land
+
 CLUSTER = "default=http://localhost:2380,b=http://127.0.0.1:2"
 REMOTE = {"initial-advertise-peer-urls": "http://10.0.0.1:2380"}
 BACKUP = {"backup-url": "file:///archive"}

@@ -12,7 +12,8 @@ from tests.support.server import READY_LINE, Server
 if TYPE_CHECKING:
     from pathlib import Path
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 # The packages that etcdpy depends on, by their import names, and those that every member loads.
 DEPENDENCIES = {

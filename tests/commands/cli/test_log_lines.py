@@ -16,7 +16,8 @@ if TYPE_CHECKING:
     from tests.support.programs import Kind
     from tests.support.server import Server
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 STARTING = "starting an etcd server"
 CAPABILITIES = "enabled capabilities for version"

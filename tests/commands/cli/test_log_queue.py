@@ -22,6 +22,8 @@ from tests.support.client import Client
 from tests.support.programs import etcdpy_command
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.land
+
 
 class Output:
     """An output that hangs until it is released, and fails while `works` is False."""
@@ -109,7 +111,6 @@ def test_a_pipe_that_is_not_blocking_gets_whole_lines():
         assert len(file.read()) == 1 << 20
 
 
-@pytest.mark.cluster
 @pytest.mark.parametrize("program", ["member", "gateway"])
 def test_a_server_whose_standard_error_is_never_read_serves_and_stops(tmp_path, program):
     reader, writer = full_pipe()
@@ -141,8 +142,7 @@ def test_a_server_whose_standard_error_is_never_read_serves_and_stops(tmp_path, 
             os.close(writer)
 
 
-@pytest.mark.slow
-@pytest.mark.cluster
+@pytest.mark.release
 def test_a_proxy_whose_standard_error_is_never_read_retries_failed_handshakes(tmp_path, monkeypatch):
     monkeypatch.delenv("GRPC_VERBOSITY", raising=False)
     reader, writer = full_pipe()

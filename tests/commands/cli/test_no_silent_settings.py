@@ -15,6 +15,8 @@ from tests.commands.cli.proposing import propose
 from tests.support.inprocess import configurations, run
 from tests.support.pki import Authority
 
+pytestmark = pytest.mark.land
+
 HTTPS = "--listen-client-urls=https://127.0.0.1:1 --advertise-client-urls=https://127.0.0.1:1"
 PEER_HTTPS = "--listen-peer-urls=https://127.0.0.1:2 --peer-auto-tls"
 

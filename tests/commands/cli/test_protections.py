@@ -16,6 +16,8 @@ from etcdpy.config.value_types import ConfigError
 from tests.support.inprocess import run
 from tests.support.pki import Authority
 
+pytestmark = pytest.mark.land
+
 HTTPS = "--auto-tls --listen-client-urls=https://127.0.0.1:1 --advertise-client-urls=https://127.0.0.1:1"
 MIXED = f"{HTTPS} --listen-client-urls=http://127.0.0.1:3,https://127.0.0.1:1"
 PEER_HTTPS = "--peer-auto-tls --listen-peer-urls=https://127.0.0.1:2"

@@ -31,6 +31,8 @@ from tests.support.inprocess import configurations, run
 from tests.support.programs import Kind
 from tests.support.server import Server
 
+pytestmark = pytest.mark.land
+
 PUT = ("put", pb.PutRequest(key=b"a"))
 OTHER_HASH = passwords.encode_hash(passwords.hash_password(b"other", 4))
 ADD_ROOT = ("auth_user_add", pb.AuthUserAddRequest(name="root", hashedPassword=OTHER_HASH))
@@ -375,7 +377,7 @@ def test_check_says_what_the_password_will_do(config, monkeypatch, capsys, reque
     assert [text for text in (WILL_ENABLE, STAYS_DISABLED) if text in printed] == expected
 
 
-@pytest.mark.cluster
+@pytest.mark.release
 @pytest.mark.parametrize("module", ["etcdpy.commands.container", "etcdpy"])
 def test_variable_closes_the_store_of_a_process(tmp_path, monkeypatch, capsys, module):
     program = (sys.executable, "-m", module)

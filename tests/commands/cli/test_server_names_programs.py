@@ -4,6 +4,8 @@ import pytest
 
 from etcdpy.commands.cli import main
 
+pytestmark = pytest.mark.land
+
 
 @pytest.mark.parametrize(
     ("line", "command"),

@@ -10,6 +10,8 @@ from etcdpy.commands.ctl import main as ctl
 from etcdpy.commands.utl import main as utl
 from etcdpy.foundation.slow_checksums import slow_checksums_warning
 
+pytestmark = pytest.mark.land
+
 
 @pytest.mark.parametrize("implementation", ["c", "python"])
 @pytest.mark.parametrize(

@@ -16,6 +16,8 @@ from etcdpy.config.logs.logger import Level, Logger
 from tests.support.inprocess import configurations, run
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.land
+
 WITHOUT_STREAMS = ("sh", "-c", 'exec "$@" <&- >&- 2>&-', "sh", sys.executable)
 
 

@@ -30,7 +30,8 @@ if TYPE_CHECKING:
     # Called with the working directory and the peer URL of the member.
     Prepare = Callable[[Path, str], object]
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 SECONDS_MAX = 40.0
 UNREACHABLE = "http://127.0.0.1:1"
@@ -103,6 +104,7 @@ REFUSED: dict[str, tuple[list[str], Prepare]] = {
 }
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", REFUSED)
 def test_error_is_that_of_etcd(reference: Kind, candidate: Kind, tmp_path: Path, name: str) -> None:
     arguments, prepare = REFUSED[name]

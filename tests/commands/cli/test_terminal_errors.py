@@ -17,6 +17,8 @@ from etcdpy.config.logs.line_queue import flush_all
 from etcdpy.testing.ports import free_ports
 from tests.commands.cli import running
 
+pytestmark = pytest.mark.land
+
 run = running.run
 
 MODULES = {"etcdpy": "etcdpy", "etcdpyctl": "etcdpy.commands.ctl.main"}

@@ -10,6 +10,8 @@ from etcdpy.commands.utl import commands as utl_commands
 from tests.commands.cli import running
 from tests.commands.cli.running import MAINS
 
+pytestmark = pytest.mark.land
+
 run = running.run
 
 

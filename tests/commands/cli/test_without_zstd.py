@@ -7,6 +7,8 @@ import pytest
 
 from tests.support.programs import clean_environment
 
+pytestmark = pytest.mark.land
+
 PROGRAM = "import sys; sys.modules['_zstd'] = None; from etcdpy.commands.{} import main; sys.exit(main())"
 
 

@@ -10,6 +10,7 @@ import pytest
 from etcdpy.client import Client, rpcs
 from etcdpy.proto import rpc_pb2 as pb
 from tests.operations.backup.rolling_back import LISTS, PATIENT, QUICK, Scene
+from tests.support.programs import BOTH_KINDS
 from tests.support.server import Server
 
 OPERATIONS, REQUEST_BYTES = 8, 20_000
@@ -57,7 +58,7 @@ class FileScene(Scene):
         return (*PROGRAM, f"--endpoints={self.endpoint}", *PATIENT, *arguments)
 
 
-@pytest.fixture(scope="module", params=["candidate", "reference"])
+@pytest.fixture(scope="module", params=BOTH_KINDS)
 def served(request, tmp_path_factory):
     kind, directory = request.getfixturevalue(request.param), tmp_path_factory.mktemp("files")
     with Server(kind, directory, LOW) as server, Client(server.endpoint, timeout=30) as client:

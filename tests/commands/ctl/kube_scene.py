@@ -30,9 +30,10 @@ from tests.commands.ctl.kube_objects import (
     volume,
 )
 from tests.operations.backup.rolling_back import OFTEN, PATIENT, QUICK, Scene, wait_until_archived
+from tests.support.programs import BOTH_KINDS
 from tests.support.server import Server
 
-BOTH_SERVERS = pytest.mark.parametrize("served", ["candidate", "reference"], indirect=True)
+BOTH_SERVERS = pytest.mark.parametrize("served", BOTH_KINDS, indirect=True)
 ETCDPY = pytest.mark.parametrize("served", ["candidate"], indirect=True)
 # In the order of writing.
 RESTORED = (SHOP, SETTINGS, SECRET, DEPLOYMENT, SERVICE, REPLICA_SET, STATEFUL_SET, CLAIM, WIDGET)

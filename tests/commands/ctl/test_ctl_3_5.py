@@ -15,6 +15,8 @@ from tests.support.releases import RELEASES
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.land
+
 
 @pytest.fixture
 def etcdpyctl(monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str], tmp_path: Path):

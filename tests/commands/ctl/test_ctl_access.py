@@ -19,11 +19,13 @@ from etcdpy.proto import auth_pb2 as auth
 from etcdpy.proto import rpc_pb2 as pb
 from tests.commands.ctl.file_scene import FileScene
 from tests.operations.backup.rolling_back import QUICK
-from tests.support.groups import sized
 from tests.support.pki import Authority
+from tests.support.programs import BOTH_KINDS
 from tests.support.server import Server
+from tests.support.tiers import sized
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 ROOT = {"root": {"roles": ["root"], "password_env": "PW"}}
 TEAM = {"team": [{"allow": "readwrite", "prefix": "/team/"}]}
@@ -56,7 +58,7 @@ class AccessScene(FileScene):
         return json.loads(self.auth("dump", "-wjson"))
 
 
-@pytest.fixture(params=["candidate", "reference"])
+@pytest.fixture(params=BOTH_KINDS)
 def kind(request):
     return request.getfixturevalue(request.param)
 
@@ -233,7 +235,6 @@ def fill(client, count):
     return names
 
 
-@pytest.mark.sized
 def test_a_dump_applies_to_an_empty_cluster_and_dumps_identically(scene, candidate, tmp_path):
     (tmp_path / "source").mkdir()
     empty = scene.endpoint

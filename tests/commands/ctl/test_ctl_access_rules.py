@@ -16,6 +16,8 @@ from etcdpy.state.auth.store import AuthStore
 from etcdpy.state.auth.tokens import Tokens
 from tests.support.memory_buckets import MemoryBuckets
 
+pytestmark = pytest.mark.land
+
 A, B = Keys(b"a", b"b"), Keys(b"b", b"c")
 RANGES = (A, B, Keys(b"a"), Keys(b"a", b"c"), Keys(b"b", b"\0"), ALL_KEYS)
 PROBES = (b"0", b"a", b"a\0", b"a1", b"b", b"b\0", b"c")

@@ -8,7 +8,8 @@ from etcdpy.commands.ctl.files import apply
 from tests.commands.ctl import file_scene
 from tests.commands.ctl.file_scene import FileScene
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 served = file_scene.served
 
 

@@ -15,7 +15,8 @@ from tests.commands.ctl.undoing import UndoScene
 from tests.support.console import PASSWORD, enable_auth
 from tests.support.server import Server
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 CLOSED = "127.0.0.1:1"
 TIMEOUTS = "ETCDCTL_DIAL_TIMEOUT=30s\nETCDCTL_COMMAND_TIMEOUT=30s\n"

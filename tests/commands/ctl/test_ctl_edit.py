@@ -15,10 +15,11 @@ from etcdpy.client.errors import Code, DeadlineExceeded
 from etcdpy.commands.ctl.edit.draft import Draft
 from etcdpy.proto import rpc_pb2 as pb
 from tests.operations.backup.rolling_back import PATIENT, QUICK, Scene
-from tests.support.programs import clean_environment
+from tests.support.programs import BOTH_KINDS, clean_environment
 from tests.support.server import Server
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 PREFIXES = (f"/edit{number}/" for number in itertools.count())
 SAVE = 'echo new > "$1"'
@@ -41,7 +42,7 @@ class EditScene(Scene):
         return json.loads(self.run(*self.arguments, "-wjson", code=code))
 
 
-@pytest.fixture(scope="module", params=["candidate", "reference"])
+@pytest.fixture(scope="module", params=BOTH_KINDS)
 def served(request, tmp_path_factory):
     kind, directory = request.getfixturevalue(request.param), tmp_path_factory.mktemp("edit")
     flags = (*QUICK, "--max-request-bytes=2000")

@@ -17,7 +17,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 SECONDS_MAX = 30.0
 UNREACHABLE = "--endpoints=127.0.0.1:1"
@@ -86,7 +87,6 @@ def test_exit_code_of_etcdpyctl(server: Server, name: str) -> None:
 
 
 @pytest.mark.parametrize("name", UTL)
-@pytest.mark.external
 def test_exit_code_of_etcdpyutl(tmp_path: Path, name: str) -> None:
     code, arguments = UTL[name]
     assert exit_codes(("etcdutl", "utl"), arguments) == [code, code]

@@ -25,11 +25,12 @@ from tests.commands.ctl import file_scene
 from tests.commands.ctl.file_scene import OPERATIONS, REQUEST_BYTES, TWENTY, FileScene
 from tests.commands.ctl.odd_keys import odd_pairs
 from tests.support.console import PASSWORD, enable_auth
-from tests.support.programs import clean_environment, with_limit
+from tests.support.programs import BOTH_KINDS, clean_environment, with_limit
 from tests.support.quorum import MixedCluster
 from tests.support.terminal import terminal
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 served = file_scene.served
 
 
@@ -451,8 +452,8 @@ def test_ls_skips_the_contents_of_folders_and_reads_one_revision(scene, monkeypa
     assert requests == [True] * 4
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("kind", ["candidate", "reference"])
+@pytest.mark.release
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_the_command_and_then_the_leader_are_killed(request, kind, tmp_path, capfd, monkeypatch):
     kinds, pairs = [request.getfixturevalue(kind)] * 3, {f"k{number:04}": "new" for number in range(4000)}
     with MixedCluster(tmp_path, kinds, ("--unsafe-no-fsync", f"--max-txn-ops={OPERATIONS}")) as cluster:

@@ -15,7 +15,7 @@ from tests.commands.ctl.file_scene import REQUEST_BYTES, TWENTY, FileScene, serv
 from tests.commands.ctl.odd_keys import odd_pairs
 from tests.support.terminal import terminal
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
 
 
 @pytest.fixture

@@ -5,6 +5,8 @@ import pytest
 from etcdpy.commands.commandline.go_text import json_text, parse_int, parse_uint, quote, split_words, unquote
 from etcdpy.foundation.durations import parse_duration
 
+pytestmark = pytest.mark.land
+
 
 @pytest.mark.parametrize(
     ("text", "seconds"),

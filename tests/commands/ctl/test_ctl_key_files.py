@@ -19,6 +19,8 @@ from etcdpy.commands.ctl.files.tokens import FileError
 from etcdpy.commands.ctl.files.yaml_output import yaml_parts
 from tests.commands.ctl.odd_keys import ODD_TEXTS
 
+pytestmark = pytest.mark.land
+
 YAML = """# etcdpyctl dump; keep the last line, which shows that the file is complete
 prefix: /app/
 keys:

@@ -41,7 +41,8 @@ from tests.commands.ctl.kube_scene import BOTH_SERVERS, ETCDPY, RESTORED
 from tests.operations.backup.rolling_back import QUICK
 from tests.support.server import Server
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 served = kube_scene.served
 scene = kube_scene.scene
 

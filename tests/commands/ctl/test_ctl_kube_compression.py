@@ -26,7 +26,8 @@ from tests.commands.ctl.kube_objects import (
 )
 from tests.commands.ctl.kube_scene import ERASABLE, ETCDPY, RETAIN, ROLE
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 scene = kube_scene.scene
 served = kube_scene.served
 

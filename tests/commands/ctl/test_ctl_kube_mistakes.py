@@ -27,7 +27,8 @@ from tests.commands.ctl.kube_objects import (
 )
 from tests.commands.ctl.kube_scene import BOTH_SERVERS, ERASABLE, ETCDPY, RESTORED, RETAIN, ROLE
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 scene = kube_scene.scene
 served = kube_scene.served
 

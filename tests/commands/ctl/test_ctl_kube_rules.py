@@ -35,7 +35,9 @@ from tests.commands.ctl.kube_objects import (
     service,
     volume,
 )
-from tests.support.groups import sized
+from tests.support.tiers import sized
+
+pytestmark = pytest.mark.land
 
 ENDPOINTS = Stored("Endpoints", "shop/web")
 ENCRYPTED = SECRET.but(key_name="old")

@@ -28,7 +28,8 @@ if TYPE_CHECKING:
     from etcdpy.client.rpcs import BidirectionalRpc
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 SECONDS_MAX = 30.0
 OURS = (sys.executable, "-m", "etcdpy.commands.ctl.main")
@@ -121,7 +122,6 @@ def run_in_background(
 
 
 @pytest.mark.parametrize("ours_first", [True, False], ids=["ours-first", "etcdctl-first"])
-@pytest.mark.external
 def test_lock_of_one_program_excludes_the_other(candidate: Kind, tmp_path: Path, ours_first: bool) -> None:
     first, second = (OURS, etcdctl()) if ours_first else (etcdctl(), OURS)
     with Server(candidate, tmp_path) as server:
@@ -150,7 +150,6 @@ def watch_keys(server: Server, prefix: str, count: int) -> set[str]:
 
 
 @pytest.mark.parametrize("is_ours", [True, False], ids=["ours", "etcdctl"])
-@pytest.mark.external
 def test_lease_expires_while_the_server_is_down(candidate: Kind, tmp_path: Path, is_ours: bool) -> None:
     program = OURS if is_ours else etcdctl()
     with Server(candidate, tmp_path) as server, Client(server.endpoint, timeout=1) as client:
@@ -182,7 +181,6 @@ def test_lease_is_renewed_although_a_stream_ends_without_a_response(flags: tuple
         assert renewal.read_line() == "lease 000000000000007b keepalived with TTL(60)"
 
 
-@pytest.mark.external
 def test_observer_prints_the_leaders_of_both_programs(candidate: Kind, tmp_path: Path) -> None:
     with (
         Server(candidate, tmp_path) as server,
@@ -320,7 +318,6 @@ def test_incomplete_snapshot_leaves_no_file(candidate: Kind, tmp_path: Path) -> 
         assert [file.name for file in tmp_path.glob("snapshot*")] == ["snapshot.db"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("check", ["perf", "datascale"])
 def test_checks_pass(reference: Kind, tmp_path: Path, check: str) -> None:
     """Takes a minute, like the commands of etcdctl."""
@@ -340,7 +337,6 @@ def test_checks_pass(reference: Kind, tmp_path: Path, check: str) -> None:
         )
 
 
-@pytest.mark.external
 def test_tls_errors_equal_those_of_etcdctl(candidate: Kind, tmp_path: Path) -> None:
     authority, other_authority = Authority(tmp_path / "ours"), Authority(tmp_path / "other", "another CA")
     server_certificate, client_certificate, untrusted_certificate = (

@@ -18,7 +18,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 COMMANDS_MIN = 500
 
@@ -39,17 +40,22 @@ def check_output(servers: CtlComparison, steps: Iterable[Step]) -> None:
     assert not differences, f"{len(differences)} commands have different output\n" + "\n".join(differences)
 
 
-@pytest.mark.parametrize("name", SESSIONS)
+@pytest.mark.parametrize(
+    "name",
+    [pytest.param(name, marks=() if name == "transactions" else pytest.mark.release) for name in SESSIONS],
+)
 def test_output_equals_etcdctl(servers: CtlComparison, name: str) -> None:
     check_output(servers, SESSIONS[name])
 
 
+@pytest.mark.release
 def test_output_about_alarms_equals_etcdctl(reference: Kind, candidate: Kind, tmp_path: Path) -> None:
     candidate = without_self_maintenance(candidate)
     with start_comparison(reference, candidate, tmp_path, ["--quota-backend-bytes=1500000"]) as started:
         check_output(started, ALARMS)
 
 
+@pytest.mark.release
 def test_there_are_enough_commands() -> None:
     commands = {(step.line, step.stdin, step.env) for steps in (*SESSIONS.values(), ALARMS) for step in steps}
     assert len(commands) >= COMMANDS_MIN

@@ -8,6 +8,8 @@ from etcdpy.commands.ctl.commands import ROOT
 from etcdpy.commands.ctl.printed_commands import ctl_command
 from etcdpy.foundation.systems.shells import SHELL
 
+pytestmark = pytest.mark.land
+
 
 @pytest.fixture
 def printed(monkeypatch):

@@ -2,7 +2,6 @@
 
 import subprocess
 import sys
-from importlib import import_module
 from typing import TYPE_CHECKING
 
 import pytest
@@ -28,9 +27,8 @@ def leaves(command: Command) -> Iterator[Command]:
 
 @pytest.mark.parametrize("command", list(leaves(ctl.ROOT)), ids=lambda command: command.path)
 def test_function_of_every_command_exists(command: Command) -> None:
-    # The closure of `commands._import_on_run` contains the names of the function and of the module.
-    function, module = (cell.cell_contents for cell in command.run.__closure__)  # type: ignore[union-attr]
-    assert callable(getattr(import_module(f"etcdpy.commands.ctl.{module}"), function))
+    (load,) = command.run.__closure__  # the argument of `commands._import_on_run`
+    assert callable(load.cell_contents())
 
 
 def test_version_does_not_import_large_modules() -> None:
@@ -54,8 +52,8 @@ def test_version_does_not_import_large_modules() -> None:
     }
 
 
+@pytest.mark.land
 @pytest.mark.parametrize("root", [ctl.ROOT, utl.ROOT], ids=lambda root: root.name)
-@pytest.mark.external
 def test_bash_completes_commands_and_flags(root: Command, tmp_path: Path) -> None:
     script = tmp_path / "completion.bash"
     script.write_text(completion_script(root, "bash"))

@@ -22,7 +22,8 @@ from etcdpy.testing.servers import Servers
 from tests.operations.backup.rolling_back import PATIENT
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 WAIT_S = 30
 OPERATIONS_MAX, REQUEST_BYTES = 100, 20_000

@@ -21,7 +21,8 @@ from tests.support.programs import clean_environment
 from tests.support.server import Server
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 ROOT, ALICE = f"--user=root:{PASSWORD}", f"--user=alice:{PASSWORD}"
 # The program, with a statement that runs before each transaction.
@@ -80,7 +81,7 @@ def apply_disturbed(scene, statement, setup=""):
     [
         ("", "send('SIGHUP', 'SIGHUP', 'SIGTERM', 'SIGUSR1', 'SIGUSR2', 'SIGALRM')", 5, OPERATIONS),
         pytest.param(
-            "signal.signal(signal.SIGHUP, signal.SIG_IGN)", "send('SIGHUP')", 0, 20, marks=pytest.mark.slow
+            "signal.signal(signal.SIGHUP, signal.SIG_IGN)", "send('SIGHUP')", 0, 20, marks=pytest.mark.release
         ),
         ("", "close(1)", 1, 20),
         ("", "close(2); print('a warning', file=sys.stderr)", 0, 20),
@@ -102,7 +103,7 @@ def test_a_pipe_that_closes_during_the_preview_is_reported(scene):
     assert "broken pipe. Nothing was changed" in done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_edit_prints_its_undo_command_after_a_closed_pipe(scene):
     scene.put(k="old")
     flags = (f"--endpoints={scene.endpoint}", *PATIENT, ROOT, "edit", f"{scene.prefix}k")
@@ -112,7 +113,7 @@ def test_edit_prints_its_undo_command_after_a_closed_pipe(scene):
     assert (done.returncode, scene.keys, "--revert" in done.stderr) == (1, {"k": "new"}, True), done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_repeated_signal_ends_the_run_with_an_unknown_outcome(scene):
     done = apply_disturbed(scene, "send('SIGTERM', 'SIGTERM')")
     assert (done.returncode, "outcome is unknown" in done.stderr) == (-signal.SIGTERM, True)

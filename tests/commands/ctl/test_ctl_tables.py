@@ -1,6 +1,10 @@
 """Tables of `--write-out=table`, as etcdctl and etcdutl 3.7 print them."""
 
+import pytest
+
 from etcdpy.commands.commandline.table import table_text
+
+pytestmark = pytest.mark.land
 
 
 def test_headings_are_centred_and_cells_right_aligned() -> None:

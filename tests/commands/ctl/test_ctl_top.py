@@ -21,7 +21,8 @@ from tests.support.quorum import MixedCluster
 from tests.support.server import Server
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 ODD = "a\x1b[2J\r\nforged\x9b"
 SHORT = ("top", "--duration=200ms")
@@ -87,6 +88,7 @@ def test_members_of_etcd_are_named(ctl, candidate, reference, tmp_path):
         assert text.count("Not counted") == 1
 
 
+@pytest.mark.release
 def test_a_terminal_is_refreshed_from_outside_the_members_network(ctl, candidate, tmp_path, monkeypatch):
     def show(text):
         screens.append(text)

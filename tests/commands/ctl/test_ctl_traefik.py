@@ -17,6 +17,8 @@ from tests.support.programs import clean_environment, conda_program
 from tests.support.server import Server
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.land
+
 ROUTES = Path(__file__).with_name("traefik_routes.yaml").read_text()
 # More than a hundred items need names of a third length.
 PREFIXES = [f"/p{number}" for number in range(120)]
@@ -150,9 +152,7 @@ def running_traefik(provider, setting):
             process.kill()
 
 
-@pytest.mark.slow
-@pytest.mark.external
-@pytest.mark.cluster
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("suffix", "text"),
     [("yaml", ROUTES), ("toml", TOML_ROUTES), ("yml", JSON_ROUTES)],

@@ -25,13 +25,14 @@ from tests.commands.ctl.file_scene import OPERATIONS, REQUEST_BYTES, FileScene, 
 from tests.commands.ctl.odd_keys import odd_pairs
 from tests.operations.backup.rolling_back import PATIENT
 from tests.support.console import PASSWORD, enable_auth
-from tests.support.groups import sized
-from tests.support.programs import clean_environment
+from tests.support.programs import BOTH_KINDS, clean_environment
 from tests.support.quorum import MixedCluster
+from tests.support.tiers import sized
 from tests.support.waiting import eventually
 from tests.support.writers import Writer
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 both_commands = pytest.mark.parametrize("command", ["cp", "mv"])
 
 TEN = {f"a/{number}": f"value {number}" for number in range(10)}
@@ -626,8 +627,8 @@ def test_an_undo_after_a_compaction_is_refused(scene, command):
         assert scene.keys == TEN
 
 
-@pytest.mark.sized
-@pytest.mark.parametrize("kind", ["candidate", "reference"])
+@pytest.mark.release
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_a_move_under_writers_kills_and_new_leaders(request, kind, tmp_path, capfd, monkeypatch):
     rounds = sized(1, 6)
     names = [f"{number:05}" for number in range(sized(400, 6000))]

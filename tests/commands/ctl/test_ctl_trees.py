@@ -14,6 +14,8 @@ from etcdpy.commands.ctl.files.key_file import parse_key_file
 from etcdpy.commands.ctl.files.tokens import LEVELS_MAX, FileError
 from tests.support.alias_bombs import BOMBS
 
+pytestmark = pytest.mark.land
+
 
 def read(text, syntax="yaml"):
     return parse_key_file(text.encode(), "tree", syntax)

@@ -9,12 +9,13 @@ from tests.support.ctl_fork_server import ForkServer
 from tests.support.programs import clean_environment
 from tests.support.server import Server
 
-pytestmark = pytest.mark.cluster
-
 SAMPLE = ["utf-8-sig", "utf-16"]
 ENCODINGS = [
     *SAMPLE,
-    *(pytest.param(name, marks=pytest.mark.slow) for name in ("utf-8", "utf-16-le", "utf-16-be", "utf-32")),
+    *(
+        pytest.param(name, marks=pytest.mark.release)
+        for name in ("utf-8", "utf-16-le", "utf-16-be", "utf-32")
+    ),
 ]
 
 

@@ -20,14 +20,16 @@ from tests.commands.ctl.file_scene import LOW, TWENTY
 from tests.commands.ctl.undoing import UndoScene
 from tests.operations.backup.histories import history, history_text
 from tests.operations.backup.rolling_back import PATIENT
+from tests.support.programs import BOTH_KINDS
 from tests.support.server import Server
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 QUOTA_BYTES = 16 << 20
 
 
-@pytest.fixture(scope="module", params=["candidate", "reference"])
+@pytest.fixture(scope="module", params=BOTH_KINDS)
 def served(request, tmp_path_factory):
     kind, directory = request.getfixturevalue(request.param), tmp_path_factory.mktemp("undo")
     flags = (*LOW, f"--quota-backend-bytes={QUOTA_BYTES}")

@@ -12,13 +12,15 @@ from tests.commands.ctl.file_scene import LOW
 from tests.commands.ctl.undoing import UndoScene
 from tests.operations.backup.histories import history
 from tests.operations.backup.rolling_back import OFTEN, wait_until_archived
-from tests.support.groups import sized
+from tests.support.programs import BOTH_KINDS
 from tests.support.server import Server
+from tests.support.tiers import sized
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 NAMES = "abcdefghijklmn"
-BOTH_SERVERS = pytest.mark.parametrize("served", ["candidate", "reference"], indirect=True)
+BOTH_SERVERS = pytest.mark.parametrize("served", BOTH_KINDS, indirect=True)
 ETCDPY = pytest.mark.parametrize("served", ["candidate"], indirect=True)
 
 
@@ -101,7 +103,6 @@ def run_history(scene, chance, *, has_foreign_writes):
         disturb()
 
 
-@pytest.mark.sized
 @BOTH_SERVERS
 @pytest.mark.parametrize("has_foreign_writes", [False, True])
 def test_printed_undo_commands_agree_with_a_model(scene, has_foreign_writes):

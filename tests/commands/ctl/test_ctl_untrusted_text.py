@@ -14,6 +14,8 @@ from etcdpy.proto import rpc_pb2 as pb
 from tests.support.pki import Authority
 from tests.support.server import Server
 
+pytestmark = pytest.mark.land
+
 ODD = "a\x1b[2J\r\nforged\x9b"
 
 

@@ -12,10 +12,12 @@ from etcdpy.commands.ctl.main import ROOT, main
 from etcdpy.state.usage.advice import Step
 from etcdpy.testing.ports import free_ports, keep_reserved
 from tests.support.console import PASSWORD, enable_auth
+from tests.support.programs import BOTH_KINDS
 from tests.support.server import Server
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 FLAGS = ("--quota-backend-bytes=2000000", "--bcrypt-cost=4")
 
@@ -86,7 +88,7 @@ def test_a_full_database_of_etcdpy(ctl, candidate, tmp_path):
         assert "Nothing needs to be done." in ctl(*command, f"--user=root:{PASSWORD}")
 
 
-@pytest.mark.parametrize("kind", ["candidate", "reference"])
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_a_team_sees_only_its_prefix(ctl, request, kind, tmp_path):
     with Server(request.getfixturevalue(kind), tmp_path, FLAGS) as server, Client(server.endpoint) as client:
         for key in ("/allowed", "/allowed/a/1", "/allowed/a/1", "/allowed0", "/secret/1"):

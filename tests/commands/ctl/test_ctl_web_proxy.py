@@ -23,6 +23,8 @@ from etcdpy.testing.ports import free_ports
 from tests.client.tls_server import make_tls_server
 from tests.support.programs import ctl_command
 
+pytestmark = pytest.mark.land
+
 LOGIN = base64.b64encode(b"ann:a/b")
 
 

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = [pytest.mark.cluster, pytest.mark.external]
+pytestmark = pytest.mark.land
 
 FORMATS = ("simple", "fields", "json", "protobuf")
 SORTS = ("CREATE", "KEY", "MODIFY", "VALUE", "VERSION")
@@ -353,8 +353,7 @@ SESSIONS: dict[str, list[Step]] = {
 
 
 RUNS = [
-    # "auth" is the longest sequence, so it runs with etcdctl 3.4 only among the slow tests.
-    pytest.param(name, version, marks=[pytest.mark.slow] if (name, version) == ("auth", "3.4") else [])
+    pytest.param(name, version, marks=() if (name, version) == ("keys", "3.5") else pytest.mark.release)
     for name in SESSIONS
     for version in ("3.5", "3.4")
 ]

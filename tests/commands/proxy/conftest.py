@@ -14,10 +14,10 @@ def near(kind, *marks):
 
 
 def far(kind, *marks):
-    return pytest.param((kind, ROUND_TRIP_S), id=f"far-{kind}", marks=[pytest.mark.slow, *marks])
+    return pytest.param((kind, ROUND_TRIP_S), id=f"far-{kind}", marks=[pytest.mark.release, *marks])
 
 
-FAR = [far("candidate"), far("reference", pytest.mark.external)]
+FAR = [far("candidate"), far("reference")]
 
 
 def place_members(request, monkeypatch):
@@ -32,7 +32,7 @@ def member_kind(request, monkeypatch):
     return place_members(request, monkeypatch)
 
 
-@pytest.fixture(params=[near("candidate"), near("reference", pytest.mark.external), *FAR])
+@pytest.fixture(params=[near("candidate"), near("reference", pytest.mark.release), *FAR])
 def either_kind(request, monkeypatch):
     """Like `member_kind`, but also with etcd beside the proxy."""
     return place_members(request, monkeypatch)

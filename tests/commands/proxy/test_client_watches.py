@@ -4,6 +4,7 @@ import asyncio
 from unittest.mock import Mock
 
 import grpc
+import pytest
 
 from etcdpy.client import CompactedError
 from etcdpy.commands.proxy.grpc.client_watches import ClientWatches
@@ -12,6 +13,8 @@ from etcdpy.commands.proxy.grpc.watch_events import EncodedEvents
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.mvcc.watch.events import RESPONSE_BYTES_MAX
+
+pytestmark = pytest.mark.land
 
 
 def at(revision):

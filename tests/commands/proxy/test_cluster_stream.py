@@ -16,6 +16,8 @@ from etcdpy.commands.proxy.grpc.namespace import Namespace
 from etcdpy.commands.proxy.grpc.watches import JoinedWatches
 from etcdpy.proto import rpc_pb2 as pb
 
+pytestmark = pytest.mark.land
+
 REVISION = 100
 WAIT_S = 30
 

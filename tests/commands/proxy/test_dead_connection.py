@@ -8,7 +8,8 @@ from tests.support.proxies import GrpcProxy
 from tests.support.relay import Relay
 from tests.support.server import Server
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 WAIT_S = 60
 

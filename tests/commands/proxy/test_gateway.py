@@ -291,7 +291,7 @@ COMMAND_LINES = (
 )
 
 
-@pytest.mark.external
+@pytest.mark.land
 def test_messages_and_exit_codes_are_those_of_etcd(capfd: pytest.CaptureFixture[str]) -> None:
     program = reference_program("etcd")
     with socket.create_server((LOOPBACK, 0)) as busy:

@@ -8,11 +8,12 @@ import grpc
 import pytest
 
 from tests.support.client import Client, WatchStream
-from tests.support.groups import sized
 from tests.support.proxies import GrpcProxy
 from tests.support.server import Server
+from tests.support.tiers import sized
 
-pytestmark = [pytest.mark.cluster, pytest.mark.sized]
+pytestmark = pytest.mark.land
+
 
 REVISIONS = list(range(2, 2 + sized(100, 1000)))
 

@@ -6,13 +6,15 @@ from etcdpy.client import rpcs
 from etcdpy.proto import rpc_pb2 as pb
 from tests.commands.proxy.conftest import ROUND_TRIP_S
 from tests.commands.proxy.held_member import WAIT_S, HeldMember
+from tests.support.programs import BOTH_KINDS
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 ITEMS = 2 * int(WAIT_S / ROUND_TRIP_S)
 
 
-@pytest.fixture(scope="module", params=["candidate", "reference"])
+@pytest.fixture(scope="module", params=BOTH_KINDS)
 def far(request, candidate, tmp_path_factory):
     with HeldMember(
         request.getfixturevalue(request.param), candidate, tmp_path_factory.mktemp("far")

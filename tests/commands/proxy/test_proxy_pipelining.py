@@ -13,7 +13,8 @@ from tests.commands.proxy.held_member import HeldMember
 from tests.support.programs import Kind
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 # More than the proxy's limit of concurrent large reads, and few enough for the smallest memory budget.
 READS = 40

@@ -11,7 +11,8 @@ from tests.support.proxies import GrpcProxy
 from tests.support.scrape import scrape
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 WAIT_S = 30
 

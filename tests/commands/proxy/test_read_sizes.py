@@ -6,6 +6,8 @@ from etcdpy.api.rpc.grpc.backpressure import Need
 from etcdpy.commands.proxy.grpc.read_sizes import FEW_KEYS, VALUE_BYTES, ReadSizes
 from etcdpy.proto import rpc_pb2 as pb
 
+pytestmark = pytest.mark.land
+
 
 def estimate(sizes, keys):
     sample = pb.RangeResponse(kvs=[{"key": b"a"}], count=keys)

@@ -9,6 +9,8 @@ import uvloop
 from etcdpy.commands.proxy.grpc.rounds import PAUSE_S_MAX, WAITING_BYTES_MAX, Rounds
 from etcdpy.proto import rpc_pb2 as pb
 
+pytestmark = pytest.mark.land
+
 
 class ManualTime:
     """Makes an event loop's time move only when the test moves it."""

@@ -23,7 +23,7 @@ from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.storage.backend.environment import ENGINE
 from etcdpy.storage.bolt import write_snapshot
 from tests.support.backups import sample_snapshot
-from tests.support.groups import installed_program, sized
+from tests.support.tiers import installed_program, sized
 
 from .conftest import Utl
 
@@ -163,7 +163,6 @@ def test_database_of_a_running_member_is_refused(sample, utl):
 @pytest.mark.parametrize(
     ("kind", "packer"), [*(("snapshot", name) for name in PACKERS), ("database", "plain")]
 )
-@pytest.mark.sized
 def test_truncated_file_is_called_so(sample, utl, kind, packer):
     data = PACKERS[packer](sample[kind])
     end = len(data.rstrip(b"\0")) if packer in ("tar", "gzip in tar") else len(data)
@@ -177,7 +176,6 @@ def test_truncated_file_is_called_so(sample, utl, kind, packer):
     assert faults(refusal(utl, data[: end - 1], *RESTORE)) == ["is truncated"]
 
 
-@pytest.mark.sized
 def test_empty_and_foreign_files_are_called_so(utl, tmp_path_factory):
     other_bbolt, other_lmdb = io.BytesIO(), tmp_path_factory.mktemp("lmdb") / "db"
     write_snapshot(other_bbolt, {b"logs": list})
@@ -248,7 +246,6 @@ def test_archive_with_two_snapshots_is_refused(sample, utl):
     assert "'monday', 'tuesday'" in text
 
 
-@pytest.mark.sized
 def test_database_with_a_wrong_page_is_refused_or_read_whole(sample, utl):
     """A copy of a running member's file can have pages that were reused while it was made."""
     rng, whole, page = random.Random(1), sample["database"], mmap.PAGESIZE
@@ -278,7 +275,7 @@ def test_missing_decoder_is_explained(utl, monkeypatch):
     assert "`zstd -d`" in refusal(utl, b"\x28\xb5\x2f\xfd" + bytes(100), *RESTORE)
 
 
-@pytest.mark.external
+@pytest.mark.land
 @pytest.mark.parametrize("program", ["gzip", "bzip2", "xz", "zstd", "lz4"])
 def test_program_decompresses_if_python_cannot(sample, utl, monkeypatch, program):
     path = installed_program(program)

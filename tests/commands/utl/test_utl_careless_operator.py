@@ -18,7 +18,7 @@ from tests.support.application import Application
 from tests.support.server import READY_LINE
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.land, pytest.mark.timeout(600)]
 
 ALREADY_BOOTSTRAPPED = "has already been bootstrapped"
 # Runs `etcdpyutl`, and kills it before the rename with the given number.
@@ -146,7 +146,9 @@ def site(utl):
         yield site
 
 
-@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 17))])
+@pytest.mark.parametrize(
+    "seed", [1, *(pytest.param(seed, marks=pytest.mark.release) for seed in range(2, 17))]
+)
 def test_no_write_is_lost_in_silence_and_no_old_member_serves_unreported(site, seed):
     rng = random.Random(seed)
     survivor, *others = rng.sample(site.members, 3)
@@ -186,6 +188,7 @@ def test_no_write_is_lost_in_silence_and_no_old_member_serves_unreported(site, s
         assert site.keys(others[0]) >= site.archived.keys() - site.given_up
 
 
+@pytest.mark.release
 def test_a_drill_disturbs_nothing_and_the_printed_steps_undo_a_mistaken_recovery(site, utl):
     first, joined, fenced = site.members
     with site.application() as application:

@@ -17,7 +17,8 @@ if TYPE_CHECKING:
 
     from .conftest import Utl
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 PUTS = 60
 

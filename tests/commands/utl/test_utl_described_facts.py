@@ -5,6 +5,8 @@ import shutil
 from dataclasses import replace
 from unittest.mock import patch
 
+import pytest
+
 from etcdpy.commands.utl.data_directory import resolve_layout
 from etcdpy.commands.utl.recover.facts import Facts, Fingerprint, Kind
 from etcdpy.operations.backup.archiver.notes import Place
@@ -16,6 +18,8 @@ from tests.commands.utl.stopped_source import (  # noqa: F401 - two are fixtures
     stopped,
 )
 from tests.operations.backup.archives import TIMELINE_ID
+
+pytestmark = pytest.mark.land
 
 # ruff: noqa: F811 - the imported fixtures are arguments
 

@@ -10,8 +10,9 @@ from tests.commands.utl.lost_cluster import lost  # noqa: F401 - a fixture
 from tests.commands.utl.outages import describe, digest_of_files, stored_keys
 from tests.commands.utl.salvaging import DATABASE, append, copy, put
 
+pytestmark = pytest.mark.land
+
 # ruff: noqa: F811
-pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture

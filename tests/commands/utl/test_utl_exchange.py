@@ -31,7 +31,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 KEEP_HISTORY = "--bump-revision=0"
 
@@ -87,6 +88,7 @@ def test_etcdpy_starts_on_snapshot_of_etcd(
     assert written.cluster_id != etcd_server.cluster_id
 
 
+@pytest.mark.release
 def test_etcd_starts_on_snapshot_of_etcdpy(
     etcdpy_server: StoppedServer, reference: Kind, utl: Utl, tmp_path: Path
 ) -> None:
@@ -96,6 +98,7 @@ def test_etcd_starts_on_snapshot_of_etcdpy(
     check_server_works(server, etcdpy_server.read_content)
 
 
+@pytest.mark.release
 def test_etcdpy_starts_on_its_own_snapshot(
     etcdpy_server: StoppedServer, candidate: Kind, utl: Utl, tmp_path: Path
 ) -> None:
@@ -104,6 +107,7 @@ def test_etcdpy_starts_on_its_own_snapshot(
     check_server_works(server, etcdpy_server.read_content)
 
 
+@pytest.mark.release
 def test_etcdpy_starts_on_a_copy_of_its_own_database(etcdpy_server, candidate, utl, tmp_path):
     shutil.copy(etcdpy_server.server.data_directory / "member/snap/db", tmp_path / "copy")
     server = Server(candidate, tmp_path)
@@ -112,6 +116,7 @@ def test_etcdpy_starts_on_a_copy_of_its_own_database(etcdpy_server, candidate, u
         assert read_content(client) == etcdpy_server.read_content
 
 
+@pytest.mark.release
 def test_etcdpy_starts_on_a_compressed_copy_of_etcds_database(etcd_server, candidate, utl, tmp_path):
     data = (etcd_server.server.data_directory / "member/snap/db").read_bytes()
     (tmp_path / "copy").write_bytes(gzip.compress(data, 1))
@@ -120,6 +125,7 @@ def test_etcdpy_starts_on_a_compressed_copy_of_etcds_database(etcd_server, candi
     check_server_works(server, etcd_server.read_content)
 
 
+@pytest.mark.release
 def test_restored_members_have_the_same_ids_as_with_etcdutl(
     etcd_server: StoppedServer, reference: Kind, candidate: Kind, utl: Utl, tmp_path: Path
 ) -> None:
@@ -135,6 +141,7 @@ def test_restored_members_have_the_same_ids_as_with_etcdutl(
     assert headers[0] == headers[1]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("from_wal_dir", [False, True])
 def test_etcdpy_starts_on_imported_member(
     etcd_server: StoppedServer, candidate: Kind, utl: Utl, tmp_path: Path, from_wal_dir: bool
@@ -153,7 +160,7 @@ def test_etcdpy_starts_on_imported_member(
     assert list_files(etcd_server.server.data_directory) == before
 
 
-@pytest.mark.external
+@pytest.mark.release
 def test_etcdpy_starts_on_imported_member_of_3_4(candidate: Kind, utl: Utl, tmp_path: Path) -> None:
     """The database of etcd 3.4 does not contain the term. Uses Debian's package."""
     kind = system_etcd_kind()
@@ -162,7 +169,7 @@ def test_etcdpy_starts_on_imported_member_of_3_4(candidate: Kind, utl: Utl, tmp_
     check_import(kind, candidate, utl, tmp_path)
 
 
-@pytest.mark.external
+@pytest.mark.release
 def test_etcdpy_starts_on_imported_member_of_3_6(candidate: Kind, utl: Utl, tmp_path: Path) -> None:
     check_import(built_kind("3.6"), candidate, utl, tmp_path)
 
@@ -176,6 +183,7 @@ def check_import(kind: Kind, candidate: Kind, utl: Utl, directory: Path) -> None
     assert (written.member_id, written.cluster_id) == (theirs.member_id, theirs.cluster_id)
 
 
+@pytest.mark.release
 def test_etcd_starts_on_exported_member(
     etcdpy_server: StoppedServer, reference: Kind, utl: Utl, tmp_path: Path
 ) -> None:
@@ -187,8 +195,8 @@ def test_etcd_starts_on_exported_member(
     assert (written.member_id, written.cluster_id) == (etcdpy_server.member_id, etcdpy_server.cluster_id)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("release", ["3.5.1", "3.5", "3.6"])
-@pytest.mark.external
 def test_older_etcd_starts_on_exported_member(
     etcdpy_server: StoppedServer, utl: Utl, tmp_path: Path, release: str
 ) -> None:
@@ -219,6 +227,7 @@ def test_member_is_imported_and_exported_back(
     assert (written.member_id, written.cluster_id) == (etcd_server.member_id, etcd_server.cluster_id)
 
 
+@pytest.mark.release
 def test_received_database_is_exported_and_no_lock_file_remains(
     etcd_server: StoppedServer, utl: Utl, tmp_path: Path
 ) -> None:
@@ -235,6 +244,7 @@ def test_received_database_is_exported_and_no_lock_file_remains(
     assert list(directory.glob("*-lock")) == []
 
 
+@pytest.mark.release
 def test_enabled_auth_and_passwords_are_restored(
     reference: Kind, candidate: Kind, utl: Utl, tmp_path: Path
 ) -> None:
@@ -260,6 +270,7 @@ def test_enabled_auth_and_passwords_are_restored(
             save_snapshot(server, snapshot, "--user=root:rootpw")
 
 
+@pytest.mark.release
 def test_bumped_revision_is_newer_and_compacted(
     etcd_server: StoppedServer, candidate: Kind, utl: Utl, tmp_path: Path
 ) -> None:
@@ -280,6 +291,7 @@ def test_bumped_revision_is_newer_and_compacted(
             assert list(client.range(b"\0", b"\0").kvs) == expected.keys
 
 
+@pytest.mark.release
 def test_running_members_are_not_converted(
     reference: Kind, candidate: Kind, utl: Utl, tmp_path: Path
 ) -> None:
@@ -301,7 +313,7 @@ def list_files(directory: Path) -> list[tuple[str, int, int]]:
 MANY = 300_000
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_large_snapshots_are_restored_in_both_directions(
     reference: Kind, candidate: Kind, utl: Utl, tmp_path: Path
 ) -> None:

@@ -11,14 +11,15 @@ from etcdpy.commands.utl.stopped_member import read_member
 from etcdpy.storage import wal
 from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.storage.bolt import BoltFile, write_file, write_snapshot
-from tests.support.groups import sized
+from tests.support.tiers import sized
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     from .conftest import StoppedServer, Utl
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 STEPS_MIN, STEPS_MAX = 10, 60
 NAMES = b"alarm auth authRoles authUsers cluster key lease members members_removed meta".split()
@@ -101,7 +102,6 @@ for step in range(1, int(sys.argv[1])):
 """
 
 
-@pytest.mark.sized
 def test_directory_is_complete_or_absent_after_a_crash_at_any_step(utl: Utl) -> None:
     """The process ends at its n-th change of the target directory, for every n.
 

@@ -50,6 +50,8 @@ from tests.operations.backup import archives
 from tests.support.backups import sample_snapshot
 from tests.support.small_disk import NAMESPACE
 
+pytestmark = pytest.mark.land
+
 BILLION = 10**9
 # For a snapshot, the default depends on the clock.
 BUMP = f"--bump-revision={BILLION}"
@@ -588,7 +590,7 @@ def test_a_failed_exchange_is_finished_only_with_all_new_files(utl, data):
     assert b"last" in salvaging.serve(data).keys
 
 
-@pytest.mark.parametrize("wal_dir", ["", "log", pytest.param("data", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("wal_dir", ["", "log", pytest.param("data", marks=pytest.mark.release)])
 def test_a_crash_at_each_step_leaves_the_old_data_or_the_new(tmp_path, original, wal_dir):
     check_crashes(tmp_path, original, wal_dir)
 
@@ -610,7 +612,7 @@ def test_an_empty_member_stays_stopped_until_the_repeated_command_has_finished(t
         assert [path.name for path in volumes.layout.data_dir.iterdir()] == ["member"]
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_an_error_at_each_step_loses_nothing(tmp_path, original):
     volumes = Volumes(tmp_path, original, "log")
     start = volumes.image()
@@ -630,8 +632,7 @@ def test_an_error_at_each_step_loses_nothing(tmp_path, original):
         assert done.code or outcome == "new"
 
 
-@pytest.mark.slow
-@pytest.mark.external
+@pytest.mark.release
 @pytest.mark.parametrize("points", ["data", "data log", "data/member", "data/member/snap data/member/wal"])
 @pytest.mark.parametrize(
     ("mount", "check"), [("--bind $point", check_crashes), ("-t tmpfs -o size=100m tmpfs", check_full_disks)]
@@ -649,7 +650,6 @@ def test_on_mount_points(tmp_path, original, points, mount, check):
     )
 
 
-@pytest.mark.external
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 @pytest.mark.parametrize("owner", [2379, 0])
 def test_root_keeps_the_owner(utl, data, owner):

@@ -10,7 +10,9 @@ from etcdpy.commands.utl.data_directory import resolve_layout
 from etcdpy.server.startup.bootstrap import STAGING_NAME, DataDirectoryError, lock_data_directory
 from tests.commands.utl.interrupting import SCRIPT
 from tests.support.backups import sample_snapshot
-from tests.support.groups import sized
+from tests.support.tiers import sized
+
+pytestmark = pytest.mark.release
 
 
 def interrupt_at_every_step(utl, *signals):
@@ -35,7 +37,6 @@ def interrupt_at_every_step(utl, *signals):
             yield data
 
 
-@pytest.mark.sized
 def test_signals_leave_no_directory(utl):
     unfinished = list(interrupt_at_every_step(utl, signal.SIGINT, signal.SIGTERM, signal.SIGHUP))
     assert len(unfinished) > sized(3, 15)
@@ -43,7 +44,6 @@ def test_signals_leave_no_directory(utl):
     assert not list(utl.directory.rglob(STAGING_NAME))
 
 
-@pytest.mark.sized
 def test_no_member_starts_on_what_kill_9_leaves(utl):
     left = [
         data for data in interrupt_at_every_step(utl, signal.SIGKILL) if data.exists() and any(data.iterdir())

@@ -12,6 +12,8 @@ from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage.bolt import write_snapshot
 
+pytestmark = pytest.mark.land
+
 
 @pytest.mark.parametrize("keys_max", [1, 7, 1000])
 def test_the_count_is_that_of_a_set(monkeypatch, keys_max):

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from .conftest import StoppedServer
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
 
 
 def stored_version(directory: Path) -> bytes | None:

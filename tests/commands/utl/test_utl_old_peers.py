@@ -5,7 +5,7 @@ import pytest
 from etcdpy.testing.cluster import Cluster
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
 
 
 @pytest.mark.parametrize("size", [1, 2])

@@ -19,6 +19,8 @@ from tests.support.quorum import MixedCluster
 
 from .conftest import fill
 
+pytestmark = pytest.mark.land
+
 LEASE = (7).to_bytes(8, "big")
 READ, WRITE = Permission(key=b"a"), Permission(key=b"a", permType=Permission.WRITE)
 
@@ -96,8 +98,6 @@ def test_the_origin_moves_to_a_separate_log_directory(base, tmp_path):
     assert origin(tmp_path / "data", wal_dir=str(tmp_path / "log")) == base
 
 
-@pytest.mark.cluster
-@pytest.mark.external
 def test_snapshots_of_etcd_and_etcdpy_have_one_origin(reference, candidate, utl, tmp_path):
     origins = set()
     with MixedCluster(tmp_path, [reference, candidate]) as cluster:

@@ -29,7 +29,8 @@ if TYPE_CHECKING:
 
     from .conftest import Result, StoppedServer
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 SAME_OUTPUT = """
 snapshot status {good}
@@ -218,7 +219,6 @@ def test_restore_logs_the_same_steps_as_etcdutl(files: dict[str, Path], tmp_path
 
 
 @pytest.mark.parametrize("size", [0, 1, 9, 10, 2_000, 60_000, 1_500_000])
-@pytest.mark.external
 def test_sizes_are_formatted_as_by_etcdutl(utl: Utl, size: int) -> None:
     path = utl.directory / "file"
     buckets = dict.fromkeys(b"key meta".split(), list)

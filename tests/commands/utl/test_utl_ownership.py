@@ -12,7 +12,7 @@ from etcdpy.commands.utl.database import open_lmdb
 from etcdpy.commands.utl.ownership import Owner, hand_over, hand_over_tree
 from etcdpy.foundation.systems.files import posix_files
 
-pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+pytestmark = [pytest.mark.land, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
 
 SERVICE = 2379
 # The user, the group, and the permissions that the two have on every file.

@@ -15,6 +15,8 @@ from tests.support.terminal import terminal
 
 from .conftest import Result
 
+pytestmark = pytest.mark.land
+
 
 def visible(received):
     """Return the text that remains on the screen."""
@@ -52,7 +54,6 @@ def test_commands_on_files(utl, tmp_path):
         ]
 
 
-@pytest.mark.cluster
 def test_snapshot_save(candidate, tmp_path, monkeypatch):
     with Server(candidate, tmp_path) as server:
         command = [f"--endpoints={server.endpoint}", "snapshot", "save", str(tmp_path / "file")]

@@ -25,10 +25,11 @@ from tests.commands.utl.outages import Outage, digest_of_files, recover, stored_
 from tests.commands.utl.salvaging import DATABASE, append, copy, put, replace_in, request, segment
 from tests.support.application import Application
 from tests.support.backups import sample_snapshot
-from tests.support.groups import sized
+from tests.support.tiers import sized
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 BILLION = 10**9
 
 
@@ -272,7 +273,6 @@ def test_other_mistakes_are_named(scene, utl):
     assert "not empty" in utl.run("recover", scene.newest, "--data-dir=etcd").errors
 
 
-@pytest.mark.sized
 def test_full_target_leaves_nothing(scene, utl):
     for source in [scene.newest, scene.archive, scene.new_snapshot][: sized(1, 3)]:
         for size in [20_000, 1000, 100_000, 10**7][: sized(1, 4)]:
@@ -291,7 +291,7 @@ def test_interruption_is_reported(scene, utl, monkeypatch):
     assert "interrupted. Nothing was built" in refusal(utl, scene.newest)
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_signal_at_any_step_leaves_all_or_nothing_that_starts(scene, utl):
     (utl.directory / "runs").mkdir()
     before = digest_of_files(scene.newest)

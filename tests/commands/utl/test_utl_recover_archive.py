@@ -29,7 +29,7 @@ from tests.commands.utl.salvaging import DATABASE, append, copy, put, put_v2, re
 from tests.support.server import Server
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
 
 
 class Machine:
@@ -276,6 +276,7 @@ def test_a_timeline_without_files_has_not_grown_since_a_recovery(machine):
         assert PAUSED not in machine.server.log
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("revision", "needs_choice"), [(2, False), (3, True)])
 def test_a_successor_at_the_old_address_needs_a_choice_only_for_writes_that_it_has_missed(
     machine, utl, revision, needs_choice

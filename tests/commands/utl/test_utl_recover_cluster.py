@@ -14,8 +14,9 @@ from tests.operations.doctor.conftest import ctl, own_stage  # noqa: F401 - fixt
 from tests.operations.doctor.stage import PATIENT
 from tests.support.console import PASSWORD, enable_auth
 
+pytestmark = pytest.mark.land
+
 # ruff: noqa: F811
-pytestmark = pytest.mark.cluster
 MEMBERS = ("m1", "m2", "m3")
 
 

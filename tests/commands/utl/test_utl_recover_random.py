@@ -15,11 +15,12 @@ import pytest
 from etcdpy.commands.utl.revision_bump import REVISION_MARGIN
 from tests.commands.utl.outages import Outage, describe, digest_of_files, keys_in_files, recover, stored_keys
 from tests.commands.utl.salvaging import DATABASE, copy, overwrite, segment
-from tests.support.groups import sized
+from tests.support.tiers import sized
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 SHORT_LOGS = ("--snapshot-count=7", "--snapshot-catchup-entries=2")
-RUNS = [(0, 3), *(pytest.param(seed, 3 + seed % 2 * 2, marks=pytest.mark.slow) for seed in range(1, 13))]
+RUNS = [(0, 3), *(pytest.param(seed, 3 + seed % 2 * 2, marks=pytest.mark.release) for seed in range(1, 13))]
 
 
 @pytest.mark.timeout(900)

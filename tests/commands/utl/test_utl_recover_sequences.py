@@ -15,11 +15,11 @@ import pytest
 from etcdpy.client import prefix
 from tests.commands.utl.conftest import Utl
 from tests.operations.fencing.hosts import GAVE_WAY, with_archive
-from tests.support.groups import sized
 from tests.support.server import READY_LINE
+from tests.support.tiers import sized
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.cluster, pytest.mark.sized, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.land, pytest.mark.timeout(3600)]
 
 KEY = re.compile(rb"key-\d{4}")
 # The rest of a segment is preallocated.

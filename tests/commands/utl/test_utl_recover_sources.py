@@ -45,6 +45,8 @@ from tests.commands.utl.stopped_source import (
 from tests.operations.backup.archives import SECOND, TIMELINE_ID, History, base_state
 from tests.support.backups import sample_snapshot
 
+pytestmark = pytest.mark.land
+
 stopped = stopped_source.stopped
 data = stopped_source.data
 

@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
     from tests.commands.utl.conftest import Utl
 
+pytestmark = pytest.mark.land
+
 KEYS = 3
 
 

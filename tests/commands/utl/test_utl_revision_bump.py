@@ -19,6 +19,8 @@ from tests.support.backups import sample_snapshot
 from tests.support.client import Client as RawClient
 from tests.support.server import Server
 
+pytestmark = pytest.mark.land
+
 SEVERAL = "--initial-cluster=default=http://localhost:2380,other=http://localhost:2381"
 
 
@@ -42,7 +44,6 @@ def database(utl, name):
     return utl.directory / name / "member/snap/db"
 
 
-@pytest.mark.cluster
 @pytest.mark.parametrize("command", ["snapshot restore", "recover"])
 def test_a_watcher_learns_of_each_restore(candidate, utl, command):
     server = Server(candidate, utl.directory)
@@ -70,7 +71,6 @@ def test_a_watcher_learns_of_each_restore(candidate, utl, command):
             seen = save_and_write(client, str(number))
 
 
-@pytest.mark.cluster
 @pytest.mark.parametrize(
     ("bump", "flags", "is_cancelled"),
     [((), (), False), (("--bump-revision=0",), (), True), ((), ("--force-new-cluster",), True)],

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from tests.commands.utl.conftest import Utl
     from tests.support.programs import Kind
 
-pytestmark = [pytest.mark.external, pytest.mark.cluster, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
 WAIT_S = 120
 LOST_WRITES = 3
 

@@ -13,6 +13,8 @@ from etcdpy.foundation.systems.files import posix_files
 from etcdpy.server.startup.bootstrap import DataDirectoryError, check_is_usable
 from etcdpy.storage import bolt
 
+pytestmark = pytest.mark.land
+
 
 @contextmanager
 def staged(layout):

@@ -16,6 +16,8 @@ from tests.support.client import Client
 from tests.support.programs import candidate_kind
 from tests.support.server import Server
 
+pytestmark = pytest.mark.land
+
 
 def test_the_database_of_a_killed_member_is_not_restored_until_a_start_has_completed_it(utl, tmp_path):
     server = Server(candidate_kind("etcdpy"), tmp_path / "server", ["--backend-batch-interval=1h"])
@@ -67,7 +69,6 @@ def test_export_marks_the_last_write_of_the_only_voter_as_committed(utl, tmp_pat
     assert exported.hard_state.commit == exported.entries[-1].Index
 
 
-@pytest.mark.external
 def test_etcd_keeps_the_last_write_when_it_forces_a_new_cluster(utl, tmp_path, reference):
     server = Server(reference, tmp_path / "etcd", ["--force-new-cluster"])
     export_after_kill(utl, tmp_path, server.data_directory)

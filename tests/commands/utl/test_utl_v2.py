@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
     from .conftest import Utl
 
-pytestmark = pytest.mark.external
+pytestmark = pytest.mark.land
 
 HISTORY = 60
 

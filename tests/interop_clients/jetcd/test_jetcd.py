@@ -13,9 +13,9 @@ import pytest
 
 from etcdpy.testing.ports import free_ports
 from tests.support.forking import ForkingCluster
-from tests.support.groups import installed_program
 from tests.support.pki import Authority
-from tests.support.programs import JETCD_PROJECT, jetcd_libraries, version_text
+from tests.support.programs import BOTH_KINDS, JETCD_PROJECT, jetcd_libraries, version_text
+from tests.support.tiers import installed_program
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from etcdpy.testing.cluster import ClusterMember
     from tests.support.programs import Kind
 
-pytestmark = [pytest.mark.slow, pytest.mark.external]
+pytestmark = pytest.mark.release
 
 JAVA_RELEASE_MIN = 17
 PASSWORD = "secret"
@@ -101,7 +101,7 @@ def java(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
     return [runtime, "-cp", f"{classes}{os.pathsep}{libraries}"]
 
 
-@pytest.fixture(params=["reference", "candidate"])
+@pytest.fixture(params=BOTH_KINDS)
 def kind(request: pytest.FixtureRequest) -> Kind:
     found: Kind = request.getfixturevalue(request.param)
     return found

@@ -10,7 +10,7 @@ from etcdpy.testing.namespaces import Namespace
 from tests.support.networks import needs_namespaces
 from tests.support.programs import clean_environment
 
-pytestmark = [pytest.mark.cluster, pytest.mark.external, needs_namespaces]
+pytestmark = [pytest.mark.land, needs_namespaces]
 
 PROBE = """
 import socket, sys

@@ -41,6 +41,8 @@ from tests.net.http2.wire import (
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+pytestmark = pytest.mark.land
+
 CALM = ErrorCode.ENHANCE_YOUR_CALM
 BLOCK = encode_static(REQUEST)
 KIB, MIB = 1024, 1024 * 1024

@@ -10,10 +10,12 @@ import pytest
 
 from etcdpy.net.http2 import Limits
 from tests.net.http2.shell import PIECE, Server
-from tests.support.groups import installed_program
+from tests.support.tiers import installed_program
 
 if TYPE_CHECKING:
     from pathlib import Path
+
+pytestmark = pytest.mark.release
 
 
 def run(program: str, *arguments: str, timeout: float = 60.0) -> subprocess.CompletedProcess[str]:
@@ -23,7 +25,6 @@ def run(program: str, *arguments: str, timeout: float = 60.0) -> subprocess.Comp
     return done
 
 
-@pytest.mark.external
 def test_h2load_gets_all_responses_on_many_streams() -> None:
     with Server() as server:
         done = run(
@@ -34,7 +35,6 @@ def test_h2load_gets_all_responses_on_many_streams() -> None:
         assert server.faults == []
 
 
-@pytest.mark.external
 def test_h2load_gets_all_responses_with_small_windows(tmp_path: Path) -> None:
     data = tmp_path / "data"
     data.write_bytes(PIECE[:100_000])
@@ -62,7 +62,6 @@ def test_h2load_gets_all_responses_with_small_windows(tmp_path: Path) -> None:
         assert server.faults == []
 
 
-@pytest.mark.external
 def test_nghttp_reports_no_error_with_large_responses() -> None:
     with Server() as server:
         urls = [f"http://127.0.0.1:{server.port}/bytes/{size}" for size in (0, 1, 16_384, 16_385, 3_000_000)]
@@ -75,7 +74,6 @@ def test_nghttp_reports_no_error_with_large_responses() -> None:
         assert server.faults == []
 
 
-@pytest.mark.external
 def test_curl_receives_a_hundred_megabytes() -> None:
     size = 100_000_000
     with Server() as server:
@@ -89,7 +87,6 @@ def test_curl_receives_a_hundred_megabytes() -> None:
         assert server.faults == []
 
 
-@pytest.mark.external
 def test_curl_sends_ten_megabytes(tmp_path: Path) -> None:
     data = tmp_path / "data"
     data.write_bytes(PIECE * 40)
@@ -120,7 +117,6 @@ def test_concurrent_calls_of_grpcio_succeed() -> None:
         assert server.faults == []
 
 
-@pytest.mark.external
 def test_etcdctl_can_make_calls() -> None:
     with Server() as server:
         for _ in range(3):

@@ -210,8 +210,8 @@ def test_own_blocks_are_decoded_by_python_hpack(seed: int) -> None:
         assert [(name.decode("latin-1"), value.decode("latin-1")) for name, value in read] == fields
 
 
+@pytest.mark.land
 @pytest.mark.parametrize("seed", range(3))
-@pytest.mark.external
 def test_own_blocks_are_decoded_by_nghttp2(seed: int) -> None:
     if not nghttp2.is_available():
         pytest.skip("libnghttp2 is not installed")

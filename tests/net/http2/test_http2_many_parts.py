@@ -11,6 +11,8 @@ from etcdpy.net.http2.sender import CHUNK_BYTES, ChunkedParts
 from tests.net.http2 import wire
 from tests.net.http2.wire import RESPONSE_HEADERS, TRAILERS, Client, Frame, request, reset, window_update
 
+pytestmark = pytest.mark.land
+
 MIB = 1024 * 1024
 PARTS = [b"p%04d" % number * 200 for number in range(2000)]  # 2 MB
 SIZE = sum(map(len, PARTS))

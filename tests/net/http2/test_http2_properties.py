@@ -12,7 +12,9 @@ from etcdpy.net.http2.hpack import Decoder, Encoder
 from tests.net.http2 import wire
 from tests.net.http2.fuzz_engine import run_and_check
 from tests.net.http2.wire import Client, body, cut_frames, frame, request, reset, window_update
-from tests.support.groups import examples
+from tests.support.tiers import examples
+
+pytestmark = pytest.mark.land
 
 CORPUS = sorted(Path(__file__).parent.joinpath("corpus").iterdir())
 PROFILE = settings(derandomize=True, max_examples=examples(200), deadline=None)

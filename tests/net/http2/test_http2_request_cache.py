@@ -26,6 +26,8 @@ from tests.net.http2.wire import (
     window_update,
 )
 
+pytestmark = pytest.mark.land
+
 Fields = list[tuple[str, str]]
 
 FIRST = [

@@ -1,8 +1,12 @@
 """What the layer above can decide: how much the peer may send, and how queued data is counted."""
 
+import pytest
+
 from etcdpy.net.http2 import Engine, Limits, QueueMemory
 from tests.net.http2 import wire
 from tests.net.http2.wire import Client, body, request, reset, settings, window_update
+
+pytestmark = pytest.mark.land
 
 
 def increments(frames, stream_id):

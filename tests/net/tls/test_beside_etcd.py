@@ -10,11 +10,11 @@ from etcdpy.client import Client, DeadlineExceeded, Tls, Unavailable
 from tests.net.tls import table
 from tests.net.tls.handshakes import presenting
 from tests.net.tls.table import ACCEPTED
-from tests.support.programs import clean_environment, reference_program
+from tests.support.programs import BOTH_KINDS, clean_environment, reference_program
 from tests.support.proxies import GrpcProxy
 from tests.support.server import Server
 
-pytestmark = [pytest.mark.external, pytest.mark.cluster]
+pytestmark = pytest.mark.release
 
 PLAIN, NAMELESS = "cfssl: ECDSA", "cert-manager: no subject"
 SAMPLE = ("cert-manager: P-521", "cfssl: the subject of its CA")
@@ -67,7 +67,7 @@ def responds(port, case, protocol):
         return False
 
 
-@pytest.mark.parametrize("maker", ["reference", "candidate"])
+@pytest.mark.parametrize("maker", BOTH_KINDS)
 def test_ports_and_proxy_accept_the_same_callers(request, tmp_path, maker):
     kind = request.getfixturevalue(maker)
     cert, key, _ = table.cases()[NAMELESS].write(tmp_path / "nameless")
@@ -144,7 +144,6 @@ def test_clients_accept_unusual_servers(etcd, candidate, tmp_path, name):
     assert check_clients(etcd, candidate, tmp_path, name) == [True] * 3
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("maker", [table.by_tools, table.bundles, table.flawed, table.refused])
 def test_clients_accept_the_same_servers(etcd, candidate, tmp_path, maker):
     wrong = {}

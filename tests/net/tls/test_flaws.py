@@ -24,6 +24,8 @@ from tests.net.tls.table import ACCEPTED, CERT_SIGN, CRL_SIGN, REFUSED, SIGN, na
 from tests.net.tls.verdicts import Recorder, outcome, verifying
 from tests.support.inprocess import run
 
+pytestmark = pytest.mark.land
+
 KELVIN = "\u212a"
 TEAM = [x509.DNSName("team.test")]
 

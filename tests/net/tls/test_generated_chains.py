@@ -15,6 +15,8 @@ from etcdpy.net.tls.verifier import Verifier
 from tests.net.tls import variants
 from tests.support.programs import GO_MODULES, installed_program
 
+pytestmark = pytest.mark.release
+
 
 def encoded(certificates):
     return tuple(der.decode_pem(one.pem, "CERTIFICATE")[0] for one in certificates)
@@ -44,8 +46,6 @@ def our_refusal(chain, host):
     return ""
 
 
-@pytest.mark.slow
-@pytest.mark.external
 def test_the_verdicts_are_those_of_go():
     rng = random.Random(1)
     jobs = [(chain, rng.choice(("", variants.HOST))) for chain in variants.chains(rng, 400)]

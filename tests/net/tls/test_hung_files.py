@@ -16,6 +16,8 @@ from tests.net.tls.handshakes import handshake
 from tests.net.tls.revoking import Chain, Port
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.land
+
 
 @pytest.fixture(autouse=True)
 def patient_handshakes():

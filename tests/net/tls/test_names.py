@@ -18,6 +18,8 @@ from tests.api.rpc.listening import Peer, client_port, on_both_loops, port_membe
 from tests.net.tls.handshakes import client_port_tls, handshake, peer_port_tls
 from tests.support.pki import Authority
 
+pytestmark = pytest.mark.land
+
 UTF8, PRINTABLE, T61, IA5, BMP = 0x0C, 0x13, 0x14, 0x16, 0x1E
 ROOT, ALICE, EMPTY = (UTF8, b"root"), (UTF8, b"alice"), (UTF8, b"")
 SUBJECTS = {

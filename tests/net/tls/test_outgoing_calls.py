@@ -23,6 +23,8 @@ from tests.api.peer.tls_port import FakeLog
 from tests.net.tls import table
 from tests.net.tls.handshakes import presenting
 
+pytestmark = pytest.mark.land
+
 LOCALHOST = (x509.DNSName("localhost"),)
 
 

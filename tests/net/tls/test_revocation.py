@@ -15,6 +15,8 @@ from tests.net.tls.handshakes import peer_port_tls
 from tests.net.tls.revoking import Chain, Port
 from tests.support.pki import Authority
 
+pytestmark = pytest.mark.land
+
 
 @pytest.fixture
 def chain(tmp_path):

@@ -13,6 +13,8 @@ from tests.api.rpc.listening import on_both_loops
 from tests.net.tls.handshakes import client_port_tls, handshake, peer_port_tls
 from tests.support.pki import Authority
 
+pytestmark = pytest.mark.land
+
 LIMIT = 4
 OP_NO_EXTENDED_MASTER_SECRET = 1  # Python does not export it
 

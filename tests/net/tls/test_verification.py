@@ -19,12 +19,14 @@ from tests.net.tls import table
 from tests.net.tls.handshakes import handshake, presenting
 from tests.net.tls.table import ACCEPTED, REFUSED
 from tests.net.tls.verdicts import PLAIN, outcome, verifying
-from tests.support.groups import examples, sized
+from tests.support.tiers import examples, sized
+
+pytestmark = pytest.mark.land
 
 VERSIONS = [ssl.TLSVersion.TLSv1_3, ssl.TLSVersion.TLSv1_2]
 
 
-@pytest.mark.sized
+@pytest.mark.release
 @pytest.mark.parametrize("is_server", [True, False], ids=["incoming", "outgoing"])
 def test_the_verdicts_are_those_of_etcd(is_server):
     wrong = {}
@@ -41,7 +43,6 @@ def test_the_verdicts_are_those_of_etcd(is_server):
     assert not wrong
 
 
-@pytest.mark.sized
 def test_each_accepted_certificate_can_be_our_own():
     trusting = presenting(table.cases()[PLAIN], is_server=False)
     for case in list(table.cases().values())[:: sized(4, 1)]:

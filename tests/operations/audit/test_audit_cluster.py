@@ -21,7 +21,8 @@ from tests.operations.audit.auditing import PASSWORD, delete, never, put, read_l
 from tests.support.client import OPTIONS, UNARY, Client
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 USERS = ("ann", "bob", "eve")
 # The gateway's path for each type of request.

@@ -25,7 +25,8 @@ from tests.operations.audit.auditing import (
 from tests.support.client import Client, Refusal
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 
 OK = {"code": "OK", "outcome": "changed"}
 READ = {"code": "OK", "outcome": "unchanged"}

@@ -24,6 +24,8 @@ from tests.operations.audit.auditing import read_lines
 from tests.support.inprocess import configurations, run
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.land
+
 
 class Log:
     """An audit log without a member."""

@@ -11,9 +11,11 @@ import pytest
 from etcdpy.proto import rpc_pb2 as pb
 from tests.operations.audit.auditing import read_lines, require_login
 from tests.support.client import Client, Refusal
-from tests.support.groups import installed_program
 from tests.support.server import Server
+from tests.support.tiers import installed_program
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.land
 
 PAGE = Path(__file__).resolve().parents[3] / "docs/operate/undo.md"
 
@@ -38,7 +40,6 @@ def test_hangup_reopens_the_file(server, path):
     assert server.stop() == -signal.SIGTERM
 
 
-@pytest.mark.external
 def test_logrotate_file_of_the_manual_loses_no_line(server, path):
     text = re.search(r"```text\n(/var/log/[^`]+)", PAGE.read_text())[1]
     text = text.replace("/var/log/etcdpy", str(path.parent)).replace("su etcdpy etcdpy", "")

@@ -9,8 +9,8 @@ import pytest
 
 from etcdpy.operations.backup.store import check_conditional_creation, open_store
 from etcdpy.testing.ports import free_ports, keep_reserved
-from tests.support.groups import installed_program
 from tests.support.programs import conda_program
+from tests.support.tiers import installed_program
 from tests.support.waiting import eventually
 
 ACCESS_KEY, SECRET_KEY = "made-up-access-key", "made-up-secret-key"

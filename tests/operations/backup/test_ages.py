@@ -9,6 +9,8 @@ from etcdpy.operations.backup.errors import SettingError
 from etcdpy.operations.backup.moments import parse_age, parse_time
 from tests.operations.backup.drill import run_utl
 
+pytestmark = pytest.mark.land
+
 SECOND = 10**9
 NOW = 1_700_000_000 * SECOND
 

@@ -29,7 +29,7 @@ from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import raft_internal_pb2, rpc_pb2
 from etcdpy.raft.messages import Entry, EntryType
 from tests.operations.backup.archives import History, back_to, with_checksum
-from tests.support.groups import sized
+from tests.support.tiers import sized
 
 PRIVATE, PUBLIC = generate_identity()
 OTHER_PRIVATE, OTHER_PUBLIC = generate_identity()
@@ -96,7 +96,6 @@ def test_the_second_writer_of_a_name_gets_the_file_of_the_first(keys):
     assert history.store.contents == files
 
 
-@pytest.mark.sized
 def test_every_truncation_and_flipped_bit_is_named(keys):
     history = small(**keys)
     files = history.store.contents
@@ -230,7 +229,6 @@ def test_errors_of_the_store_and_of_the_reader_pass_through_encryption(keys, con
         history.base(6, content=content)
 
 
-@pytest.mark.sized
 @pytest.mark.parametrize(
     ("keys", "block"), [(ENCRYPTED, NOISE), ({}, bytes(1 << 20))], ids=["noise", "zeros"]
 )

@@ -19,9 +19,9 @@ from etcdpy.storage.wal.segment import list_segments
 from tests.operations.backup.simulated import ArchivedCluster
 from tests.simulation import backups
 from tests.simulation.machine import EPOCH_S, Process
-from tests.support.groups import sized
+from tests.support.tiers import sized
 
-pytestmark = pytest.mark.patches  # the simulator replaces the disk
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator replaces the disk
 
 LOSS_S_MAX = 10.0
 LITTLE_MEMORY = ArchiverLimits(segment_bytes=3000, memory_bytes_max=3000)
@@ -262,7 +262,6 @@ def test_a_growing_backlog_is_not_scanned_for_each_segment(monkeypatch):
     assert 0 < scan.call_count <= 3
 
 
-@pytest.mark.sized
 def test_a_long_outage_that_nearly_fills_the_held_files_leaves_no_gap():
     outage_s = sized(150, 24 * 3600)
     cluster = ArchivedCluster(1, snapshot_count=20, scrub_period_s=outage_s / 10)

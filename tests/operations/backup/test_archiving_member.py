@@ -251,7 +251,6 @@ def test_an_archive_does_not_fill_the_data_volume(tmp_path, monkeypatch):
     asyncio.run(run())
 
 
-@pytest.mark.cluster
 def test_three_members_write_one_timeline_and_take_over(tmp_path):
     flags = [f"--backup-url=file://{tmp_path}/archive", "--backup-interval=200ms"]
     with ForkingCluster(tmp_path / "cluster", flags=flags) as cluster:

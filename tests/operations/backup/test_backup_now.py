@@ -8,7 +8,7 @@ from tests.operations.doctor.stage import PATIENT
 from tests.support.console import PASSWORD, enable_auth
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
 
 
 def test_an_archive_that_cannot_be_written_and_a_missing_login_are_named(own_stage, tmp_path):  # noqa: F811

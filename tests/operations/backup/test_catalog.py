@@ -16,7 +16,9 @@ from etcdpy.operations.backup.retention import Retention, prune
 from etcdpy.operations.backup.store import open_store
 from tests.operations.backup.archives import SECOND, History, back_to, base_state, ranges, read_moment
 from tests.simulation.memory_store import MemoryStore
-from tests.support.groups import sized
+from tests.support.tiers import sized
+
+pytestmark = pytest.mark.land
 
 OTHER_ID = "00000000000000bb"
 
@@ -202,7 +204,6 @@ def test_an_empty_place_and_a_url_that_is_too_long_are_named(tmp_path):
         Catalog(Archive(open_store(f"{tmp_path}/{history.id}"))).choose_timeline()
 
 
-@pytest.mark.sized
 def test_a_long_log_is_listed_and_chosen_from_with_few_reads(monkeypatch):
     monkeypatch.setattr(catalog_module, "CHECKED_LOCAL_MAX", 0)
     count, history = sized(1_000, 120_000), History()

@@ -18,9 +18,9 @@ from etcdpy.operations.backup.format import Timeline
 from tests.operations.backup.archives import History
 from tests.operations.backup.simulated import ArchivedCluster
 from tests.simulation.backups import restores
-from tests.support.groups import sized
+from tests.support.tiers import sized
 
-pytestmark = pytest.mark.patches  # the simulator replaces the disk
+pytestmark = [pytest.mark.release, pytest.mark.patches]  # the simulator replaces the disk
 
 CHECK_S = 10.0  # stands for the hour
 INTERVAL_S = 0.5
@@ -72,7 +72,6 @@ def damage(files, rng):
     return f"{kind} {name}"
 
 
-@pytest.mark.sized
 @pytest.mark.parametrize("first_seed", range(0, sized(1, 60), 10))
 def test_random_damage_raises_the_alert_and_is_replaced_by_a_base(first_seed):
     outcomes, check_s = Counter(), 2.0  # each simulated second costs the members' heartbeats

@@ -18,6 +18,8 @@ from etcdpy.operations.backup.errors import DamagedError, StoreError
 from etcdpy.operations.backup.format import Gap, Mark
 from etcdpy.operations.backup.log_map import LogMap, Segment
 
+pytestmark = pytest.mark.land
+
 ERRORS = {"!": DamagedError("file", "is damaged"), "?": StoreError("refused")}
 
 

@@ -8,6 +8,8 @@ from etcdpy.operations.backup import decision
 from etcdpy.operations.backup.errors import DamagedError, NotRestorableError
 from tests.operations.backup.archives import SECOND, History
 
+pytestmark = pytest.mark.land
+
 
 @pytest.fixture
 def catalog():

@@ -7,6 +7,8 @@ from etcdpy.operations.backup.store import open_store
 from tests.operations.backup import s3_mock
 from tests.operations.backup.s3_server import use_made_up_keys
 
+pytestmark = pytest.mark.land
+
 
 class Deleting(s3_mock.Handler):
     """Responds to POST with `server.bulk_status`, and to DELETE of a missing file with 404."""

@@ -6,13 +6,12 @@ import pytest
 
 from tests.operations.backup import drill
 from tests.support.application import Application
-from tests.support.groups import sized
 from tests.support.quorum import MixedCluster
+from tests.support.tiers import sized
+
+pytestmark = pytest.mark.release
 
 
-@pytest.mark.sized
-@pytest.mark.cluster
-@pytest.mark.external  # six member processes take too long for the first group
 @pytest.mark.timeout(900)
 def test_a_lost_cluster_is_restored(candidate, tmp_path, stack):
     url, revisions = (tmp_path / "archive").as_uri(), sized(4, 50)

@@ -16,7 +16,7 @@ from tests.support.quorum import MixedCluster
 from tests.support.scrape import scrape
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.external, pytest.mark.slow, pytest.mark.cluster, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(1200)]
 
 REVISIONS = 50
 PRIVATE, PUBLIC = generate_identity()

@@ -16,16 +16,17 @@ from etcdpy.commands.ctl.history.changes import NewestChanges
 from etcdpy.commands.ctl.main import main
 from tests.operations.backup.histories import history, history_text, run_in_bash
 from tests.operations.backup.rolling_back import PATIENT, QUICK, Scene
-from tests.support.programs import old_kind
+from tests.support.programs import BOTH_KINDS, old_kind
 from tests.support.server import Server
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 ROOTS = count()
 ODD = b"it's $HOME \"\\ \x1b[2J\n\xc2\x9b\xff"
 
 
-@pytest.fixture(scope="module", params=["candidate", "reference"])
+@pytest.fixture(scope="module", params=BOTH_KINDS)
 def server(request, tmp_path_factory):
     with Server(request.getfixturevalue(request.param), tmp_path_factory.mktemp("history"), QUICK) as running:
         yield running
@@ -161,7 +162,6 @@ def test_odd_keys_and_values_are_escaped(scene):
     assert (base64.b64decode(change["key"]), base64.b64decode(change["value"])) == (scene.root + ODD, ODD)
 
 
-@pytest.mark.external
 @pytest.mark.parametrize("key", [ODD, b"--prefix", b"a b;*'`x`"])
 def test_a_shell_runs_the_command_for_an_odd_key(scene, key):
     scene.client.put(key, "good")
@@ -208,7 +208,6 @@ def test_silence_ends_the_search_if_no_progress_is_sent(scene, monkeypatch):
     assert (found["rows"], found["notes"]) == ([(written, "put", "a")], [cluster.UNCONFIRMED])
 
 
-@pytest.mark.external
 def test_early_progress_of_an_old_etcd_hides_nothing(tmp_path, capfd, monkeypatch):
     with Server(old_kind(), tmp_path, QUICK) as old, Client(old.endpoint, timeout=30) as client:
         scene = Scene(old.endpoint, client, "/app/", capfd, monkeypatch)

@@ -26,7 +26,7 @@ from tests.releases.stored_archive import KEY, OF_RELEASES, name_of
 from tests.support.server import Server
 from tests.support.terminal import terminal
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
 
 
 @pytest.fixture

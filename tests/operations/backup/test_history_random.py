@@ -12,10 +12,12 @@ from etcdpy.proto import rpc_pb2 as pb
 from tests.operations.backup.histories import history
 from tests.operations.backup.rolling_back import OFTEN, PATIENT, Scene, wait_until_archived
 from tests.support.client import Client
-from tests.support.groups import sized
 from tests.support.programs import Kind
 from tests.support.quorum import MixedCluster
+from tests.support.tiers import sized
 from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.release
 
 USERS = ("root", "ann", "bob")
 START, END = b"/app/", b"/app0"
@@ -110,8 +112,6 @@ def row_of(change):
     return change["revision"], base64.b64decode(change["key"]), change["count"]
 
 
-@pytest.mark.sized
-@pytest.mark.cluster
 @pytest.mark.timeout(900)
 def test_history_equals_an_independent_record(candidate, reference, seed, tmp_path, capfd, monkeypatch):
     url = (tmp_path / "archive").as_uri()

@@ -11,6 +11,8 @@ from etcdpy.operations.backup.format import Timeline
 from tests.operations.backup.archives import SECOND, TIMELINE_ID, History, base_state
 from tests.operations.backup.simulated import ArchivedCluster
 
+pytestmark = pytest.mark.land
+
 SECOND_ID, THIRD_ID = "00000000000000bb", "0000000000000011"
 
 

@@ -22,6 +22,8 @@ from etcdpy.operations.backup.replay import Replay
 from etcdpy.operations.backup.retention import prune
 from tests.operations.backup.archives import SECOND, History, back_to, newest, ranges, read_moment
 
+pytestmark = pytest.mark.release
+
 
 def forked(short_segments=20, marks=None, *, records_gap=True):
     """One member has continued after a gap with short segments, and another has uploaded 36 to 80."""

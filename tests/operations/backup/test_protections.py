@@ -16,7 +16,8 @@ from tests.support.scrape import scrape
 from tests.support.server import Server
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 PRIVATE, PUBLIC = generate_identity()
 PAUSED = "the backup is paused"
 ENCRYPTED = f"--backup-recipient={PUBLIC}"

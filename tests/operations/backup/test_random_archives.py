@@ -11,9 +11,9 @@ from etcdpy.operations.backup.errors import BackupError, DamagedError, StoreErro
 from etcdpy.operations.backup.format import Gap
 from etcdpy.operations.backup.retention import prune
 from tests.operations.backup.archives import SECOND, History, back_to, read_moment
-from tests.support.groups import sized
+from tests.support.tiers import sized
 
-pytestmark = pytest.mark.sized
+pytestmark = pytest.mark.land
 
 
 class RandomArchive(History):

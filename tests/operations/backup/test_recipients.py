@@ -9,6 +9,8 @@ from etcdpy.operations.backup.encryption import Recipients, generate_identity
 from tests.operations.backup.simulated import ArchivedCluster
 from tests.simulation import backups
 
+pytestmark = pytest.mark.land
+
 CURRENT, OTHER = generate_identity()[1], generate_identity()[1]
 
 

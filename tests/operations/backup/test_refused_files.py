@@ -17,6 +17,8 @@ from etcdpy.operations.backup.retrying_store import RetryingStore
 from etcdpy.operations.backup.scan import TIMEOUTS_MAX
 from tests.operations.backup.archives import History, back_to, newest, ranges
 
+pytestmark = pytest.mark.release
+
 # A directory store raises the first for a wrong permission, and the second for a bad disk block.
 each_error = pytest.mark.parametrize("kind", [StoreError, UnavailableError])
 

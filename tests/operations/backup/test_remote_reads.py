@@ -17,6 +17,8 @@ from tests.operations.backup.s3_mock import serving
 from tests.operations.backup.s3_server import use_made_up_keys
 from tests.support.pki import Authority
 
+pytestmark = pytest.mark.land
+
 
 @pytest.fixture(autouse=True)
 def quick_retries(tmp_path, monkeypatch):

@@ -27,6 +27,8 @@ from etcdpy.state.mvcc.records import encode_main
 from etcdpy.storage.backend import Backend, Bucket
 from tests.operations.backup.recording import Content, record
 
+pytestmark = pytest.mark.land
+
 
 @pytest.fixture
 def state(tmp_path):

@@ -33,6 +33,8 @@ from tests.support.programs import clean_environment, reference_program
 from tests.support.server import Server
 from tests.support.terminal import terminal
 
+pytestmark = pytest.mark.land
+
 OTHER = "00000000000000bb"
 THREE = "--initial-cluster=" + ",".join(f"m{n}=http://127.0.0.{n}:2380" for n in (1, 2, 3))
 BILLION = 1_000_000_000

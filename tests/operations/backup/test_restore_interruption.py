@@ -12,7 +12,9 @@ from etcdpy.operations.backup.workspace import PREFIX
 from etcdpy.server.startup.bootstrap import STAGING_NAME, DataDirectoryError, lock_data_directory
 from tests.commands.utl.conftest import Utl
 from tests.commands.utl.interrupting import SCRIPT
-from tests.support.groups import sized
+from tests.support.tiers import sized
+
+pytestmark = pytest.mark.release
 
 # The default follows the clock, so the results of two runs would differ.
 BUMP = "--bump-revision=1000000000"
@@ -44,7 +46,6 @@ def signal_lists():
     return [SIGNALS] if sized(1, 0) else [(signal.SIGKILL,), (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)]
 
 
-@pytest.mark.sized
 def test_restore(utl):
     for attempt, signals in enumerate(signal_lists()):
         runs = interrupted(utl, signals, "restore", "./archive", f"--data-dir=runs/{attempt}-RUN", BUMP)
@@ -64,7 +65,6 @@ def test_restore(utl):
             assert not list(data.rglob(f"{PREFIX}*"))
 
 
-@pytest.mark.sized
 def test_export(utl):
     for attempt, signals in enumerate(signal_lists()):
         for run in range(1, 100):
@@ -93,7 +93,6 @@ def test_an_export_is_synced_before_it_gets_its_name_and_replaces_no_newcomer(ut
     assert target.read_text() == "mine"
 
 
-@pytest.mark.sized
 def test_a_full_disk_leaves_nothing(utl):
     commands = [("restore", "./archive", "--data-dir=runs/data"), ("export", "./archive", "runs/file")]
     for limit in (150_000, 1000, 60_000)[: sized(1, 3)]:

@@ -30,24 +30,23 @@ from etcdpy.commands.ctl.streams import RETRY_SECONDS
 from etcdpy.proto import rpc_pb2 as pb
 from tests.operations.backup.rolling_back import PATIENT, QUICK, Scene
 from tests.support.console import PASSWORD, enable_auth
-from tests.support.programs import built_kind, clean_environment
+from tests.support.programs import BOTH_KINDS, built_kind, clean_environment
 from tests.support.quorum import MixedCluster
 from tests.support.server import Server
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
-
 OPERATIONS, REQUEST_BYTES = 5, 20_000
 LOW = (*QUICK, f"--max-txn-ops={OPERATIONS}", f"--max-request-bytes={REQUEST_BYTES}")
-OLDER = [pytest.param(one, marks=[pytest.mark.slow, pytest.mark.external]) for one in ("3.5.1", "3.5", "3.6")]
+ETCD = pytest.param("reference", marks=pytest.mark.release)
+OLDER = [pytest.param(one, marks=[pytest.mark.release]) for one in ("3.5.1", "3.5", "3.6")]
 PROGRAM = (sys.executable, "-m", "etcdpy.commands.ctl.main")
 TWELVE = {f"k{number:02}": "old" for number in range(12)}
 # The tests share a server. The name of `tmp_path` would be repeated for the cases of one test.
 PREFIXES = (f"/test{number}/" for number in itertools.count())
 
 
-# The command is the same for all servers. So the first group has only these cases, and etcd gets all.
-FIRST_GROUP = (
+# The command is the same for all servers. So README's command has only these cases, and etcd gets all.
+IN_README = (
     "test_preview_dry_run_and_result",
     "test_keys_with_a_lease_then_or_now_are_skipped",
     "test_keys_that_change_meanwhile_are_left_alone",
@@ -60,8 +59,8 @@ FIRST_GROUP = (
 
 def pytest_generate_tests(metafunc):
     if "served" in metafunc.fixturenames:
-        marks = [] if metafunc.function.__name__ in FIRST_GROUP else [pytest.mark.slow]
-        servers = [pytest.param("candidate", marks=marks), "reference", *OLDER]
+        marks = [] if metafunc.function.__name__ in IN_README else [pytest.mark.release]
+        servers = [pytest.param("candidate", marks=marks), ETCD, *OLDER]
         metafunc.parametrize("served", servers, indirect=True, scope="module")
 
 
@@ -136,6 +135,7 @@ def test_preview_dry_run_and_result(scene):
     assert scene.text(then) == f"Endpoints: {scene.endpoint}\nBack to revision {then}: nothing to do.\n"
 
 
+@pytest.mark.release
 def test_one_key_without_its_longer_neighbours(scene):
     then = scene.put(a="1", ab="1")
     scene.put(a="2", ab="2")
@@ -144,6 +144,7 @@ def test_one_key_without_its_longer_neighbours(scene):
     assert scene.keys == {"a": "1", "ab": "2"}
 
 
+@pytest.mark.release
 def test_only_yes_is_yes(scene, answer):
     then = scene.put({f"k{number:02}": "old" for number in range(23)})
     scene.clear()
@@ -176,6 +177,7 @@ def test_keys_with_a_lease_then_or_now_are_skipped(scene):
     assert scene.keys == before | {"plain": "1"}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("count", "size", "least"), [(12, 1, 3), (4, 4000, 1), (4, 9000, 2), (2, 19_000, 2)])
 def test_the_preview_knows_the_limits_of_the_server(scene, count, size, least):
     pairs = {f"k{number}": "v" * size for number in range(count)}
@@ -188,6 +190,7 @@ def test_the_preview_knows_the_limits_of_the_server(scene, count, size, least):
     assert scene.keys == pairs
 
 
+@pytest.mark.release
 def test_a_member_with_lower_limits_and_a_key_that_fits_no_transaction(scene, monkeypatch):
     long_key = "k" * (REQUEST_BYTES * 2 // 3)
     then = scene.put(TWELVE | {long_key: "old"})
@@ -227,6 +230,7 @@ def test_keys_that_change_meanwhile_are_left_alone(scene, answer, moment):
     assert (scene.keys, report["keys"]) == (expected, MODIFIED)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("is_response_lost", [False, True])
 def test_a_key_that_comes_and_goes_just_before_its_transaction(scene, is_response_lost):
     then = scene.put(a="old", b="old")
@@ -245,6 +249,7 @@ def test_a_key_that_comes_and_goes_just_before_its_transaction(scene, is_respons
     assert scene.keys == {"b": "old"}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("outcome", ["applied", "dropped", "late"])
 def test_a_transaction_with_an_unknown_outcome(scene, outcome):
     then = scene.put(TWELVE)
@@ -270,6 +275,7 @@ def test_a_transaction_with_an_unknown_outcome(scene, outcome):
     assert versions == [1] * 11
 
 
+@pytest.mark.release
 def test_writes_of_others_are_not_taken_for_a_lost_transaction(scene):
     then = scene.put(state="up")
     scene.put(state="down")
@@ -308,6 +314,7 @@ def test_an_interrupted_run_continues_with_its_command(scene, cause):
     assert scene.repeat(report, code=1)["transactions"] == 0
 
 
+@pytest.mark.release
 def test_a_broken_watch_continues(scene, monkeypatch):
     then, change, expected = every_kind_of_change(scene)
     opened, on_open = [], streams.ResumingWatch.on_open
@@ -375,6 +382,7 @@ def test_the_end_of_the_watch_is_no_failed_connection(scene, monkeypatch):
     assert failures == []
 
 
+@pytest.mark.release
 def test_compactions(scene, monkeypatch):
     then = scene.put(TWELVE)
     scene.clear()
@@ -404,6 +412,7 @@ def test_compactions(scene, monkeypatch):
     assert scene.revision == now
 
 
+@pytest.mark.release
 def test_revisions_that_do_not_exist(scene):
     now = scene.put(a="1", b="1")
     for flags, code, text in (
@@ -417,6 +426,7 @@ def test_revisions_that_do_not_exist(scene):
     assert scene.revision == now
 
 
+@pytest.mark.release
 def test_permissions_are_checked_before_the_first_write(scene):
     client, root = scene.client, scene.root
     then = scene.put(TWELVE)
@@ -472,7 +482,7 @@ def test_invalid_command_lines_need_no_connection(line, text, capfd, monkeypatch
     assert text in scene.errors
 
 
-@pytest.mark.external
+@pytest.mark.land
 @pytest.mark.parametrize("key", [b"", b"-k", b"it's a $key", b"\xff\n'\\", "schlüssel".encode()])
 def test_a_shell_gets_the_key_back_from_the_printed_command(key):
     options = parse(ROOT, ["rollback", "k", "--user=root:secret"]).options
@@ -492,9 +502,9 @@ def test_abbreviations_of_role_keep_their_meaning():
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.release
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("kind", ["candidate", "reference"])
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 @pytest.mark.parametrize(("count", "size"), [(200_000, 100), (150, 3 << 20)])
 def test_a_large_rollback_that_is_killed_needs_little_memory(request, kind, count, size, tmp_path):
     flags = (*QUICK, f"--max-request-bytes={4 << 20}")
@@ -540,8 +550,8 @@ def test_a_large_rollback_that_is_killed_needs_little_memory(request, kind, coun
         assert (found.count, found.kvs[0].key, found.kvs[0].value) == (count - 1, b"/\xfe%07d" % 1, value)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("kind", ["candidate", "reference"])
+@pytest.mark.release
+@pytest.mark.parametrize("kind", BOTH_KINDS)
 def test_the_leader_is_killed_during_a_rollback(request, kind, tmp_path, capfd, monkeypatch):
     kinds = [request.getfixturevalue(kind)] * 3
     with MixedCluster(tmp_path, kinds, ("--unsafe-no-fsync", f"--max-txn-ops={OPERATIONS}")) as cluster:

@@ -20,7 +20,7 @@ from tests.support.programs import reference_program
 from tests.support.server import Server
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
 
 
 @pytest.fixture
@@ -162,7 +162,7 @@ def test_the_archive_of_another_cluster_or_timeline_is_refused(
     assert "key /other" in refusal()
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_the_timeline_of_the_cluster_is_chosen(start, candidate, tmp_path):
     url = (tmp_path / "archive").as_uri()
     for number, name in enumerate(("first", "second"), 1):

@@ -30,7 +30,9 @@ from tests.operations.backup.archives import History, back_to, ranges, read_mome
 from tests.operations.backup.s3_server import ACCESS_KEY, SECRET_KEY, running_s3_server, use_made_up_keys
 from tests.simulation.memory_store import MemoryStore
 
-ON_S3 = pytest.mark.external
+pytestmark = pytest.mark.release
+
+ON_S3 = pytest.mark.land
 
 
 @pytest.fixture(scope="module")
@@ -111,7 +113,6 @@ def test_an_encrypted_archive_with_a_base_of_several_parts_is_pruned_under_a_fol
 
 
 @ON_S3
-@pytest.mark.slow
 def test_a_listing_of_several_pages_is_complete(s3):
     history, count = History(open_store(s3.url("pages"))), 1100
     history.base(5)

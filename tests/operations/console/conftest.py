@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.support.groups import installed_program
+from tests.support.tiers import installed_program
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

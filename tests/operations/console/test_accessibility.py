@@ -17,6 +17,8 @@ if TYPE_CHECKING:
     from etcdpy.client import Client
     from etcdpy.testing.servers import Etcd
 
+pytestmark = pytest.mark.release
+
 # Each view, and a text that it shows when it is complete.
 VIEWS = {
     "#/keys": "2 keys",
@@ -40,7 +42,7 @@ def axe(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.parametrize(
-    ("theme", "width"), [pytest.param("light", 1280, marks=pytest.mark.slow), ("dark", 400)]
+    ("theme", "width"), [pytest.param("light", 1280, marks=pytest.mark.release), ("dark", 400)]
 )
 def test_views_have_no_known_fault(
     new_page: Callable[..., Page], etcd: Etcd, etcd_client: Client, axe: Path, theme: str, width: int

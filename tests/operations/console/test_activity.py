@@ -3,8 +3,12 @@
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
 from etcdpy.operations.console.activity import Activity
 from etcdpy.server.core.counters import RequestTimes
+
+pytestmark = pytest.mark.land
 
 
 def test_samples() -> None:

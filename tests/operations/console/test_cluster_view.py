@@ -20,6 +20,8 @@ if TYPE_CHECKING:
     from etcdpy.client import Client
     from etcdpy.testing.servers import Cluster, Etcd
 
+pytestmark = pytest.mark.release
+
 # Replaces the browser's dialog for a file, which tests cannot use. The file is in the browser's own storage.
 CHOOSE_FILE = """() => {
   window.showSaveFilePicker = async ({suggestedName}) => {

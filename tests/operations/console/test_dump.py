@@ -13,6 +13,8 @@ from tests.operations.backup.rolling_back import PATIENT
 from tests.support.console import expect
 from tests.support.programs import clean_environment
 
+pytestmark = pytest.mark.release
+
 
 def download(page, path):
     page.get_by_role("button", name="Download as JSON").click()

@@ -4,6 +4,8 @@ import asyncio
 import json
 import threading
 
+import pytest
+
 from etcdpy import embed
 from etcdpy.client import AsyncClient, rpcs
 from etcdpy.config.logs.logger import Logger
@@ -14,6 +16,8 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.cluster.urls import Url
 from etcdpy.testing.ports import free_ports
 from tests.support.inprocess import run
+
+pytestmark = pytest.mark.land
 
 
 def test_a_member_examines_itself_without_its_advertised_url(tmp_path):

@@ -6,6 +6,8 @@ from etcdpy.client import Permission, prefix
 from tests.operations.console.keys_view import open_key, review_edit, start_editing, value
 from tests.support.console import expect
 
+pytestmark = pytest.mark.release
+
 
 def second_click(page, button):
     """Send the second click of a double click, which may land on any button of the next dialog."""

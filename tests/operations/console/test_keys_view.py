@@ -20,6 +20,8 @@ if TYPE_CHECKING:
     from etcdpy.client import Client
     from etcdpy.testing.servers import Etcd
 
+pytestmark = pytest.mark.land
+
 
 def fill_tree(client: Client, directories: int, keys: int) -> None:
     for directory in range(directories):
@@ -30,6 +32,7 @@ def fill_tree(client: Client, directories: int, keys: int) -> None:
 # Reading.
 
 
+@pytest.mark.release
 def test_tree_has_directories_with_counts_and_opens_them(console: Page, etcd_client: Client) -> None:
     fill_tree(etcd_client, 3, 4)
     etcd_client.put("plain", "not in a directory")
@@ -48,6 +51,7 @@ def test_tree_has_directories_with_counts_and_opens_them(console: Page, etcd_cli
     expect(row(console, "002").first).to_have_attribute("aria-selected", "true")
 
 
+@pytest.mark.release
 def test_further_keys_are_loaded_while_scrolling(console: Page, etcd_client: Client) -> None:
     for number in range(1000):
         etcd_client.put(f"k/{number:04}", "")
@@ -64,6 +68,7 @@ def test_further_keys_are_loaded_while_scrolling(console: Page, etcd_client: Cli
     assert console.get_by_role("treeitem").count() < 100
 
 
+@pytest.mark.release
 def test_filter_by_prefix_and_another_separator(console: Page, etcd_client: Client) -> None:
     for key in ("a.b.1", "a.b.2", "a.c", "other", b"\xff\x00binary"):
         etcd_client.put(key, "")
@@ -84,6 +89,7 @@ def test_filter_by_prefix_and_another_separator(console: Page, etcd_client: Clie
     expect(console.get_by_role("treeitem")).to_have_text([r"\x00binary"])
 
 
+@pytest.mark.release
 def test_search_in_keys_and_values(console: Page, etcd_client: Client) -> None:
     for number in range(300):
         etcd_client.put(f"/{number}", "Straße" if number == 250 else "-")
@@ -97,6 +103,7 @@ def test_search_in_keys_and_values(console: Page, etcd_client: Client) -> None:
     expect(value(console)).to_have_text("Straße")
 
 
+@pytest.mark.release
 def test_searched_text_may_contain_any_byte(console: Page, etcd_client: Client) -> None:
     etcd_client.put(b"\xff/grass", "grün")
     console.get_by_label("Prefix").fill(r"\xff/")
@@ -107,6 +114,7 @@ def test_searched_text_may_contain_any_byte(console: Page, etcd_client: Client) 
     expect(value(console)).to_have_text("grün")
 
 
+@pytest.mark.release
 def test_text_is_found_in_a_binary_value(console: Page, etcd_client: Client) -> None:
     etcd_client.put("record", b"\xff\x08" + "Müller".encode())
     open_key(console, "&search=m%C3%BCller&values=on")
@@ -128,6 +136,7 @@ POD = (
 )
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("data", "shown", "formats"),
     [
@@ -154,6 +163,7 @@ def test_formats_of_values(
         expect(console.get_by_role("region", name="Selected key")).to_contain_text(text)
 
 
+@pytest.mark.release
 def test_copy_and_download(
     new_page: Callable[..., Page], etcd: Etcd, etcd_client: Client, tmp_path: Path
 ) -> None:
@@ -198,6 +208,7 @@ def test_keys_and_values_are_never_markup(console: Page, etcd_client: Client) ->
 # History.
 
 
+@pytest.mark.release
 def test_versions_are_compared_and_restored(console: Page, etcd_client: Client) -> None:
     revisions = [etcd_client.put("k", f"same\nversion {number}\n").header.revision for number in range(3)]
     open_key(console, "k")
@@ -216,6 +227,7 @@ def test_versions_are_compared_and_restored(console: Page, etcd_client: Client) 
     assert etcd_client.get("k").value == b"same\nversion 0\n"
 
 
+@pytest.mark.release
 def test_formatting_does_not_hide_a_difference(console: Page, etcd_client: Client) -> None:
     revision = etcd_client.put("k", '{"a":1}').header.revision
     etcd_client.put("k", '{ "a": 1 }')
@@ -223,6 +235,7 @@ def test_formatting_does_not_hide_a_difference(console: Page, etcd_client: Clien
     expect(console.get_by_role("region", name="Difference")).to_contain_text('{"a":1}{ "a": 1 }')
 
 
+@pytest.mark.release
 def test_deleted_key_is_restored(console: Page, etcd_client: Client) -> None:
     revision = etcd_client.put("k", "before").header.revision
     etcd_client.delete("k")
@@ -236,6 +249,7 @@ def test_deleted_key_is_restored(console: Page, etcd_client: Client) -> None:
     expect(row(console, "k")).to_be_visible()
 
 
+@pytest.mark.release
 def test_versions_before_a_deletion_can_be_compared(console: Page, etcd_client: Client) -> None:
     """A key that is created again has its version numbers twice."""
     revision = etcd_client.put("k", "before").header.revision
@@ -254,6 +268,7 @@ def test_versions_before_a_deletion_can_be_compared(console: Page, etcd_client: 
     expect(versions.filter(has_text="shown above")).to_contain_text(f"Revision {revision + 3}")
 
 
+@pytest.mark.release
 def test_whole_tree_as_of_a_revision(console: Page, etcd_client: Client) -> None:
     etcd_client.put("a/1", "old")
     revision = etcd_client.put("a/2", "old").header.revision
@@ -278,6 +293,7 @@ def test_whole_tree_as_of_a_revision(console: Page, etcd_client: Client) -> None
 # Changes.
 
 
+@pytest.mark.release
 def test_nothing_can_be_changed_before_edit_mode(console: Page, etcd_client: Client) -> None:
     etcd_client.put("a/k", "value")
     open_key(console, "a/k")
@@ -290,6 +306,7 @@ def test_nothing_can_be_changed_before_edit_mode(console: Page, etcd_client: Cli
     expect(changes.first).to_be_visible()
 
 
+@pytest.mark.release
 def test_edit_mode_is_off_after_going_back(console: Page, etcd: Etcd) -> None:
     start_editing(console)
     console.goto(f"{etcd.url}/version")
@@ -319,6 +336,7 @@ def test_edit_fails_if_the_key_has_changed(console: Page, etcd_client: Client) -
     assert etcd_client.get("k").value == b"mine"
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("opener", ["Edit", "New key"])
 def test_typed_value_survives_a_cancelled_review(console: Page, etcd_client: Client, opener: str) -> None:
     etcd_client.put("k", "first")
@@ -338,6 +356,7 @@ def test_typed_value_survives_a_cancelled_review(console: Page, etcd_client: Cli
     expect(value(console)).to_have_text("corrected")
 
 
+@pytest.mark.release
 def test_binary_value_is_edited_as_digits_and_keeps_its_lease(console: Page, etcd_client: Client) -> None:
     lease = etcd_client.lease(600)
     etcd_client.put("k", b"\x00\xff", lease=lease)
@@ -370,6 +389,7 @@ def test_key_is_created_and_deleted(console: Page, etcd_client: Client) -> None:
     assert not etcd_client.get(b"new/\x01key").kvs
 
 
+@pytest.mark.release
 def test_empty_store_says_how_to_add_a_key(console: Page) -> None:
     expect(console.get_by_text("switch on Edit and choose New key, or run etcdpyctl put")).to_be_visible()
     console.get_by_label("Prefix").fill("/app/")
@@ -377,6 +397,7 @@ def test_empty_store_says_how_to_add_a_key(console: Page) -> None:
     expect(console.get_by_text("There are no such keys.")).to_be_visible()
 
 
+@pytest.mark.release
 def test_new_key_gets_a_lease_with_its_ttl(console: Page, etcd_client: Client) -> None:
     start_editing(console)
     console.get_by_role("button", name="New key").click()
@@ -395,6 +416,7 @@ def test_new_key_gets_a_lease_with_its_ttl(console: Page, etcd_client: Client) -
     assert etcd_client.time_to_live(saved.lease).granted_ttl == 600
 
 
+@pytest.mark.release
 def test_directory_is_deleted_after_typing_its_name(console: Page, etcd_client: Client) -> None:
     fill_tree(etcd_client, 2, 3)
     etcd_client.put("/apple", "stays")
@@ -413,6 +435,7 @@ def test_directory_is_deleted_after_typing_its_name(console: Page, etcd_client: 
     expect(console.get_by_role("treeitem")).to_have_text(["/apple"])
 
 
+@pytest.mark.release
 def test_keyboard_alone_is_enough(console: Page, etcd_client: Client) -> None:
     fill_tree(etcd_client, 1, 2)
     console.reload()
@@ -431,6 +454,7 @@ def test_keyboard_alone_is_enough(console: Page, etcd_client: Client) -> None:
     expect(row(console, "000/")).to_have_attribute("aria-expanded", "false")
 
 
+@pytest.mark.release
 def test_keyboard_skips_the_header(console: Page) -> None:
     expect(console.get_by_text("The store is empty.")).to_be_visible()
     address = console.url
@@ -440,6 +464,7 @@ def test_keyboard_skips_the_header(console: Page) -> None:
     expect(console.get_by_label("Prefix")).to_be_focused()
 
 
+@pytest.mark.release
 def test_enter_selects_nothing_in_an_empty_list(console: Page) -> None:
     expect(console.get_by_text("The store is empty.")).to_be_visible()
     console.get_by_role("tree").press("Enter")
@@ -449,6 +474,7 @@ def test_enter_selects_nothing_in_an_empty_list(console: Page) -> None:
 # Failures.
 
 
+@pytest.mark.release
 def test_stopped_member_is_reported_and_can_be_tried_again(
     console: Page, etcd: Etcd, etcd_client: Client
 ) -> None:
@@ -462,6 +488,7 @@ def test_stopped_member_is_reported_and_can_be_tried_again(
     expect(row(console, "k")).to_be_visible()
 
 
+@pytest.mark.release
 def test_typed_text_is_discarded_only_after_a_question(console: Page, etcd_client: Client) -> None:
     etcd_client.put("key", "old\r\n")
     open_key(console, "key")
@@ -487,6 +514,7 @@ def test_typed_text_is_discarded_only_after_a_question(console: Page, etcd_clien
         assert console.evaluate(may_leave)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("is_prefix", [True, False])
 def test_a_deleted_value_leaves_the_screen(console: Page, etcd_client: Client, is_prefix: bool) -> None:
     etcd_client.put("/app/key", "old")

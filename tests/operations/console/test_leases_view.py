@@ -3,6 +3,8 @@
 import re
 from typing import TYPE_CHECKING
 
+import pytest
+
 from tests.support.console import expect
 
 if TYPE_CHECKING:
@@ -10,6 +12,8 @@ if TYPE_CHECKING:
 
     from etcdpy.client import Client
     from etcdpy.testing.servers import Etcd
+
+pytestmark = pytest.mark.release
 
 
 def test_a_lease_shows_its_keys_and_is_revoked(console: Page, etcd_client: Client) -> None:

@@ -22,6 +22,8 @@ from tests.support.pki import Authority
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.land
+
 STATUS = "maintenance/status"
 
 

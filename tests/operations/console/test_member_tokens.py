@@ -10,6 +10,8 @@ from etcdpy.state.auth import AuthFailed, InvalidAuthToken, passwords
 from tests.api.rpc.fakes import FakeMember
 from tests.support.inprocess import run
 
+pytestmark = pytest.mark.land
+
 
 def new_hash():
     return passwords.encode_hash(passwords.hash_password(b"secret", 4))

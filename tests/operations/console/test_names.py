@@ -1,7 +1,11 @@
 """Names are shown and sent exactly, with their spaces."""
 
+import pytest
+
 from tests.operations.console.keys_view import start_editing
 from tests.support.console import expect
+
+pytestmark = pytest.mark.release
 
 
 def test_roles_that_differ_in_spaces_are_told_apart(console, etcd, etcd_client):

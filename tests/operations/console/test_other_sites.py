@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from etcdpy.client import Client
     from etcdpy.testing.servers import Etcd
 
+pytestmark = pytest.mark.release
+
 # Browsers send such a request without asking the server first.
 PUT_KEY = """async (url) => {
   await fetch(url + "/v3/kv/put", {method: "POST", mode: "no-cors", body: JSON.stringify({key: btoa("k")})});

@@ -8,7 +8,7 @@ from tests.support.console import PASSWORD, enable_auth, expect, sign_in
 from tests.support.scrape import fetch
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.etcd("--bcrypt-cost=4")
+pytestmark = [pytest.mark.release, pytest.mark.etcd("--bcrypt-cost=4")]
 
 
 def intercept_changes(page, handle):

@@ -3,11 +3,15 @@
 import json
 from http.client import HTTPConnection
 
+import pytest
+
 from etcdpy.api.rpc.http import browser_repeats
 from etcdpy.client import prefix
 from etcdpy.testing.ports import free_ports
 from tests.support.console import expect
 from tests.support.relay import Relay
+
+pytestmark = pytest.mark.release
 
 
 def test_directory_is_deleted_once_if_the_response_is_lost(etcd, etcd_client, new_page):

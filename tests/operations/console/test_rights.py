@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 
     from etcdpy.testing.servers import Cluster
 
+pytestmark = pytest.mark.release
+
 # Who is allowed to call a method, by etcd's rules. The console's own methods follow those of the gateway.
 EVERYBODY = "everybody, without a token"
 USERS = "every user"

@@ -9,7 +9,7 @@ from etcdpy.client import Client, prefix
 from tests.operations.console.keys_view import open_key, review_edit, start_editing, value
 from tests.support.console import PASSWORD, enable_auth, expect, read_token, sign_in
 
-pytestmark = pytest.mark.etcd("--bcrypt-cost=4")
+pytestmark = [pytest.mark.land, pytest.mark.etcd("--bcrypt-cost=4")]
 SECRET = "alice's secret"
 
 
@@ -82,12 +82,14 @@ def test_a_value_ends_with_its_session(page, root, successor):
     assert "/allowed/" not in page.url + page.content()
 
 
+@pytest.mark.release
 def test_signing_out_clears_the_address(page):
     page.get_by_role("button", name="Sign out alice").click()
     expect(page.get_by_role("dialog", name="Sign in")).to_be_visible()
     assert page.url.endswith("#/keys")
 
 
+@pytest.mark.release
 @pytest.mark.etcd("--bcrypt-cost=4", "--auth-token-ttl=15")
 def test_an_idle_page_is_cleared_when_its_token_expires(page):
     page.unroute_all(behavior="wait")
@@ -95,6 +97,7 @@ def test_an_idle_page_is_cleared_when_its_token_expires(page):
     assert SECRET not in page.content()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("successor", ["alice", "root"])
 def test_only_its_author_continues_a_change(page, root, successor):
     dialog = review_edit(page, "/allowed/a", "typed by alice")
@@ -110,6 +113,7 @@ def test_only_its_author_continues_a_change(page, root, successor):
     assert root.get("/allowed/a").value == stored.encode()
 
 
+@pytest.mark.release
 def test_a_watch_ends_with_its_session(page, root, etcd):
     with page.expect_websocket() as opened:
         page.goto(f"{etcd.url}/console/#/watch?prefix=/allowed/&revision=1")
@@ -121,6 +125,7 @@ def test_a_watch_ends_with_its_session(page, root, etcd):
     assert SECRET not in page.content()
 
 
+@pytest.mark.release
 def test_the_list_of_users_ends_with_its_session(root, etcd, new_page):
     root.user_add("admin", PASSWORD)
     root.user_grant_role("admin", "root")
@@ -139,6 +144,7 @@ def test_the_list_of_users_ends_with_its_session(root, etcd, new_page):
     assert "new" not in root.role_list()
 
 
+@pytest.mark.release
 def test_a_stale_jwt_ends_the_session(etcd_servers, new_page, tmp_path):
     (tmp_path / "key").write_text("k" * 32)
     flag = f"--auth-token=jwt,sign-method=HS256,priv-key={tmp_path / 'key'}"
@@ -159,6 +165,7 @@ def test_a_stale_jwt_ends_the_session(etcd_servers, new_page, tmp_path):
         page.close()
 
 
+@pytest.mark.release
 def test_the_jwt_of_a_deleted_user_is_no_session(etcd_servers, tmp_path):
     (tmp_path / "key").write_text("k" * 32)
     flag = f"--auth-token=jwt,sign-method=HS256,priv-key={tmp_path / 'key'}"
@@ -180,6 +187,7 @@ def test_the_jwt_of_a_deleted_user_is_no_session(etcd_servers, tmp_path):
             assert status(name) == 401
 
 
+@pytest.mark.release
 def test_a_member_that_has_forgotten_the_token_is_still_shown(etcd_cluster, new_page):
     serving, (restarted, _) = etcd_cluster.leader(), etcd_cluster.followers()
     with Client(serving.url) as client:
@@ -197,6 +205,7 @@ def test_a_member_that_has_forgotten_the_token_is_still_shown(etcd_cluster, new_
     expect(page.get_by_role("dialog")).to_have_count(0)
 
 
+@pytest.mark.release
 def test_a_password_needs_consent_without_tls(root, etcd, new_page):
     # The browser trusts every loopback address.
     page = new_page()

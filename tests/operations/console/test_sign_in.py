@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
     from etcdpy.client import Client
     from etcdpy.testing.servers import Etcd
-pytestmark = pytest.mark.etcd("--bcrypt-cost=4")
+pytestmark = [pytest.mark.release, pytest.mark.etcd("--bcrypt-cost=4")]
 
 
 @pytest.fixture

@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
     from tests.support.pki import Identity
 
+pytestmark = pytest.mark.release
+
 
 IGNORED_NAME = "CommonName of client sending a request against gateway will be ignored"
 

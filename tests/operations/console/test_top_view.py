@@ -1,8 +1,12 @@
 """The view of who causes the load, on all members."""
 
+import pytest
+
 from etcdpy.client import Client, prefix
 from etcdpy.operations.top_report import MemberCount, format_report, report_json
 from tests.support.console import expect
+
+pytestmark = pytest.mark.release
 
 ODD = "/<img src=x>/\x1b/"
 

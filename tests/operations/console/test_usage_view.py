@@ -1,6 +1,10 @@
 """The view of what fills the database: bars that are opened prefix by prefix."""
 
+import pytest
+
 from tests.support.console import enable_auth, expect, sign_in
+
+pytestmark = pytest.mark.release
 
 
 def test_prefixes_are_opened_down_to_a_key(console, etcd_client):

@@ -2,10 +2,14 @@
 
 import json
 
+import pytest
+
 from etcdpy.client import Client
 from tests.commands.ctl.kube_objects import bomb, compressed, damaged, frame
 from tests.operations.console.keys_view import open_key, row, start_editing, value
 from tests.support.console import expect
+
+pytestmark = pytest.mark.release
 
 
 def review(page, key, edit):

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from etcdpy.client import Client
     from etcdpy.testing.servers import Etcd
 
+pytestmark = pytest.mark.release
+
 
 def test_events_are_visible_on_a_narrow_screen_after_a_key(etcd: Etcd, new_page: Callable[..., Page]) -> None:
     page = new_page(viewport={"width": 400, "height": 800})

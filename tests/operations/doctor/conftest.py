@@ -7,6 +7,7 @@ import pytest
 
 from etcdpy.commands.ctl.main import main
 from tests.operations.doctor.stage import Shared, Stage
+from tests.support.programs import BOTH_KINDS
 
 
 @pytest.fixture
@@ -29,7 +30,7 @@ def ctl(capfd, monkeypatch):
     return run
 
 
-@pytest.fixture(scope="module", params=["candidate", "reference"])
+@pytest.fixture(scope="module", params=BOTH_KINDS)
 def shared(request, tmp_path_factory):
     with ExitStack() as stack:
         yield Shared(request.getfixturevalue(request.param), tmp_path_factory.mktemp("shared"), stack)

@@ -11,7 +11,8 @@ from tests.support.console import PASSWORD, enable_auth
 from tests.support.programs import built_kind
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
+
 OFTEN = "--backup-interval=100ms"
 
 
@@ -29,7 +30,6 @@ def about_backup(report):
     return {code for code in codes(report) if code.startswith(("backup", "learner", "mixed"))}
 
 
-@pytest.mark.slow
 def test_a_store_that_fails_and_returns(candidate, tmp_path, ctl, monkeypatch):
     archive, away = tmp_path / "archive", tmp_path / "away"
     with ExitStack() as stack:
@@ -53,8 +53,7 @@ def test_a_store_that_fails_and_returns(candidate, tmp_path, ctl, monkeypatch):
         assert about_backup(wait_for(stage, arguments, reaches(3))) == {"backup-lost-files"}
 
 
-@pytest.mark.external
-@pytest.mark.parametrize("release", ["3.7", pytest.param("3.6", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("release", ["3.7", pytest.param("3.6", marks=pytest.mark.release)])
 def test_a_learner_that_archives_a_cluster_of_etcd(release, candidate, tmp_path, ctl):
     url = (tmp_path / "archive").as_uri()
     with ExitStack() as stack:

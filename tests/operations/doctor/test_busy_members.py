@@ -13,6 +13,8 @@ from etcdpy.foundation.metrics import exposition
 from etcdpy.operations.doctor.metrics import parse_metrics
 from tests.operations.doctor.reports import member, report
 
+pytestmark = pytest.mark.land
+
 
 @pytest.mark.parametrize(
     ("run_s", "waited_s"),

@@ -30,13 +30,12 @@ from tests.operations.doctor.stage import (
     wait_for,
 )
 from tests.support.console import PASSWORD, enable_auth
-from tests.support.groups import installed_program
 from tests.support.programs import built_kind
 from tests.support.scrape import fetch
+from tests.support.tiers import installed_program
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
-slow, external = pytest.mark.slow, pytest.mark.external
+pytestmark = pytest.mark.release
 
 
 def dead_member(stage):
@@ -271,63 +270,56 @@ def advertising(stage, port):
     return (leader.endpoint,)
 
 
-def trouble(expected, prepare, *marks, name=""):
-    return pytest.param(set(expected.split()), prepare, marks=marks, id=name or expected)
+def trouble(expected, prepare, name=""):
+    return pytest.param(set(expected.split()), prepare, id=name or expected)
 
 
 TROUBLES = [
-    trouble("dead-member", dead_member, slow),
-    trouble("dead-member", frozen_leader, slow, name="frozen leader"),
-    trouble("no-quorum dead-member", lost_quorum, slow),
-    trouble(
-        "no-quorum", lambda s: lost_quorum(s, f"--user=root:{PASSWORD}"), slow, name="no quorum to log in"
-    ),
-    trouble("no-quorum", no_quorum_and_no_metrics, slow, name="no quorum, login or metrics"),
-    trouble("no-leader", no_peer_network, slow),
-    trouble("cut-off-member", cut_off_member, slow),
-    trouble("lagging-member", lagging_member, slow),
-    trouble("unreachable-member", lambda s: advertising(s, free_ports(1)[0]), slow),
-    trouble("unreachable-member", lambda s: advertising(s, 0), slow, name="the URL of another member"),
-    trouble("no-quorum even-size unstarted-member", lambda s: unstarted(s, learner=False), slow),
-    trouble("learner", lambda s: unstarted(s, learner=True), external, name="unstarted learner"),
-    trouble("learner", forgotten_learner, slow),
-    trouble("even-size", lambda s: (s.cluster(kinds=[s.kind] * 2).members[0].endpoint,), slow),
+    trouble("dead-member", dead_member),
+    trouble("dead-member", frozen_leader, name="frozen leader"),
+    trouble("no-quorum dead-member", lost_quorum),
+    trouble("no-quorum", lambda s: lost_quorum(s, f"--user=root:{PASSWORD}"), name="no quorum to log in"),
+    trouble("no-quorum", no_quorum_and_no_metrics, name="no quorum, login or metrics"),
+    trouble("no-leader", no_peer_network),
+    trouble("cut-off-member", cut_off_member),
+    trouble("lagging-member", lagging_member),
+    trouble("unreachable-member", lambda s: advertising(s, free_ports(1)[0])),
+    trouble("unreachable-member", lambda s: advertising(s, 0), name="the URL of another member"),
+    trouble("no-quorum even-size unstarted-member", lambda s: unstarted(s, learner=False)),
+    trouble("learner", lambda s: unstarted(s, learner=True), name="unstarted learner"),
+    trouble("learner", forgotten_learner),
+    trouble("even-size", lambda s: (s.cluster(kinds=[s.kind] * 2).members[0].endpoint,)),
     trouble(
         "mixed-versions",
         lambda s: (s.cluster(kinds=[s.kind, s.kind, built_kind("3.6")]).members[0].endpoint,),
-        slow,
-        external,
     ),
-    trouble("different-clusters", lambda s: (f"{s.server().endpoint},{s.server().endpoint}",), slow),
-    trouble("alarm-nospace", lambda s: alarm(s, pb.NOSPACE), slow),
-    trouble("alarm-corrupt", lambda s: alarm(s, pb.CORRUPT), external),
-    trouble("different-data", lambda s: different_data(s, "--hash"), slow),
-    trouble("different-data", different_data, slow, name="different data without --hash"),
-    trouble("split-cluster force-flag", lambda s: two_leaders(s, gives_all=True), slow),
-    trouble("split-cluster force-flag", lambda s: two_leaders(s, gives_all=False), slow, name="found leader"),
-    trouble(
-        "different-clusters", lambda s: restored_beside_old_members(s, alone=True), slow, name="restored"
-    ),
+    trouble("different-clusters", lambda s: (f"{s.server().endpoint},{s.server().endpoint}",)),
+    trouble("alarm-nospace", lambda s: alarm(s, pb.NOSPACE)),
+    trouble("alarm-corrupt", lambda s: alarm(s, pb.CORRUPT)),
+    trouble("different-data", lambda s: different_data(s, "--hash")),
+    trouble("different-data", different_data, name="different data without --hash"),
+    trouble("split-cluster force-flag", lambda s: two_leaders(s, gives_all=True)),
+    trouble("split-cluster force-flag", lambda s: two_leaders(s, gives_all=False), name="found leader"),
+    trouble("different-clusters", lambda s: restored_beside_old_members(s, alone=True), name="restored"),
     trouble(
         "different-clusters",
         lambda s: restored_beside_old_members(s, alone=False),
-        slow,
         name="restored and waiting",
     ),
-    trouble("no-quorum dead-member waiting-member", waiting_for_a_quorum, slow),
-    trouble("broken-link", broken_link, slow),
-    trouble("different-flags", lambda s: with_own_flag(s, "--quota-backend-bytes=1000000000"), slow),
-    trouble("quota", nearly_full, slow),
-    trouble("fragmented", lambda s: rewritten(s, compacts=True), slow),
-    trouble("never-compacted", lambda s: rewritten(s, compacts=False), external),
-    trouble("slow-disk", slow_disk, slow, external),
-    trouble("slow-network", slow_network, slow),
-    trouble("frequent-elections", elections, slow),
-    trouble("clock-drift", clock_drift, slow),
-    trouble("certificate-expires", lambda s: expiring(s, "client"), slow),
-    trouble("certificate-expires", lambda s: expiring(s, "peer"), external, name="peer certificate"),
-    trouble("open-client-port", lambda s: open_port(s, "client"), slow, external),
-    trouble("open-peer-port", lambda s: open_port(s, "peer"), slow, external),
+    trouble("no-quorum dead-member waiting-member", waiting_for_a_quorum),
+    trouble("broken-link", broken_link),
+    trouble("different-flags", lambda s: with_own_flag(s, "--quota-backend-bytes=1000000000")),
+    trouble("quota", nearly_full),
+    trouble("fragmented", lambda s: rewritten(s, compacts=True)),
+    trouble("never-compacted", lambda s: rewritten(s, compacts=False)),
+    trouble("slow-disk", slow_disk),
+    trouble("slow-network", slow_network),
+    trouble("frequent-elections", elections),
+    trouble("clock-drift", clock_drift),
+    trouble("certificate-expires", lambda s: expiring(s, "client")),
+    trouble("certificate-expires", lambda s: expiring(s, "peer"), name="peer certificate"),
+    trouble("open-client-port", lambda s: open_port(s, "client")),
+    trouble("open-peer-port", lambda s: open_port(s, "peer")),
 ]
 
 
@@ -339,7 +331,6 @@ def test_doctor_names_the_trouble(stage, expected, prepare):
     assert report["status"] != "healthy"
 
 
-@external
 def test_a_cluster_from_health_to_the_loss_of_its_quorum(stage):
     cluster = stage.cluster("--auto-compaction-retention=1h")
     first, second, third = cluster.members
@@ -360,7 +351,6 @@ def test_a_cluster_from_health_to_the_loss_of_its_quorum(stage):
     assert (report["status"], report["failures_survived"]) == ("failing", None)
 
 
-@slow
 def test_a_mixed_cluster_is_healthy_and_stays_unchanged(stage, candidate, reference):
     cluster = stage.cluster(kinds=[stage.kind, candidate, reference])
     stage.client(cluster.leader()).put("key", "value")
@@ -374,7 +364,6 @@ def test_a_mixed_cluster_is_healthy_and_stays_unchanged(stage, candidate, refere
         assert after.raftIndex - after.raftTerm == before.raftIndex - before.raftTerm + entries
 
 
-@slow
 def test_a_token_is_not_sent_to_an_advertised_url_without_tls(stage):
     cluster = stage.cluster()
     first, second, _ = cluster.members
@@ -400,8 +389,6 @@ def test_a_token_is_not_sent_to_an_advertised_url_without_tls(stage):
     assert PASSWORD.encode() not in relay.received
 
 
-@slow
-@external
 @pytest.mark.parametrize("release", ["3.5.1", "3.5", "3.6"])
 def test_older_releases_of_etcd_are_healthy(release, tmp_path, ctl):
     with ExitStack() as stack:
@@ -416,7 +403,6 @@ def test_older_releases_of_etcd_are_healthy(release, tmp_path, ctl):
         assert {one["check"] for one in report["unchecked"]} <= {"round trips", "the volume", "some flags"}
 
 
-@slow
 def test_a_member_that_waits_to_join_is_not_told_to_start(stage, candidate):
     cluster = stage.cluster(kinds=[stage.kind, candidate, candidate])
     first, second, third = cluster.members
@@ -429,7 +415,6 @@ def test_a_member_that_waits_to_join_is_not_told_to_start(stage, candidate):
     assert finding(report, "waiting-member")["text"] == "m3 runs without data, and waits to join."
 
 
-@slow
 def test_names_that_only_the_members_resolve_are_no_trouble(stage, monkeypatch):
     """As a compose cluster looks from its host: `localhost` stands for the name of a container."""
     cluster = StagedCluster(stage.directory / "cluster", [stage.kind] * 3, CLUSTER)
@@ -483,7 +468,6 @@ def with_small_volume(stage, size, cluster_class=StagedCluster):
     return cluster, leave_free
 
 
-@external
 def test_a_volume_that_fills_up(own_stage):
     cluster, leave_free = with_small_volume(own_stage, 3)
     for left, code, survived in ((20_000_000, "volume-low", 1), (0, "volume-full", 0)):
@@ -491,8 +475,6 @@ def test_a_volume_that_fills_up(own_stage):
         assert wait_for(own_stage, [cluster.members[0].endpoint], {code})["failures_survived"] == survived
 
 
-@slow
-@external
 def test_a_volume_is_full_when_the_next_log_segment_does_not_fit(own_stage):
     cluster, leave_free = with_small_volume(own_stage, 3)
     client = own_stage.client(cluster.members[0])
@@ -502,8 +484,6 @@ def test_a_volume_is_full_when_the_next_log_segment_does_not_fit(own_stage):
     assert wait_for(own_stage, [cluster.members[0].endpoint], {"volume-full"})["failures_survived"] == 0
 
 
-@slow
-@external
 @pytest.mark.parametrize("is_link_broken", [False, True])
 def test_five_members_with_a_full_volume(own_stage, is_link_broken):
     cluster, leave_free = with_small_volume(own_stage, 5, RelayedCluster)
@@ -524,7 +504,6 @@ def test_five_members_with_a_full_volume(own_stage, is_link_broken):
             client.put(f"key{number}", bytes(100_000))
 
 
-@slow
 def test_a_dial_that_etcd_reports_as_lost_still_counts(stage):
     cluster = stage.cluster(relayed=True)
     leader, (one, other) = cluster.leader(), cluster.followers()

@@ -15,8 +15,7 @@ from tests.operations.doctor.stage import IMPATIENT, codes, identity_flags
 from tests.support.console import PASSWORD, enable_auth
 from tests.support.pki import Authority
 
-pytestmark = pytest.mark.cluster
-slow = pytest.mark.slow
+pytestmark = pytest.mark.release
 
 
 def trusting(stage):
@@ -78,8 +77,8 @@ def secure_peer_port(stage):
     return stage.secure_peer_server(member)[1], trusting(stage), *identity_flags(member), "--dial-timeout=2s"
 
 
-def trouble(cause, prepare, *marks, name=""):
-    return pytest.param(cause, prepare, marks=marks, id=name or cause)
+def trouble(cause, prepare, name=""):
+    return pytest.param(cause, prepare, id=name or cause)
 
 
 TROUBLES = [
@@ -87,14 +86,14 @@ TROUBLES = [
     trouble("unknown-name", lambda s: ("no..such.invalid:1",)),
     trouble("closed-port", lambda s: (f"127.0.0.1:{free_ports(1)[0]}",)),
     trouble("closed-port", lambda s: (f"unix://{s.directory}/none",), name="no socket"),
-    trouble("no-route", full_backlog, slow),
-    trouble("no-response", silent_port, slow),
+    trouble("no-route", full_backlog),
+    trouble("no-response", silent_port),
     trouble("peer-port", lambda s: (f"127.0.0.1:{s.shared.plain.peer_port}",)),
-    trouble("not-etcd", metrics_port, slow),
+    trouble("not-etcd", metrics_port),
     trouble("not-etcd", forwarder_without_server, name="closed by a forwarder"),
     trouble("server-needs-tls", lambda s: (s.shared.secure.endpoint,)),
     trouble("server-has-no-tls", lambda s: (f"https://{s.shared.plain.endpoint}", trusting(s))),
-    trouble("unknown-ca", lambda s: (secure_url(s), *known_client(s)), slow, name="no CA"),
+    trouble("unknown-ca", lambda s: (secure_url(s), *known_client(s)), name="no CA"),
     trouble(
         "unknown-ca", lambda s: (secure_url(s), f"--cacert={Authority(s.directory).ca}", *known_client(s))
     ),
@@ -103,12 +102,11 @@ TROUBLES = [
     trouble(
         "server-certificate-expired",
         lambda s: (s.secure_server(s.shared.issued(2, 99)), trusting(s)),
-        slow,
         name="not yet valid",
     ),
-    trouble("tls-failed", lambda s: (s.secure_server(s.shared.authority.client()), trusting(s)), slow),
+    trouble("tls-failed", lambda s: (s.secure_server(s.shared.authority.client()), trusting(s))),
     trouble("client-certificate-missing", lambda s: (secure_url(s), trusting(s))),
-    trouble("client-certificate-missing", old_tls, slow, name="no certificate with TLS 1.2"),
+    trouble("client-certificate-missing", old_tls, name="no certificate with TLS 1.2"),
     trouble(
         "client-certificate-expired",
         lambda s: (secure_url(s), trusting(s), *identity_flags(s.shared.issued(-9, -3))),
@@ -120,7 +118,6 @@ TROUBLES = [
     trouble(
         "client-certificate-refused",
         lambda s: old_tls(s, *identity_flags(s.shared.authority.server())),
-        slow,
         name="a server's certificate with TLS 1.2",
     ),
     trouble("login-required", lambda s: (s.shared.plain.endpoint,)),
@@ -129,8 +126,8 @@ TROUBLES = [
     trouble(
         "login-refused", lambda s: (s.shared.plain.endpoint, "--auth-jwt-token=hunter2\né"), name="no token"
     ),
-    trouble("login-refused", certificate_and_token, slow, name="token beside a user's certificate"),
-    trouble("peer-port", secure_peer_port, slow, name="peer port with TLS"),
+    trouble("login-refused", certificate_and_token, name="token beside a user's certificate"),
+    trouble("peer-port", secure_peer_port, name="peer port with TLS"),
 ]
 
 

@@ -10,6 +10,8 @@ from etcdpy.operations.doctor.report import Severity
 from etcdpy.server.report.container import has_container_network
 from tests.operations.doctor.reports import codes, member, report, silent
 
+pytestmark = pytest.mark.land
+
 FLAGS = {"listen-client-urls": "http://0.0.0.0:2379", "listen-peer-urls": "http://0.0.0.0:2380"}
 
 

@@ -30,6 +30,8 @@ from tests.operations.doctor.stage import PATIENT
 from tests.support.console import PASSWORD, enable_auth
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.land
+
 COMPOSE = "compose:m1,m2,m3"
 KUBERNETES = "kubernetes:store/etcd"
 HOST_STEPS = re.compile(r"(?<!m1 )(?<!-- )etcdpyutl|--join|--data-dir|member/snap|--quota-backend-bytes")
@@ -136,7 +138,6 @@ def test_other_advice_of_a_running_member_has_steps_for_hosts_only_there(text, m
     assert not HOST_STEPS.search(fit_to_place(text))
 
 
-@pytest.mark.cluster
 def test_a_stale_password_for_the_join_is_a_finding_until_it_is_corrected(own_stage, tmp_path):
     file = tmp_path / "password"
     file.write_text(PASSWORD)

@@ -21,6 +21,8 @@ from tests.operations.doctor.reports import checked, codes, member, report, sile
 from tests.operations.doctor.stage import change_auth_revision, finding, wait_for
 from tests.support.console import PASSWORD, enable_auth
 
+pytestmark = pytest.mark.land
+
 
 def examined(number, members):
     """Return a healthy member that has answered doctor's requests with this member list."""
@@ -105,7 +107,6 @@ def test_reading_accounts_has_a_deadline():
     assert set(read_accounts([visit(), visit()], -1).values()) == {NO_RESPONSE}
 
 
-@pytest.mark.cluster
 def test_an_auth_revision_that_only_one_member_has_is_found(own_stage):
     cluster = own_stage.cluster(kinds=[own_stage.kind] * 2)
     enable_auth(own_stage.client(cluster.members[0]))
@@ -115,7 +116,7 @@ def test_an_auth_revision_that_only_one_member_has_is_found(own_stage):
     assert "the auth revision" in finding(found, "different-users")["text"]
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_etcd_and_etcdpy_report_equal_accounts(own_stage, reference):
     cluster = own_stage.cluster(kinds=[own_stage.kind, reference, reference])
     client = own_stage.client(cluster.members[0])

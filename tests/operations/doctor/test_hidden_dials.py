@@ -9,6 +9,8 @@ from etcdpy.operations.doctor import hidden_dials
 from etcdpy.operations.doctor.observations import Contact, Durations, Metrics
 from etcdpy.operations.doctor.visits import Visit
 
+pytestmark = pytest.mark.land
+
 HEALTHY_S, FAILING_S = 30, 5
 HEARTBEAT_S = 5 / 3
 

@@ -15,6 +15,8 @@ from tests.operations.doctor.stage import PATIENT, finding, wait_for
 from tests.support.programs import clean_environment
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.land
+
 OTHER = "http://10.0.0.9:2380"
 IGNORED_FLAG = {"is_peer_url_ignored": True, "flags": {"initial-advertise-peer-urls": OTHER}}
 
@@ -46,7 +48,6 @@ def test_ignored_flag_beside_a_url_that_works_is_only_a_note():
     assert any(f"member update 1 --peer-urls={OTHER}" in note for note in found.notes)
 
 
-@pytest.mark.cluster
 def test_moved_cluster_gets_advice_that_works(own_stage):
     cluster = own_stage.cluster(kinds=[own_stage.kind] * 2)
     moved = cluster.members[0]

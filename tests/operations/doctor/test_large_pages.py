@@ -10,6 +10,8 @@ from etcdpy.operations.doctor import threads
 from etcdpy.operations.doctor.metrics import parse_metrics
 from etcdpy.operations.doctor.sockets import PAGE_BYTES_MAX, Dialer
 
+pytestmark = pytest.mark.land
+
 LINE = b'grpc_server_handling_seconds_bucket{grpc_method="Range",grpc_type="unary",le="0.005"} 12345\n'
 
 

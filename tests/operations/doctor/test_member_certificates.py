@@ -15,6 +15,8 @@ from tests.operations.doctor.stage import DAY as ONE_DAY
 from tests.support.pki import Authority
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.land
+
 TLS_PORTS = ("--listen-peer-urls=https://127.0.0.1:2380", "--listen-client-urls=https://127.0.0.1:2379")
 
 

@@ -10,6 +10,8 @@ from etcdpy.operations.doctor.report import Severity
 from etcdpy.server.report import status
 from tests.operations.doctor.reports import checked, codes, member, report
 
+pytestmark = pytest.mark.land
+
 DIFFERS = {"errors": ["etcdserver: data differs from member 3 [different-data]"]}
 STALLED = {"errors": ["etcdserver: the database's flush has stalled [flush-stalled]"]}
 DAMAGED = {"errors": ["etcdserver: damaged database: the record at revision 3 is damaged [damaged-database]"]}

@@ -14,7 +14,7 @@ from tests.operations.doctor.stage import Shared, Stage
 from tests.support.scrape import fetch
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.cluster, pytest.mark.external]
+pytestmark = pytest.mark.release
 
 TIMING = ("--election-timeout=500", "--heartbeat-interval=50")
 LIMITS = ("--dial-timeout=2s", "--command-timeout=2s")
@@ -128,7 +128,7 @@ FIRST = (*TROUBLES[:2], Troubles.forced_member, Troubles.alarm, Troubles.dead_me
 
 
 @pytest.mark.parametrize(
-    "number", [pytest.param(one, marks=() if one in SHORT_SEEDS else pytest.mark.slow) for one in SEEDS]
+    "number", [pytest.param(one, marks=() if one in SHORT_SEEDS else pytest.mark.release) for one in SEEDS]
 )
 def test_doctor_promises_exactly_what_holds(number, seed, candidate, reference, tmp_path, ctl):
     rng = random.Random(f"{seed} {number}")

@@ -18,7 +18,7 @@ from tests.support.application import Application
 from tests.support.console import PASSWORD, enable_auth
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.release
 
 
 class Patient:
@@ -66,7 +66,6 @@ class Patient:
         self.cluster.launch(member)
 
 
-@pytest.mark.external
 def test_commands_for_members_and_alarms(own_stage):
     patient = Patient(own_stage)
     cluster = patient.cluster
@@ -89,7 +88,6 @@ def test_commands_for_members_and_alarms(own_stage):
     patient.check_cured()
 
 
-@pytest.mark.slow
 def test_a_peer_url_that_leads_to_another_server(stage):
     patient = Patient(stage)
     third, stranger = patient.cluster.members[2], stage.server()
@@ -102,7 +100,6 @@ def test_a_peer_url_that_leads_to_another_server(stage):
     patient.check_cured()
 
 
-@pytest.mark.slow
 def test_a_learner_is_promoted(stage):
     patient = Patient(stage, size=2)
     patient.cluster.join(patient.cluster.new_member("late", stage.kind), learner=True)
@@ -111,7 +108,6 @@ def test_a_learner_is_promoted(stage):
     patient.check_cured()
 
 
-@pytest.mark.slow
 def test_all_fragmented_members_are_defragmented(stage):
     patient = Patient(stage, QUOTA, *(["--auto-maintenance=false"] if "etcdpy" in stage.kind.name else []))
     for _ in range(30):
@@ -137,7 +133,6 @@ def test_all_fragmented_members_are_defragmented(stage):
     patient.check_cured()
 
 
-@pytest.mark.slow
 def test_a_command_reaches_the_cluster_with_the_login_of_the_examination(stage, monkeypatch):
     patient = Patient(stage, size=1)
     enable_auth(patient.client)
@@ -149,7 +144,6 @@ def test_a_command_reaches_the_cluster_with_the_login_of_the_examination(stage, 
     assert {key: root.get(key).value for key in patient.written} == patient.written
 
 
-@pytest.mark.slow
 def test_a_corrupt_member_is_replaced(own_stage):
     patient = Patient(own_stage)
     wrong = patient.cluster.members[2]
@@ -173,7 +167,6 @@ def run_on(directory, command):
     subprocess.run([Path(sys.executable).with_name("etcdpyutl"), *words], check=True, timeout=60)
 
 
-@pytest.mark.slow
 def test_a_lost_majority_is_recovered(own_stage):
     patient = Patient(own_stage)
     cluster = patient.cluster
@@ -198,7 +191,6 @@ def test_a_lost_majority_is_recovered(own_stage):
         application.check()
 
 
-@pytest.mark.slow
 def test_a_member_with_another_auth_revision_is_replaced(own_stage):
     patient = Patient(own_stage)
     with Application(patient.cluster.endpoints) as application:
@@ -209,7 +201,6 @@ def test_a_member_with_another_auth_revision_is_replaced(own_stage):
         application.check()
 
 
-@pytest.mark.slow
 def test_a_member_that_has_replayed_a_refused_learner_is_replaced(own_stage):
     patient = Patient(own_stage, "--strict-reconfig-check=false")
     cluster, (*right, wrong) = patient.cluster, patient.cluster.members
@@ -239,7 +230,6 @@ def test_a_member_that_has_replayed_a_refused_learner_is_replaced(own_stage):
         application.check()
 
 
-@pytest.mark.slow
 def test_a_split_cluster_is_united_with_the_writes_of_both_sides(own_stage):
     patient = Patient(own_stage)
     cluster, forced = patient.cluster, patient.cluster.members[2]

@@ -13,6 +13,8 @@ from tests.operations.doctor.stage import finding
 from tests.support.scrape import scrape
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.land
+
 # Without these, some flags do not apply.
 ENABLING = "--backup-url=file:///a --audit-log-path=- --enable-distributed-tracing"
 OTHER_VALUES = {
@@ -102,7 +104,6 @@ def test_shared_flags_exist():
     assert set(SHARED_FLAGS) <= set(FLAGS)
 
 
-@pytest.mark.cluster
 def test_doctor_finds_the_only_member_with_a_backup(own_stage, tmp_path):
     cluster = own_stage.cluster(kinds=[own_stage.kind] * 2)
     odd = cluster.members[1]

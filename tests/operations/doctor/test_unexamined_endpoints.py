@@ -10,6 +10,8 @@ from etcdpy.operations.doctor.observations import Contact
 from etcdpy.operations.doctor.report import Severity
 from tests.operations.doctor.reports import member, report
 
+pytestmark = pytest.mark.land
+
 URL = "https://m3:2379"
 WORKING = replace(member(3).contact, url=URL)
 UNEXAMINED = {

@@ -1,6 +1,10 @@
 """Doctor says that uploads come from a member only if that member can write the archive."""
 
+import pytest
+
 from tests.operations.doctor.reports import archiving, codes, report
+
+pytestmark = pytest.mark.land
 
 
 def test_a_member_whose_uploads_fail_is_not_named_as_their_source():

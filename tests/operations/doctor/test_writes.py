@@ -14,6 +14,8 @@ from tests.operations.doctor import stage as staging
 from tests.operations.doctor.reports import checked, codes, member, report
 from tests.support.console import PASSWORD, enable_auth
 
+pytestmark = pytest.mark.land
+
 COMMITTED, STUCK = {"write": Write()}, {"write": Write("no response in time", is_stuck=True)}
 REJECTED = {"write": Write("etcdserver: permission denied")}
 
@@ -73,9 +75,8 @@ def test_no_write_goes_through_a_member_that_is_known_to_refuse():
     assert visit.contact.write is None
 
 
-@pytest.mark.cluster
 @pytest.mark.parametrize(
-    "shared", ["candidate", pytest.param("reference", marks=pytest.mark.external)], indirect=True
+    "shared", ["candidate", pytest.param("reference", marks=pytest.mark.release)], indirect=True
 )
 def test_any_user_commits_the_write_during_an_alarm_without_a_revision(stage):
     server = stage.server("--quota-backend-bytes=100000000")

@@ -10,6 +10,8 @@ from etcdpy.operations.fencing.records import History, LogTail, MemberReport, Re
 from etcdpy.raft.messages import Message, MessageType
 from tests.raft.network import member_with
 
+pytestmark = pytest.mark.land
+
 OLD = History(1, 5)
 READ = LogTail(OLD, 1, {2: 102}, 2, {2: 2}, frozenset({1, 2, 3}))
 RECORD = Record(50, frozenset({OLD}), (READ,))

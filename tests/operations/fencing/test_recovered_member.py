@@ -9,7 +9,8 @@ import pytest
 from tests.operations.fencing.hosts import GAVE_WAY, REPORTED, Site, wait_for_archive, with_archive
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 TWO_HOURS_BEHIND = """
 import sys, time

@@ -14,11 +14,11 @@ from etcdpy.testing.firewall import Partition
 from tests.operations.fencing.hosts import REPORTED, Site
 from tests.operations.fencing.model import ORIGINAL, Settings, World
 from tests.operations.fencing.search import OUTAGES, random_step
-from tests.support.groups import needs
+from tests.support.tiers import needs
 from tests.support.waiting import eventually
 
 pytestmark = [
-    pytest.mark.cluster,
+    pytest.mark.release,
     pytest.mark.timeout(900),
     needs(lambda: "" if namespaces.is_available() else "needs root and network namespaces"),
 ]
@@ -183,7 +183,9 @@ def is_healthy(member):
     return True
 
 
-@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 21))])
+@pytest.mark.parametrize(
+    "seed", [1, *(pytest.param(seed, marks=pytest.mark.release) for seed in range(2, 21))]
+)
 def test_real_members_do_what_the_model_predicts(tmp_path, seed):
     with namespaces.Network() as network, Site(tmp_path) as site:
         hosts = network.place(site.members)

@@ -21,7 +21,8 @@ from tests.operations.fencing.hosts import (
 from tests.support.scrape import fetch
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 # On a busy machine, two old members could elect a leader before the recovered one answers, and then go on.
 LATE_ELECTION = ["--election-timeout=30000", "--initial-election-tick-advance=false"]
 

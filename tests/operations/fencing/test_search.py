@@ -8,7 +8,9 @@ from etcdpy.operations.fencing import rule
 from etcdpy.operations.fencing.records import Record
 from etcdpy.operations.fencing.rule import Verdict, check_old_member, check_premise, is_read
 from tests.operations.fencing.search import Search
-from tests.support.groups import sized
+from tests.support.tiers import sized
+
+pytestmark = pytest.mark.land
 
 STEPS = {
     "lose_disk",
@@ -24,7 +26,6 @@ STEPS = {
 }
 
 
-@pytest.mark.sized
 @pytest.mark.timeout(3600)
 def test_no_sequence_breaks_a_promise():
     search = Search()

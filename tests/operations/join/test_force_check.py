@@ -18,6 +18,8 @@ from etcdpy.state.cluster.founding import FoundingReport, Stage
 from etcdpy.state.cluster.member import MemberRecord, encode_member
 from tests.simulation.disk import SimDisk
 
+pytestmark = pytest.mark.land
+
 CLUSTER = 0xAB
 DATA, WAL = Path("/data"), Path("/wal")
 

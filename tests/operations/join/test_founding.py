@@ -14,8 +14,7 @@ from tests.support.scrape import fetch
 from tests.support.waiting import eventually
 
 # These tests mostly wait, like the others of the second group.
-pytestmark = [pytest.mark.cluster, pytest.mark.external]
-slow = pytest.mark.slow
+pytestmark = pytest.mark.release
 FOUNDING = "founding a cluster"
 CONTAINER = (sys.executable, "-m", "etcdpy.commands.container")
 
@@ -59,7 +58,6 @@ def test_two_empty_members_do_not_outvote_the_survivor(cluster):
         assert client.get("kept").value == b"1"
 
 
-@slow
 def test_survivor_that_is_cut_off_prevents_the_founding(cluster):
     survivor, *lost = cluster.members
     start(cluster, *cluster.members)
@@ -75,7 +73,6 @@ def test_survivor_that_is_cut_off_prevents_the_founding(cluster):
     assert not any(map(cluster.has_data, lost))
 
 
-@slow
 @pytest.mark.parametrize("killed", [1, 2])
 @pytest.mark.parametrize("step", [f"{FOUNDING}|joining the cluster", "created member", "now serving peer"])
 def test_founders_are_killed(cluster, step, killed):
@@ -99,7 +96,6 @@ def test_founders_are_killed(cluster, step, killed):
     assert len(first) == 3
 
 
-@slow
 @pytest.mark.parametrize("early", [1, 2])
 def test_founder_comes_after_others_have_founded(cluster, early):
     """Without `--join` they found on silence. One has no quorum yet, and two have elected a leader."""
@@ -113,7 +109,6 @@ def test_founder_comes_after_others_have_founded(cluster, early):
     assert not any("removed the member" in cluster.log(member) for member in members)
 
 
-@slow
 @pytest.mark.parametrize("survivor_is", ["etcd", "restored"])
 def test_survivor_that_has_done_nothing_yet_is_no_founder(cluster, survivor_is, tmp_path):
     survivor, *empty = cluster.members
@@ -143,7 +138,6 @@ def test_survivor_that_has_done_nothing_yet_is_no_founder(cluster, survivor_is, 
     assert not any(map(cluster.has_data, empty))
 
 
-@slow
 def test_member_that_joined_later_prevents_a_second_founding(cluster):
     founder, later, _ = cluster.members
     alone = (cluster.join(founder), cluster.initial(founder))
@@ -207,7 +201,6 @@ def test_later_member_is_remembered_and_found_at_an_optional_url(cluster):
         assert client.get("kept").value == b"1"
 
 
-@slow
 def test_founders_and_their_replacement_share_the_root_password(cluster):
     with_password = ("env", "ETCD_ROOT_PASSWORD=secret", *CONTAINER)
     founders = list(cluster.members)
@@ -220,7 +213,6 @@ def test_founders_and_their_replacement_share_the_root_password(cluster):
         assert client.auth_status().enabled
 
 
-@slow
 def test_first_start_with_a_further_member_in_the_flag(cluster):
     """As in a compose file that has grown. Only the further member can say that it has no data."""
     founders = list(cluster.members)
@@ -235,7 +227,6 @@ def test_first_start_with_a_further_member_in_the_flag(cluster):
     assert len(cluster.voters(further)) == 4
 
 
-@slow
 def test_founder_without_pre_vote_waits_for_slow_ones(cluster):
     """A campaign would raise its term, and the others would take it for a survivor."""
     first, *late = cluster.members

@@ -7,16 +7,17 @@ import pytest
 from etcdpy.client import Client
 from etcdpy.testing import namespaces
 from tests.operations.join.members import NO_DELAY, PASSWORD, Members, killed_at
-from tests.support.groups import needs
 from tests.support.programs import built_kind
+from tests.support.tiers import needs
 from tests.support.waiting import eventually
 
 # These tests mostly wait, like the others of the second group.
-pytestmark = [pytest.mark.cluster, pytest.mark.external]
-slow = pytest.mark.slow
+pytestmark = pytest.mark.release
 
 
-@pytest.mark.parametrize(("flags", "losses"), [([NO_DELAY], 1), pytest.param([], 3, marks=slow)])
+@pytest.mark.parametrize(
+    ("flags", "losses"), [([NO_DELAY], 1), pytest.param([], 3, marks=pytest.mark.release)]
+)
 def test_one_member_grows_to_three_and_members_replace_themselves(tmp_path, flags, losses):
     with Members(tmp_path, 3, *flags, is_secure=True) as cluster:
         first, *others = members = cluster.members
@@ -43,7 +44,7 @@ def test_one_member_grows_to_three_and_members_replace_themselves(tmp_path, flag
     ("release", "size", "flags"),
     [
         ("3.7", 1, [NO_DELAY]),
-        *(pytest.param(release, 3, [], marks=slow) for release in ("3.7", "3.6", "3.5")),
+        *(pytest.param(release, 3, [], marks=pytest.mark.release) for release in ("3.7", "3.6", "3.5")),
     ],
 )
 def test_cluster_of_etcd_becomes_one_of_etcdpy(tmp_path, release, size, flags):
@@ -87,7 +88,7 @@ STEPS = (
     "rounds",
     [
         pytest.param([STEPS], id="in turn"),
-        pytest.param([[step] for step in STEPS], id="each", marks=slow),
+        pytest.param([[step] for step in STEPS], id="each", marks=pytest.mark.release),
     ],
 )
 def test_join_is_killed_at_each_step(tmp_path, rounds):
@@ -159,7 +160,6 @@ def test_loopback_is_advertised_only_to_members_on_the_same_machine(tmp_path):
         assert "another member has a larger quota" in cluster.log(local)
 
 
-@slow
 def test_members_that_were_added_by_hand_are_adopted(tmp_path):
     """The first of them is needed for the quorum. The second is a learner, for which a third one waits."""
     with Members(tmp_path, 4, NO_DELAY) as cluster:
@@ -178,7 +178,6 @@ def test_members_that_were_added_by_hand_are_adopted(tmp_path):
         assert ids.items() < cluster.voters(waiting).items()
 
 
-@slow
 def test_wrong_credentials_end_the_joiner(tmp_path):
     with Members(tmp_path, 2, is_secure=True) as cluster:
         first, second = cluster.members
@@ -193,7 +192,6 @@ def test_wrong_credentials_end_the_joiner(tmp_path):
         assert set(cluster.voters(first)) == {"m1"}
 
 
-@slow
 def test_learner_is_promoted_while_the_member_of_the_flag_is_down(tmp_path):
     with Members(tmp_path, 4, NO_DELAY, is_secure=True) as cluster:
         *voters, joiner = cluster.members
@@ -209,7 +207,6 @@ def test_learner_is_promoted_while_the_member_of_the_flag_is_down(tmp_path):
         cluster.ready(joiner)
 
 
-@slow
 def test_member_that_answers_but_cannot_check_a_password_is_not_removed(tmp_path):
     """The peer URL leads to the joiner. At the client URL is a member without a quorum, as after a cut."""
     with Members(tmp_path, 5, NO_DELAY) as cluster:

@@ -23,6 +23,8 @@ from etcdpy.state.cluster import MemberRecord, Url
 from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.testing.ports import free_ports
 
+pytestmark = pytest.mark.land
+
 JOIN = "--join=http://127.0.0.1:1"
 
 

@@ -12,6 +12,8 @@ from etcdpy.net.http1.client import HttpClient
 from etcdpy.net.srv_records import DnsResolver, LookupFailed
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.land
+
 HOST = "etcd-0..svc"
 
 

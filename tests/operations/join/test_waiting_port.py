@@ -3,6 +3,8 @@
 import asyncio
 from contextlib import asynccontextmanager, closing, suppress
 
+import pytest
+
 from etcdpy.api.peer.headers import CLUSTER_ID, RAFT_TO, SERVER_FROM
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
@@ -12,6 +14,8 @@ from etcdpy.state.cluster.urls import Url
 from etcdpy.testing.ports import free_ports
 from tests.support.inprocess import run
 from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.land
 
 
 @asynccontextmanager

@@ -31,7 +31,7 @@ from tests.server.repair.damaged_cluster import (
 from tests.simulation import divergence
 from tests.simulation.database import Database
 
-pytestmark = pytest.mark.patches  # the simulator replaces the disk
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator replaces the disk
 
 KEY, OTHER_KEY = divergence.KEYS[:2]
 

@@ -12,6 +12,8 @@ from etcdpy.server.agreement.standing import Standing
 from etcdpy.server.agreement.votes import Evidence
 from etcdpy.server.base.comparison_messages import DataReport, Found
 
+pytestmark = pytest.mark.land
+
 VOTERS = [1, 2, 3]
 LEARNER = 4
 

@@ -25,7 +25,7 @@ from tests.state.mvcc_watch.conftest import RecordingSink
 from tests.support.client import Client
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="uses the page cache")
+pytestmark = [pytest.mark.release, pytest.mark.skipif(sys.platform != "linux", reason="uses the page cache")]
 
 PODS, LEASE = 300, 7
 SOME_KEYS = [b"pods/%03d" % number for number in range(0, PODS, 3)]

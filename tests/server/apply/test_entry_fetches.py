@@ -7,7 +7,7 @@ from etcdpy.server.apply.entry_fetches import BATCH_ENTRIES_MAX, BATCHES_MAX
 from etcdpy.storage.backend.fetching import Queue
 from tests.server.three_members import LEASE, ThreeMembers
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 
 
 def hold_fetches(process):

@@ -21,6 +21,8 @@ from etcdpy.state.auth.tokens import NoTokens
 from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
 
+pytestmark = pytest.mark.land
+
 KINDS = {pb.PutRequest: "put", pb.DeleteRangeRequest: "delete_range", pb.TxnRequest: "txn"}
 KEYS = (b"a", b"b", b"c" * 600)
 # The user may write but not read the second key, and read but not write the third one.

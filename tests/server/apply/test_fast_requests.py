@@ -30,6 +30,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
+pytestmark = pytest.mark.land
+
 KEYS = st.sampled_from([b"", b"a", b"b", b"a-key-of-several-bytes", b"k" * 200])
 VALUES = st.sampled_from([b"", b"1", b"2", b"v" * 300])
 NUMBERS = st.sampled_from([-1, 0, 1, 2, 3, 5, 300, 2**62])

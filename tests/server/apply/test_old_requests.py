@@ -8,6 +8,8 @@ from etcdpy.proto.membership_pb2 import ClusterMemberAttrSetRequest, ClusterVers
 from etcdpy.server.apply.requests import decode_entry, encode_request
 from etcdpy.state.auth import NO_USER
 
+pytestmark = pytest.mark.land
+
 
 def go_request(method: str, path: str, value: str) -> bytes:
     """Encode a request as Go does: with all fields that cannot be null, also those that are zero."""

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
     from etcdpy.server.base.proposals import Result
 
+pytestmark = pytest.mark.land
+
 FIRST_INDEX = 42
 LOGIN = InternalAuthenticateRequest(name="ann", simple_token="word").SerializeToString()
 REQUEST_ID = 77

@@ -5,7 +5,7 @@ import pytest
 from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest
 from tests.server.three_members import ThreeMembers
 
-pytestmark = pytest.mark.patches  # the simulator replaces the disk of the member
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator replaces the disk of the member
 
 
 def test_every_field_of_the_log_has_a_row() -> None:

@@ -16,8 +16,8 @@ from etcdpy.proto.wire.protobuf import encode_varint
 from etcdpy.server.apply.requests import decode_entry, encode_request
 from etcdpy.state.auth import NO_USER, AuthInfo
 from tests.support.applying import as_message, without_empty_unions
-from tests.support.groups import examples
 from tests.support.nested_txns import nested_put
+from tests.support.tiers import examples
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message

@@ -10,6 +10,8 @@ from etcdpy.state.lease import LeaseNotFound
 from etcdpy.storage.backend import Bucket
 from tests.server.apply.stepped_state import KEYS, State
 
+pytestmark = pytest.mark.land
+
 ROWS_MAX = 4
 LEASES = (7, -1)
 

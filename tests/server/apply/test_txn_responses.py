@@ -5,7 +5,7 @@ import pytest
 from etcdpy.proto import rpc_pb2 as pb
 from tests.server.three_members import ThreeMembers
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 
 
 def test_followers_apply_a_txn_without_reading() -> None:

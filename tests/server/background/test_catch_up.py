@@ -6,7 +6,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.background import raft_snapshots
 from tests.server.three_members import ThreeMembers
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 
 
 @pytest.mark.parametrize(("max_wals", "gets_snapshot"), [(0, False), (1, True)])

@@ -8,6 +8,8 @@ import pytest
 from etcdpy.server.background.cluster_version import CHECK_INTERVAL_S, VersionMonitor
 from etcdpy.state.cluster.version import Version
 
+pytestmark = pytest.mark.land
+
 
 class OneMember:
     """A member alone in its cluster, as `VersionMonitor` uses it."""

@@ -9,7 +9,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.background.compaction import BUSY_PAUSE_FACTOR, Compactions
 from tests.server.three_members import ThreeMembers
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 
 
 class Pauses(list):

@@ -23,6 +23,8 @@ from tests.server.apply.stepped_state import State
 from tests.server.three_members import ThreeMembers
 from tests.state.mvcc_watch.conftest import RecordingSink
 
+pytestmark = pytest.mark.land
+
 KEYS = [b"%03d" % number for number in range(240)]
 # On the slow disk, a step ends after three lookups.
 STEPS_MIN = len(KEYS) // 5
@@ -148,6 +150,7 @@ def test_page_checks_stop_between_the_large_values_of_a_leaf(state, slow_disk):
     assert len(list(state.backend.check_table_pages())) >= 2 * STEPS_MIN
 
 
+@pytest.mark.release
 def test_page_checks_that_stop_skip_no_value(state, slow_disk):
     data, size = state.backend.path.read_bytes(), state.backend.database.page_bytes
     starts = [start for start in range(0, len(data), size) if b"new" * 900 in data[start : start + size]]

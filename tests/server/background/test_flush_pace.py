@@ -16,7 +16,7 @@ from etcdpy.storage.backend import Bucket
 from tests.support.inprocess import run
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.patches
+pytestmark = [pytest.mark.land, pytest.mark.patches]
 
 
 @pytest.fixture(autouse=True)

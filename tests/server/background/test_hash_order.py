@@ -5,7 +5,7 @@ import pytest
 from etcdpy.proto import rpc_pb2 as pb
 from tests.server.three_members import ThreeMembers
 
-pytestmark = pytest.mark.patches
+pytestmark = [pytest.mark.land, pytest.mark.patches]
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from etcdpy.server.background import tasks
 from etcdpy.server.base.platform import DEFAULT_LIMITS
 from tests.server.three_members import TICK_S, ThreeMembers
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from tests.server.three_members import LEASE, ThreeMembers
 from tests.simulation.machine import SMALL_LIMITS
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 
 TTL_S, LATER_S = 100, 20
 

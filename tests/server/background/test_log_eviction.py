@@ -11,7 +11,7 @@ from etcdpy.server.background import raft_snapshots
 from tests.server.three_members import ThreeMembers
 from tests.simulation.conditions import Conditions
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 
 KEPT_BYTES, VALUE_BYTES = 8000, 1000
 LARGE_BYTES = KEPT_BYTES * 5 // 4

@@ -5,18 +5,19 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.server.background.raft_snapshots import LOG_BYTES_MAX
-from tests.support.groups import sized
 from tests.support.inprocess import cluster, leader_of, put, run
+from tests.support.tiers import sized
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.land
+
 VALUE = bytes(1 << 20)
 WRITES = sized(LOG_BYTES_MAX * 9 // 8, 2 * LOG_BYTES_MAX) // len(VALUE)
 
 
-@pytest.mark.sized
 def test_the_log_in_memory_is_compacted_by_size(tmp_path: Path) -> None:
     """By number, it is compacted after 10,000 entries, which could occupy 15 GB."""
 

@@ -16,7 +16,10 @@ if TYPE_CHECKING:
     from etcdpy.client import AsyncClient
     from etcdpy.embed import Server
 
+pytestmark = pytest.mark.land
 
+
+@pytest.mark.release
 @with_member
 async def test_hashing_leaves_no_open_readers(server: Server, client: AsyncClient) -> None:
     gc.disable()

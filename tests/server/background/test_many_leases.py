@@ -12,7 +12,7 @@ from etcdpy.server.requests.lease_lists import Listings, list_keys
 from tests.api.rpc.fakes import FakeMember, RecordingCall
 from tests.server.three_members import LEASE, TICK_S, ThreeMembers
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 
 TTL_S = 3
 

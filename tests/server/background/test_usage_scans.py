@@ -8,7 +8,7 @@ from etcdpy.server.background.usage_scans import WAITING_MAX
 from etcdpy.server.base.errors import TooManyRequests
 from tests.server.three_members import ThreeMembers
 
-pytestmark = pytest.mark.patches
+pytestmark = [pytest.mark.land, pytest.mark.patches]
 
 
 class Caller:

@@ -14,7 +14,7 @@ from etcdpy.state.mvcc.watch.watcher import WatchConnection
 from tests.simulation.clock import SimClock
 from tests.state.mvcc_watch.conftest import FakeStore
 
-pytestmark = pytest.mark.patches
+pytestmark = [pytest.mark.land, pytest.mark.patches]
 
 
 class Stream:

@@ -1,10 +1,13 @@
 """The state machine of `server.base.damage`, driven as the member's tasks drive it."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from etcdpy.server.base.damage import TRANSITIONS, Cause, Damage, Phase
 from etcdpy.state.mvcc.errors import Finding
+
+pytestmark = pytest.mark.land
 
 RECORD = Finding("a record", is_record=True)
 EVENTS = {

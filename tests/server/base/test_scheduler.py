@@ -4,6 +4,8 @@ import pytest
 
 from etcdpy.server.base.scheduler import FREE_ITERATIONS_MAX, SLICE_S, Lane, Scheduler
 
+pytestmark = pytest.mark.land
+
 
 class Loop:
     """An event loop and a clock that the test controls. `done` has the names of the steps that have run."""

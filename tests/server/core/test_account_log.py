@@ -12,13 +12,14 @@ from etcdpy.server.core.account_log import FAILURE_LINES_MAX, FAILURE_PERIOD_S, 
 from tests.operations.audit.auditing import PASSWORD, audited, never, put, require_login
 from tests.support.client import Client
 
+pytestmark = pytest.mark.land
+
 
 def logged(member):
     member.server.stop()
     return [json.loads(line) for line in member.server.log.splitlines()]
 
 
-@pytest.mark.cluster
 def test_each_change_is_logged_with_the_acting_user(tmp_path):
     with audited(tmp_path, "--audit-log-path=") as member, Client(member.server.endpoint) as other:
         client = member.client
@@ -75,7 +76,6 @@ def test_flood_of_failures_is_limited_and_hides_no_other_address():
     assert lines[-1] == {"remote": "10.0.0.1:1"}
 
 
-@pytest.mark.cluster
 @pytest.mark.parametrize(
     ("flag", "level"), [("--log-level=debug", "debug"), ("--warning-unary-request-duration=1ns", "warn")]
 )
@@ -94,7 +94,6 @@ def test_request_line_names_the_caller_and_the_key(tmp_path, flag, level):
     assert (len(txn["request content"]), read["response count"]) == (1027, 2)
 
 
-@pytest.mark.cluster
 @pytest.mark.parametrize(("first_level", "metrics"), [("info", "basic"), ("debug", "extensive")])
 def test_request_lines_follow_a_change_of_the_log_level(tmp_path, first_level, metrics):
     flags = ("--audit-log-path=", "--enable-pprof", f"--log-level={first_level}", f"--metrics={metrics}")

@@ -10,6 +10,8 @@ from etcdpy.server.core.origin import Lineage
 from tests.server.core.history_starts import ADDED, ELECTED, FIRST, SECOND, WAL, after_crash, recover, start
 from tests.simulation.disk import SimDisk
 
+pytestmark = pytest.mark.land
+
 
 @pytest.fixture
 def disk():

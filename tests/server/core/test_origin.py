@@ -9,6 +9,8 @@ from etcdpy.server.core.stored_id import encode_id
 from tests.server.core.history_starts import ADDED, ELECTED, FIRST, WAL, after_crash, recover, start
 from tests.simulation.disk import SimDisk
 
+pytestmark = pytest.mark.land
+
 OURS, OTHER = 0xAA, 0xBB
 RESTORED = Lineage(0, OURS, is_strict=True)
 OLD_WITHOUT_ID = Lineage(0, NO_ORIGIN)

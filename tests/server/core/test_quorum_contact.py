@@ -11,7 +11,7 @@ from tests.raft.network import Network
 from tests.server.three_members import LEASE, TICK_S, ThreeMembers
 from tests.simulation.network import Cut
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 
 TTL_S = 5
 ELECTION_S = 1.0

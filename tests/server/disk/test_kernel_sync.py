@@ -20,6 +20,8 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator
     from pathlib import Path
 
+pytestmark = pytest.mark.land
+
 
 ON_LINUX = pytest.mark.skipif(sys.platform != "linux", reason="needs asynchronous I/O of Linux")
 

@@ -11,7 +11,7 @@ from etcdpy.raft.messages import ConfState, Entry, HardState, Ready, Snapshot
 from etcdpy.server.disk.log_writer import LogWriter, RaftStorage
 from etcdpy.storage.wal import SnapshotRecord
 
-pytestmark = pytest.mark.patches
+pytestmark = [pytest.mark.land, pytest.mark.patches]
 
 STATE = HardState(2, 1, 7)
 ENCODED = codec.encode_hard_state(STATE)

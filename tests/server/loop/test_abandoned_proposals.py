@@ -10,7 +10,7 @@ from etcdpy.server.base.errors import CallerCanceled
 from etcdpy.server.core import inbox
 from tests.server.three_members import ThreeMembers, disk
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 
 
 @pytest.fixture

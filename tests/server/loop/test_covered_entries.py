@@ -10,7 +10,7 @@ from etcdpy.server.base.damage import Damage
 from etcdpy.server.loop.committed_entries import CommittedEntries
 from etcdpy.state.mvcc.errors import Finding
 
-pytestmark = pytest.mark.patches
+pytestmark = [pytest.mark.land, pytest.mark.patches]
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from etcdpy.raft.messages import Entry, HardState, Message, MessageType
 from tests.server.three_members import ThreeMembers, disk
 from tests.simulation.checkers import RaftChecker, Violation
 
-pytestmark = pytest.mark.patches
+pytestmark = [pytest.mark.land, pytest.mark.patches]
 
 
 def fill(files):

@@ -6,7 +6,7 @@ import pytest
 
 from etcdpy.server.loop.forwarded_proposals import ForwardedProposals
 
-pytestmark = pytest.mark.patches  # the compiled buffer accepts only a real node
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the compiled buffer accepts only a real node
 
 
 @pytest.mark.parametrize("obstacle", ["is_blocked", "is_slowed"])

@@ -14,7 +14,7 @@ from etcdpy.server.core.inbox import PROPOSAL_OVERHEAD_BYTES
 from etcdpy.server.loop import raft_loop
 from tests.server.three_members import LEASE, ThreeMembers
 
-pytestmark = pytest.mark.patches  # the simulator replaces the disk
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator replaces the disk
 
 ROWS_MAX = 6
 KEYS = 600
@@ -107,7 +107,7 @@ def test_writes_wait_while_the_member_is_behind(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("count", "value_bytes"), [(80, 1_500_000), pytest.param(50_000, 1024, marks=pytest.mark.slow)]
+    ("count", "value_bytes"), [(80, 1_500_000), pytest.param(50_000, 1024, marks=pytest.mark.release)]
 )
 def test_the_largest_honest_load_of_writes_may_wait(monkeypatch, count, value_bytes):
     cluster, leader = filled()

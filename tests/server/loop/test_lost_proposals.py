@@ -7,7 +7,7 @@ from etcdpy.raft.messages import MessageType
 from etcdpy.server.base.errors import TimeoutDueToLeaderFail
 from tests.server.three_members import ThreeMembers
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 
 
 def start():

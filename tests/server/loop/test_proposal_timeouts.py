@@ -7,7 +7,7 @@ from etcdpy.raft.errors import ProposalDropped
 from etcdpy.server.base.errors import CallerDeadline, Timeout
 from tests.server.three_members import LEASE, ThreeMembers
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 
 
 def new_urls(process, number):

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from etcdpy.server.base.proposals import Result
     from tests.simulation.machine import Process
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 
 
 def change(

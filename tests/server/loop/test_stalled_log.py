@@ -7,7 +7,7 @@ from etcdpy.raft.messages import MessageType
 from etcdpy.server.base.errors import Timeout
 from tests.server.three_members import LEASE, ThreeMembers, disk
 
-pytestmark = pytest.mark.patches
+pytestmark = [pytest.mark.land, pytest.mark.patches]
 
 TTL = 10
 

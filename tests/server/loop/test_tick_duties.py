@@ -11,7 +11,7 @@ from etcdpy.server.loop.lost_proposals import LostProposals
 from etcdpy.server.loop.raft_loop import BLOCKED_S
 from tests.server.three_members import TICK_S, ThreeMembers, disk, stalled_flush
 
-pytestmark = pytest.mark.patches
+pytestmark = [pytest.mark.land, pytest.mark.patches]
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from etcdpy.server.loop.ticker import Ticker
 from tests.server.three_members import LEASE, TICK_S, ThreeMembers
 from tests.simulation.network import Cut
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 
 ELECTION_TICKS = 10
 STEP_S = 0.001

@@ -9,9 +9,10 @@ import pytest
 from etcdpy.foundation.memory import own_bytes
 from etcdpy.server.process.heap import CHECKS_WITHOUT_TRIM_MAX
 
-pytestmark = pytest.mark.skipif(
-    platform.libc_ver()[0] != "glibc" or not own_bytes(), reason="needs glibc and /proc"
-)
+pytestmark = [
+    pytest.mark.land,
+    pytest.mark.skipif(platform.libc_ver()[0] != "glibc" or not own_bytes(), reason="needs glibc and /proc"),
+]
 
 # Runs in a process of its own, whose heap has no holes yet. The last block keeps the heap from shrinking.
 PROGRAM = """

@@ -28,6 +28,8 @@ from tests.api.rpc.harness import CallFailed, Client, run_async
 from tests.support.inprocess import cluster, leader_of, put
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.land
+
 KV, MAINTENANCE = "/etcdserverpb.KV/", "/etcdserverpb.Maintenance/"
 ALL = {"key": b"a", "range_end": b"z"}
 JSON_B, JSON_C = '{"key": "Yg=="}', '{"key": "Yw=="}'

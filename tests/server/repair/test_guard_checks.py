@@ -9,6 +9,8 @@ from etcdpy.server.base.errors import Damaged, DataLoss, Outvoted
 from etcdpy.server.repair.damage_guard import DamageGuard
 from etcdpy.state.mvcc.errors import Finding
 
+pytestmark = pytest.mark.land
+
 
 @pytest.fixture
 def member():

@@ -18,6 +18,8 @@ from etcdpy.server.repair.hand_over import Leadership, Stall, Stay
 from etcdpy.server.repair.source_decisions import DamagedMember, Pull
 from etcdpy.storage import wal
 
+pytestmark = pytest.mark.land
+
 FLAGS = {
     "state.damage": ["has_file", "is_halted", "is_outvoted", "is_disputed", "is_contradicted"],
     "standing": ["is_scrubbed", "is_in_doubt", "has_seen_difference"],

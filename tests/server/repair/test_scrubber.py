@@ -12,7 +12,7 @@ from etcdpy.storage.backend import Bucket
 from etcdpy.storage.backend.lookups import fetch_small_buckets
 from tests.server.three_members import ThreeMembers
 
-pytestmark = pytest.mark.patches  # the simulator replaces the disk
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator replaces the disk
 
 
 def test_damage_is_found_by_the_next_pass() -> None:

@@ -7,7 +7,7 @@ from etcdpy.storage import wal
 from etcdpy.storage.backend import BackendCorrupt
 from tests.server.repair.damaged_cluster import Cluster, value
 
-pytestmark = pytest.mark.patches  # the simulator replaces the disk
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator replaces the disk
 
 
 def test_a_member_whose_snapshot_has_no_members_is_repaired():

@@ -13,6 +13,8 @@ from tests.support.scrape import scrape
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.land
+
 
 def test_a_quota_of_13_pages_holds_a_few_keys_before_and_after_an_alarm(tmp_path: Path) -> None:
     async def fill(etcd: embed.Server, client: AsyncClient) -> None:

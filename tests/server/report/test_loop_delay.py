@@ -11,7 +11,7 @@ from etcdpy.server.report.metrics import member_families
 from tests.server.three_members import ThreeMembers
 from tests.support.scrape import parse
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 
 
 @pytest.fixture

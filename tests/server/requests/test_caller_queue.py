@@ -4,6 +4,8 @@ import pytest
 
 from etcdpy.server.requests.caller_queue import NEWCOMER_TURNS_MAX, OVERLOAD_S, CallerQueue
 
+pytestmark = pytest.mark.land
+
 
 class Queue(CallerQueue):
     def __init__(self):

@@ -6,7 +6,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.base import renewal_batches as batches
 from tests.server.three_members import LEASE, ThreeMembers
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 
 TTL_S = 60
 

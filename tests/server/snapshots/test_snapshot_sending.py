@@ -18,6 +18,8 @@ from tests.api.rpc.fakes import RecordingCall
 from tests.server.running_member import result_of, with_member
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.land
+
 ROWS_MAX = 8
 
 

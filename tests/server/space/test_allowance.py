@@ -11,7 +11,7 @@ from etcdpy.server.space.allowance import ALLOWED_BYTES
 from etcdpy.state.auth import NO_USER, AuthInfo, PermissionDenied
 from tests.server.space_cluster import SpaceCluster
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 
 SIZE = 30_000
 FITTING = ALLOWED_BYTES // SIZE

@@ -13,7 +13,7 @@ from etcdpy.storage.backend import BackendFull
 from etcdpy.storage.backend.tally import record_bytes
 from tests.server.space_cluster import SpaceCluster, count, logged
 
-pytestmark = pytest.mark.patches  # the simulator replaces the disk
+pytestmark = [pytest.mark.release, pytest.mark.patches]  # the simulator replaces the disk
 
 QUOTA = 100_000
 VALUE = bytes(1000)

@@ -16,7 +16,7 @@ from etcdpy.storage.backend.volume import Volume
 from tests.server.space_cluster import MB, SpaceCluster, count, logged, set_free
 from tests.server.three_members import TICK_S, disk
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 
 PUT = pb.PutRequest(key=b"key")
 WARNING = "volume is running out of disk space"

@@ -14,7 +14,7 @@ from etcdpy.storage.wal import snapshot_files
 from tests.server.running_member import result_of, running
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.patches
+pytestmark = [pytest.mark.land, pytest.mark.patches]
 
 
 def fail_to_write(*_):

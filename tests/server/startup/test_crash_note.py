@@ -12,6 +12,8 @@ from etcdpy.state.mvcc import Store
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
 from tests.support.bad_sector import fail_with_eio
 
+pytestmark = pytest.mark.land
+
 
 @pytest.mark.parametrize("is_damaged", [False, True])
 def test_the_note_stays_until_a_check_passes(tmp_path, is_damaged):

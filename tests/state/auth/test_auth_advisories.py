@@ -25,7 +25,8 @@ if TYPE_CHECKING:
 
     from .conftest import Clients
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 SECRET = b"secret"
 

@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
 
 import grpc
+import pytest
 
 from etcdpy import embed
 from etcdpy.config.logs.logger import Logger
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
     from tests.support.pki import Identity
+
+pytestmark = pytest.mark.land
 
 IGNORED = "CommonName of client sending a request against gateway will be ignored and not used as expected\n"
 

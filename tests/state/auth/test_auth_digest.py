@@ -3,12 +3,16 @@
 from contextlib import suppress
 from random import Random
 
+import pytest
+
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission, Role, User
 from etcdpy.state.auth.errors import PermissionNotGranted
 from etcdpy.state.auth.store import REVISION_KEY
 from etcdpy.storage.backend import Bucket
 from tests.state.auth.stores import add_user, enable, grant, open_store
+
+pytestmark = pytest.mark.land
 
 
 def test_each_change_gives_a_new_digest_that_a_restart_computes_again(backend):

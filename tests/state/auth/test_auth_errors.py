@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 
     from .conftest import Clients
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
+
 
 TOO_LONG = Refusal("UNKNOWN", "bcrypt: password length exceeds 72 bytes")
 BAD_RANGE = Refusal("INVALID_ARGUMENT", "etcdserver: invalid auth management")

@@ -45,7 +45,6 @@ def request_of(method: Any) -> Message:
     return request
 
 
-@pytest.mark.cluster
 @pytest.mark.parametrize("path", sorted(CALLS.keys() - PUBLIC))
 def test_every_method_requires_a_user(clients: Clients, path: str) -> None:
     method = CALLS[path]

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from etcdpy.state.auth.tokens import Tokens
     from etcdpy.storage.backend import Backend
 
+pytestmark = pytest.mark.land
+
 ENTRY = 42
 
 

@@ -25,8 +25,8 @@ from etcdpy.state.auth.store import SHARED_PERMISSIONS_MIN
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Backend, Bucket
 from tests.state.auth.model import AuthModel
-from tests.support.groups import sized
 from tests.support.model import is_in_range
+from tests.support.tiers import sized
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -58,7 +58,6 @@ WEIGHTS = {
 }
 
 
-@pytest.mark.sized
 @pytest.mark.parametrize("seed", range(sized(6, 30)))
 def test_store_equals_the_model(seed: int, tmp_path: Path) -> None:
     rng = random.Random(seed)

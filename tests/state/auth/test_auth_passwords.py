@@ -5,6 +5,8 @@ import pytest
 
 from etcdpy.state.auth import NoPasswordUser, PasswordTooLong, passwords
 
+pytestmark = pytest.mark.land
+
 
 @pytest.mark.parametrize("password", ["", "p", "p\0q", "ключ", "x" * 72])
 def test_password_matches_its_hash(password: str) -> None:

@@ -7,6 +7,8 @@ import pytest
 from etcdpy.proto.auth_pb2 import Permission
 from etcdpy.state.auth.permission_order import sort_permissions
 
+pytestmark = pytest.mark.land
+
 GRANT_NAMES = string.digits + string.ascii_uppercase + string.ascii_lowercase
 # The keys of the grants, and the names of the grants in the order of Go 1.26.
 GRANTS = [

@@ -8,6 +8,8 @@ from hypothesis import strategies as st
 
 from etcdpy.state.auth.ranges import KeyRanges, is_valid_range
 
+pytestmark = pytest.mark.land
+
 KEYS = st.lists(st.integers(0, 2), min_size=1, max_size=3).map(bytes)
 RANGES = st.tuples(KEYS, st.one_of(st.just(b""), st.just(b"\0"), KEYS))
 # All keys that these ranges can distinguish, and some greater ones.

@@ -15,6 +15,8 @@ from etcdpy.state.mvcc import Store
 from etcdpy.storage.backend import Backend
 from tests.state.auth.stores import add_user, enable, grant, open_store
 
+pytestmark = pytest.mark.land
+
 LEASE = 7
 
 

@@ -4,8 +4,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from etcdpy.state.lease.deadlines import REBUILD_ENTRIES_MIN, REBUILD_ENTRIES_PER_CHANGE, Deadlines
-from tests.support.groups import examples
 from tests.support.live_objects import collector_visits
+from tests.support.tiers import examples
 
 ids = st.integers(1, 6)
 steps = st.one_of(

@@ -4,7 +4,6 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import TYPE_CHECKING, Any
 
-import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import (
@@ -16,7 +15,7 @@ from hypothesis.stateful import (
 )
 
 from etcdpy.state.lease import LeaseExists, LeaseExpired, LeaseNotFound, Lessor, NotPrimary
-from tests.support.groups import examples
+from tests.support.tiers import examples
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -178,7 +177,6 @@ class LessorMachine(RuleBasedStateMachine):
             assert [self.lessor.lease_by_key.get(key, 0)] == (owners or [0])
 
 
-@pytest.mark.sized
 def test_leases_against_the_model(backend_type: Any) -> None:
     machine = type("Machine", (LessorMachine,), {"make_backend": staticmethod(backend_type)})
     run_state_machine_as_test(  # type: ignore[no-untyped-call]  # hypothesis leaves it untyped

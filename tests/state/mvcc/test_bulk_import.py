@@ -28,7 +28,9 @@ from etcdpy.state.mvcc.record_import import import_records
 from etcdpy.state.mvcc.records import REVISION_BYTES, TOMBSTONE_MARK, encode_revision, is_tombstone
 from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.storage.backend.row_sorter import RowSorter
-from tests.support.groups import examples
+from tests.support.tiers import examples
+
+pytestmark = pytest.mark.land
 
 KEYS = [
     b"a",
@@ -125,7 +127,6 @@ def rows_of_bulk_import(records, **limits):
         return all_rows(backend)
 
 
-@pytest.mark.sized
 @settings(max_examples=examples(100), deadline=None, derandomize=True)
 @given(st.integers(), st.integers(0, 300), st.sampled_from([1, 7, 150, 1000]), st.sampled_from([2, 3, 128]))
 def test_bulk_import_writes_the_rows_of_single_imports(seed, count, run_rows, runs_max):

@@ -13,6 +13,8 @@ from tests.support.model import StoreModel
 if TYPE_CHECKING:
     from tests.state.mvcc.conftest import Disk
 
+pytestmark = pytest.mark.land
+
 
 def test_only_responses_at_older_revisions_hold_up_a_compaction(disk: Disk) -> None:
     store, compactor = disk.store, disk.store.compactor

@@ -15,11 +15,13 @@ from etcdpy.state.mvcc.record_import import import_records
 from etcdpy.state.mvcc.record_pages import PAGE_BYTES
 from etcdpy.state.mvcc.records import REVISION_BYTES, encode_main, encode_revision, is_tombstone, main_of
 from etcdpy.storage.backend import Backend, Bucket
-from tests.support.groups import sized
+from tests.support.tiers import sized
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
+
+pytestmark = pytest.mark.land
 
 
 Row = tuple[bytes, bytes]
@@ -147,7 +149,6 @@ def stop_an_earlier_release(history: History) -> None:
 
 
 @pytest.mark.parametrize("interrupt", [crash, import_ours, import_etcds, stop_an_earlier_release])
-@pytest.mark.sized
 def test_an_interrupted_compaction_leaves_the_same_records(history: History, interrupt) -> None:
     for _ in range(sized(60, 3000)):
         for _ in range(history.rng.choice((1, 1, 2))):
@@ -173,7 +174,6 @@ def test_a_restore_that_marks_its_revision_compacted_is_compacted(history: Histo
 
 
 @pytest.mark.parametrize("digests_max", [500_000, 600, 8])
-@pytest.mark.sized
 def test_the_hash_of_a_compaction_is_etcds_or_missing(history: History, digests_max: int) -> None:
     """With little memory for digests, a hash may be missing, but it never has another value."""
     store, rng = history.store, history.rng

@@ -11,6 +11,8 @@ from etcdpy.state.mvcc.counted_spans import SPAN_KEY_BYTES_MAX, SPAN_ROWS, SPANS
 from etcdpy.storage.backend import BackendCorrupt, Bucket
 from tests.state.mvcc.damaging import change_file
 
+pytestmark = pytest.mark.land
+
 
 def test_pages_take_one_short_step_although_their_keys_are_updated(disk):
     keys = [b"k%04d" % number for number in range(4000)]

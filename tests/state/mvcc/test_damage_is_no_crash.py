@@ -18,7 +18,9 @@ from etcdpy.state.usage.sums import UsageSums
 from etcdpy.storage.backend import BackendCorrupt, Bucket
 from etcdpy.storage.backend.long_keys import CHUNK
 from tests.state.mvcc.damaging import change_file, flip
-from tests.support.groups import sized
+from tests.support.tiers import sized
+
+pytestmark = pytest.mark.land
 
 KEYS = [b"deleted", b"leased", b"recreated", b"updated"]
 EVERYTHING = {"key": b"\0", "range_end": b"\0"}
@@ -76,7 +78,6 @@ def delete_and_compact(disk):
     disk.compact(disk.store.revision)
 
 
-@pytest.mark.sized
 @pytest.mark.parametrize("write", [update_and_compact, delete_and_compact])
 @pytest.mark.parametrize("bucket", [Bucket.INDEX, Bucket.LINKS])
 def test_damaged_row_raises_only_errors_of_damage(disk, tmp_path, bucket, write):

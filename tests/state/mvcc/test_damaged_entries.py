@@ -16,6 +16,8 @@ from tests.state.mvcc.damaging import change_file, flip, misdirect
 if TYPE_CHECKING:
     from tests.state.mvcc.conftest import Disk
 
+pytestmark = pytest.mark.land
+
 
 @pytest.mark.parametrize("other", [b"a1", b"a", b"c1", b"c" * 200])
 @pytest.mark.parametrize("key", [b"b1", b"b2", b"b3"])

@@ -17,6 +17,8 @@ from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Backend, Bucket
 if TYPE_CHECKING:
     from tests.state.mvcc.conftest import Disk
 
+pytestmark = pytest.mark.land
+
 
 def test_each_even_depth_jumps_to_the_depth_without_its_lowest_bit(disk: Disk) -> None:
     for depth in range(1, 26):

@@ -14,7 +14,7 @@ from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.reader import PIECE_ROWS_MIN
 from tests.state.mvcc.spying import INDEX, KEY, LINKS, Spy
 
-pytestmark = pytest.mark.patches
+pytestmark = [pytest.mark.land, pytest.mark.patches]
 
 KEYS = [b"k%03d" % number for number in range(150)]
 

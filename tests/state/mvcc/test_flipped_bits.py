@@ -16,7 +16,9 @@ from etcdpy.storage.backend import READ_ERRORS, BackendCorrupt, Bucket
 from etcdpy.storage.backend.batch import Batch
 from etcdpy.storage.backend.long_keys import CHUNK, rows_of
 from tests.state.mvcc.damaging import flipped
-from tests.support.groups import sized
+from tests.support.tiers import sized
+
+pytestmark = pytest.mark.land
 
 # Many of these names, and of their revisions, differ in one bit.
 SHORT = [b"k%d" % number for number in range(8)] + [b"k10", b"m"]
@@ -157,7 +159,6 @@ def wrong_answers(disk, asked, flips):
     return wrong, errors
 
 
-@pytest.mark.sized
 @pytest.mark.parametrize("bucket", [Bucket.INDEX, Bucket.LINKS])
 @pytest.mark.parametrize("kind", ["short keys", "long keys", "earlier release"])
 def test_no_flipped_bit_gives_a_wrong_answer(disk, kind, bucket):

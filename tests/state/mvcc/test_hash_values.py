@@ -13,6 +13,8 @@ from etcdpy.storage.backend import Bucket
 if TYPE_CHECKING:
     from tests.state.mvcc.conftest import Disk
 
+pytestmark = pytest.mark.land
+
 HASH_BY_REVISION = {1: 1084519789, 2: 3305255506, 3: 2020292994, 4: 3153096970, 5: 1967179850}
 AFTER_COMPACTION_AT_4 = 2007788419
 

@@ -16,7 +16,7 @@ from tests.state.mvcc.spying import Spy
 if TYPE_CHECKING:
     from tests.state.mvcc.conftest import Disk
 
-pytestmark = pytest.mark.patches
+pytestmark = [pytest.mark.land, pytest.mark.patches]
 
 KEYS = [b"k%04d" % number for number in range(4000)]
 

@@ -11,6 +11,8 @@ from etcdpy.storage.backend import BackendCorrupt, Bucket
 from etcdpy.storage.backend.long_keys import CHUNK
 from tests.state.mvcc.damaging import flipped
 
+pytestmark = pytest.mark.land
+
 KEYS = [b"lock/%03d/owner" % number for number in range(300)]
 DELETED = KEYS[::7]
 

@@ -8,6 +8,8 @@ import pytest
 from etcdpy.state.mvcc import CorruptStore, Store
 from etcdpy.storage.backend import Bucket
 
+pytestmark = pytest.mark.land
+
 
 def test_whole_segments_have_the_number_of_their_keys(disk):
     store, rng, live = Store(disk.backend, segment_keys_max=4), Random(1), set()

@@ -7,7 +7,7 @@ from etcdpy.state.mvcc import Store, checked_ranges
 from etcdpy.storage.backend import reader
 from tests.state.mvcc.spying import INDEX, KEY, Spy
 
-pytestmark = pytest.mark.patches
+pytestmark = [pytest.mark.land, pytest.mark.patches]
 
 KEYS = [b"%04d" % number for number in range(500)]
 

@@ -1,6 +1,10 @@
 """The range cache admits repeated requests and limits its size. `test_store_model` checks its responses."""
 
+import pytest
+
 from etcdpy.state.mvcc.range_cache import CACHE_BYTES_MAX, CACHED_MAX, KEY_BYTES_MAX, SEEN_MAX, RangeCache
+
+pytestmark = pytest.mark.land
 
 
 def test_second_response_is_cached_until_a_key_in_its_range_changes() -> None:

@@ -13,6 +13,8 @@ from tests.api.rpc.fakes import read_range
 if TYPE_CHECKING:
     from tests.state.mvcc.conftest import Disk
 
+pytestmark = pytest.mark.land
+
 KEYS = [b"\x00", b"\x00\x00", b"a", b"a\x00", b"aa", b"b", b"\xff", b"\xff\xff"]
 
 

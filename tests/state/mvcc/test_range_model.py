@@ -11,13 +11,15 @@ import pytest
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc import Store
-from tests.support.groups import sized
 from tests.support.model import StoreModel
+from tests.support.tiers import sized
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
 
     from tests.state.mvcc.conftest import Disk
+
+pytestmark = pytest.mark.land
 
 KEYS = [b"%02d" % number for number in range(40)]
 VALUES = [b"", b"\0", b"\0\0", b"\0\1", b"a", b"a\0", b"\xff"]
@@ -26,7 +28,6 @@ SORT_FIELDS = ["key", "version", "create_revision", "mod_revision", "value"]
 FILTERS = ["min_mod_revision", "max_mod_revision", "min_create_revision", "max_create_revision"]
 
 
-@pytest.mark.sized
 @pytest.mark.parametrize("seed", range(sized(8, 100)))
 def test_ranges_equal_the_model(disk: Disk, seed: int) -> None:
     rng, model = random.Random(seed), StoreModel()

@@ -14,6 +14,8 @@ from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage.backend import Backend, Bucket
 from tests.support.store_rows import comparable
 
+pytestmark = pytest.mark.land
+
 KEYS = [b"a", b"b", b"c" * 600, b"d"]
 LEASES = {7, 8}
 

@@ -7,7 +7,9 @@ from hypothesis import strategies as st
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.key_values import decode_numbers, encode_deleted, encode_key_value, has_numbers, key_of
 from etcdpy.proto.wire.protobuf import encode_varint
-from tests.support.groups import examples
+from tests.support.tiers import examples
+
+pytestmark = pytest.mark.land
 
 INT64 = st.integers(-(1 << 63), (1 << 63) - 1)
 POSITIVE = st.integers(1, (1 << 63) - 1)

@@ -18,13 +18,15 @@ from etcdpy.storage.backend import NAMES, Backend, BackendCorrupt, Bucket, Reade
 from etcdpy.storage.backend.environment import ENGINE
 from etcdpy.storage.backend.structure import check_structure
 from tests.state.mvcc.damaging import change_file, flip
-from tests.support.groups import sized
+from tests.support.tiers import sized
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
     from tests.state.mvcc.conftest import Disk
+
+pytestmark = pytest.mark.land
 
 KEYS = [b"a", b"b", b"c", b"d", b"e", b"l" * 500, b"l" * 1000]
 
@@ -66,7 +68,6 @@ def import_copy(disk: Disk, path: Path) -> None:
     disk.path, disk.backend, disk.store = path, copy, Store(copy)
 
 
-@pytest.mark.sized
 @pytest.mark.parametrize("seed", range(sized(2, 50)))
 def test_no_false_alarm_while_the_store_changes(disk: Disk, tmp_path: Path, seed: int) -> None:
     chance = random.Random(seed)

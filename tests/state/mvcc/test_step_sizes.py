@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from tests.state.mvcc.conftest import Disk
 
-pytestmark = pytest.mark.patches
+pytestmark = [pytest.mark.land, pytest.mark.patches]
 
 KEYS = [b"%04d" % number for number in range(1100)]
 

@@ -15,6 +15,8 @@ from etcdpy.storage.backend import Bucket
 if TYPE_CHECKING:
     from tests.state.mvcc.conftest import Disk
 
+pytestmark = pytest.mark.land
+
 PAGE = Path(__file__).parents[3] / "docs" / "formats.md"
 COLUMN = 32
 

@@ -15,6 +15,8 @@ from etcdpy.storage.backend import Bucket
 if TYPE_CHECKING:
     from tests.state.mvcc.conftest import Disk
 
+pytestmark = pytest.mark.land
+
 KEYS = [b"k%04d" % number for number in range(1500)]
 # What counting, sorting and returning a row add to an estimate.
 COUNTED, SORTED, RETURNED = 16, 200, 32

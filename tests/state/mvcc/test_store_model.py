@@ -19,9 +19,9 @@ from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.state.mvcc import Compacted, Event, FutureRevision, KeyMeta, Store, WriteTxn
 from etcdpy.state.mvcc.record_import import import_records
 from etcdpy.storage.backend import Backend, Bucket
-from tests.support.groups import sized
 from tests.support.model import StoreModel, is_in_range
 from tests.support.store_rows import comparable
+from tests.support.tiers import sized
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -62,7 +62,6 @@ ROWS_MAX = 3
 MEMORY = next((path for path in ("/dev/shm",) if Path(path).is_dir()), None)
 
 
-@pytest.mark.sized
 @pytest.mark.parametrize("seed", range(sized(6, 30)))
 def test_store_equals_the_model(seed: int) -> None:
     rng = random.Random(seed)

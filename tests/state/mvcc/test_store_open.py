@@ -15,6 +15,8 @@ if TYPE_CHECKING:
 
     from tests.state.mvcc.conftest import Disk
 
+pytestmark = pytest.mark.land
+
 
 def test_empty_store_has_revision_1(disk: Disk) -> None:
     assert (disk.store.revision, disk.store.compact_revision) == (1, -1)

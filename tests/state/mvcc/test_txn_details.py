@@ -13,6 +13,8 @@ from etcdpy.storage.backend import Bucket
 if TYPE_CHECKING:
     from tests.state.mvcc.conftest import Disk
 
+pytestmark = pytest.mark.land
+
 
 def test_the_digest_is_the_one_that_members_of_other_releases_compute(disk: Disk) -> None:
     txn = disk.store.begin()

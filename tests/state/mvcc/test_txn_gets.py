@@ -11,6 +11,8 @@ from etcdpy.storage.backend import READ_ERRORS
 from tests.state.mvcc.damaging import change_file, misdirect
 from tests.support.applying import apply_txn
 
+pytestmark = pytest.mark.land
+
 
 def gets(*keys, **fields):
     return [{"request_range": {"key": key, **fields}} for key in keys]

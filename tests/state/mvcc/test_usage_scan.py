@@ -13,6 +13,8 @@ from etcdpy.state.mvcc.usage_scan import UsageScan
 from etcdpy.state.usage.sums import UsageSums
 from etcdpy.storage.backend import Backend, Bucket
 
+pytestmark = pytest.mark.land
+
 LONG = b"a/" + b"x" * 600
 
 

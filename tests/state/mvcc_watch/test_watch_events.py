@@ -14,7 +14,7 @@ from etcdpy.state.mvcc.watch.events import (
     encode_event,
     join_fields,
 )
-from tests.support.groups import examples
+from tests.support.tiers import examples
 
 values = st.binary(max_size=3) | st.sampled_from(
     [bytes(100), bytes(127), bytes(128), bytes(16_400), bytes(2_100_000)]

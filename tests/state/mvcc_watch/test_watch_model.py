@@ -18,8 +18,8 @@ from etcdpy.state.mvcc.watch import events as watch_events
 from etcdpy.state.mvcc.watch import outbox as watch_outbox
 from etcdpy.state.mvcc.watch.watcher import WatchConnection, WatcherState
 from tests.state.mvcc_watch.conftest import FakeStore
-from tests.support.groups import sized
 from tests.support.model import is_in_range
+from tests.support.tiers import sized
 
 if TYPE_CHECKING:
     from etcdpy.state.mvcc.watch.events import EncodedEvents
@@ -29,7 +29,6 @@ RANGES = [(b"\0", b"\0")] * 3 + [(b"a", b""), (b"a", b"ab"), (b"aa", b"\xff"), (
 VALUES = [None, None, b"1", b"2", b"3", bytes(9000)]
 
 
-@pytest.mark.sized
 @pytest.mark.parametrize("seed", range(sized(48, 600)))
 def test_watchers_against_the_model(seed: int, request: pytest.FixtureRequest) -> None:
     if seed % 5 == 4:
@@ -38,7 +37,6 @@ def test_watchers_against_the_model(seed: int, request: pytest.FixtureRequest) -
 
 
 @pytest.mark.patches
-@pytest.mark.sized
 @pytest.mark.parametrize("seed", range(sized(12, 300)))
 def test_filled_writes_against_the_model(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     # Filling begins above 128 connections, and the model has two.
@@ -47,7 +45,6 @@ def test_filled_writes_against_the_model(seed: int, monkeypatch: pytest.MonkeyPa
 
 
 @pytest.mark.patches
-@pytest.mark.sized
 @pytest.mark.parametrize("seed", range(sized(12, 300)))
 def test_split_responses_against_the_model(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watch_events, "RESPONSE_BYTES_MAX", 50)
@@ -55,7 +52,6 @@ def test_split_responses_against_the_model(seed: int, monkeypatch: pytest.Monkey
 
 
 @pytest.mark.patches
-@pytest.mark.sized
 @pytest.mark.parametrize("seed", range(sized(48, 600)))
 def test_backlogs_against_the_model(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backlog, "BACKLOG_RESPONSES", 1 + seed % 2)
@@ -65,7 +61,6 @@ def test_backlogs_against_the_model(seed: int, monkeypatch: pytest.MonkeyPatch) 
 
 
 @pytest.mark.patches
-@pytest.mark.sized
 @pytest.mark.parametrize("seed", range(sized(12, 300)))
 def test_passes_for_single_keys_against_the_model(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(catch_up, "STEP_ROWS_MAX", 2)

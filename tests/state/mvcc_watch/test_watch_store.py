@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from etcdpy.state.mvcc import Store, WatchHub
 from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.storage.backend import Backend, Bucket
-from tests.support.groups import examples
+from tests.support.tiers import examples
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -13,6 +13,8 @@ from etcdpy.storage.backend.file_check import check_file
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.land
+
 PAGE_BYTES = 4096
 KEYS = 2000
 

@@ -19,7 +19,10 @@ from etcdpy.storage.backend.deletion import LARGE_BYTES, PIECE_BYTES, freed_in_b
 from etcdpy.storage.backend.environment import open_environment
 from etcdpy.storage.backend.errors import VolumeFull
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux's file leases")
+pytestmark = [
+    pytest.mark.land,
+    pytest.mark.skipif(sys.platform != "linux", reason="needs Linux's file leases"),
+]
 
 
 @pytest.fixture

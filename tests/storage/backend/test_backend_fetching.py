@@ -10,7 +10,7 @@ from etcdpy.storage.backend import Backend, Bucket, fetching
 from etcdpy.storage.backend.fetching import HITS_MAX, THREADS_MAX, Queue
 from etcdpy.storage.backend.lookups import fetch_records
 
-pytestmark = pytest.mark.patches
+pytestmark = [pytest.mark.land, pytest.mark.patches]
 
 RECORDS = partial(fetch_records, [b"record", b"missing", b""], 100)
 

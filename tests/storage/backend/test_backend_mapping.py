@@ -4,6 +4,8 @@ import pytest
 
 from etcdpy.storage.backend import mapping
 
+pytestmark = pytest.mark.land
+
 
 @pytest.mark.patches
 def test_old_c_library_cannot_lock_and_says_so(tmp_path, monkeypatch):

@@ -12,6 +12,8 @@ from etcdpy.storage.backend.reader import PIECE_BYTES_MAX
 from etcdpy.storage.backend.shelves import SHELF_KEYS_MAX, Shelves
 from tests.support.live_objects import collector_visits
 
+pytestmark = pytest.mark.land
+
 
 @pytest.fixture
 def backend(tmp_path):

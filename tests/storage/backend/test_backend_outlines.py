@@ -10,6 +10,8 @@ import pytest
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket, DamagedRecord
 from etcdpy.storage.backend.outlines import read_outlines
 
+pytestmark = pytest.mark.land
+
 
 @pytest.fixture
 def backend(tmp_path):

@@ -3,13 +3,16 @@
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.storage.backend.long_keys import CHUNK
-from tests.support.groups import examples
+from tests.support.tiers import examples
+
+pytestmark = pytest.mark.land
 
 # Keys around the places where a long key is cut, full of the bytes that sort first and last.
 _STEMS = [

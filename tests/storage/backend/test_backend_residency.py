@@ -17,7 +17,7 @@ from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.residency import Residency
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+pytestmark = [pytest.mark.land, pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")]
 
 
 def flagged_bytes(path, flag):

@@ -16,6 +16,8 @@ from tests.support.bad_sector import bad_sector
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.land
+
 
 def write_some(path: Path, value: bytes) -> None:
     backend = Backend.open(path, map_bytes=1 << 28, sync=False)

@@ -13,6 +13,8 @@ from etcdpy.storage.backend.tally import EMPTY_BYTES
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.land
+
 
 def fill(backend: Backend, sizes: list[int], first: int = 0) -> None:
     for number, size in enumerate(sizes, first):

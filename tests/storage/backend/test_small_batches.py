@@ -12,6 +12,8 @@ from etcdpy.storage.backend.flush_schedule import SMALL_BATCH_BYTES, SMALL_BATCH
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.land
+
 
 @pytest.fixture
 def backend(tmp_path: Path):

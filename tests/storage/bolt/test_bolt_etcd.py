@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = [pytest.mark.cluster, pytest.mark.external]
+pytestmark = pytest.mark.land
 
 NAMES = tuple(b"alarm auth authRoles authUsers cluster key lease members members_removed meta".split())
 

@@ -28,7 +28,7 @@ from etcdpy.storage.bolt import (
     write_snapshot,
 )
 from etcdpy.storage.bolt.page import BRANCH, FREELIST, HEADER, LEAF, decode_meta, encode_meta
-from tests.support.groups import examples
+from tests.support.tiers import examples
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

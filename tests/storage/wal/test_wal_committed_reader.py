@@ -9,6 +9,8 @@ from etcdpy.storage.wal import EntryUnavailable, Log, RealFiles, SnapshotRecord
 from etcdpy.storage.wal.committed_reader import CommittedReader
 from etcdpy.storage.wal.log import HELD_SEGMENTS_MAX
 
+pytestmark = pytest.mark.land
+
 FILES = RealFiles(unsafe_no_fsync=True)
 
 

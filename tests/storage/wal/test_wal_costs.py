@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 
     from tests.simulation.disk import SimDisk
 
+pytestmark = pytest.mark.land
+
 
 def test_a_run_ends_at_its_size_at_a_replaced_entry_or_at_a_gap() -> None:
     runs, segment = Runs(), SegmentName(0, 0)

@@ -1,10 +1,13 @@
 """`read_entry_head` returns the same as protobuf, or None."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from etcdpy.proto import raft_pb2
 from etcdpy.proto.wire.entry_head import read_entry_head
+
+pytestmark = pytest.mark.land
 
 NUMBERS = st.one_of(st.integers(0, 300), st.integers(0, (1 << 64) - 1))
 

@@ -8,6 +8,8 @@ from etcdpy.proto.raft_pb2 import Entry, HardState
 from etcdpy.storage.wal import EntryUnavailable, Log, RealFiles, SnapshotRecord
 from etcdpy.storage.wal.entry_reader import RUN_BYTES
 
+pytestmark = pytest.mark.land
+
 
 @pytest.fixture
 def log(tmp_path):

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.cluster
+pytestmark = pytest.mark.land
 
 
 def puts(entries: list[raft_pb2.Entry]) -> list[tuple[bytes, bytes]]:
@@ -104,7 +104,7 @@ def test_etcd_continues_a_log_that_etcdpy_has_continued(reference: Kind, tmp_pat
     assert puts(recovered.entries) == [(b"theirs", b"1"), *ours, (b"theirs", b"3")]
 
 
-@pytest.mark.slow
+@pytest.mark.release
 def test_a_log_of_etcd_with_several_segments_is_read(reference: Kind, tmp_path: Path) -> None:
     """A segment of etcd has 64 MB, so this writes 140."""
     with Server(reference, tmp_path) as server:

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 
     from tests.simulation.disk import SimDisk
 
+pytestmark = pytest.mark.land
+
 SNAPSHOT = raft_pb2.Snapshot(metadata={"index": 20, "term": 20})
 
 

@@ -17,6 +17,8 @@ from etcdpy.storage.wal.errors import LogFailed, SnapshotFailed
 from etcdpy.storage.wal.files import RealFiles, remove_file, replace_file, write_all, write_file
 from tests.simulation.disk import PowerLost, SimDisk
 
+pytestmark = pytest.mark.land
+
 PATH = Path("/file")
 
 

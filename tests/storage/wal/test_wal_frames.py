@@ -5,6 +5,8 @@ import pytest
 from etcdpy.storage.wal.record import BadRecord, RecordKind, RecordReader, content_end, encode_record
 from etcdpy.storage.wal.torn_write import is_torn
 
+pytestmark = pytest.mark.land
+
 
 def frame(body: bytes) -> bytes:
     return encode_record(RecordKind.ENTRY, body, 0)[0]

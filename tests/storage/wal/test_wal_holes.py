@@ -10,7 +10,7 @@ from etcdpy.storage.wal.record import RecordKind, RecordReader
 from tests.simulation.disk import SECTOR_BYTES, PowerLost, SimDisk
 from tests.storage.wal.conftest import Writer
 from tests.storage.wal.segments import CONF_STATE, DIRECTORY, PATH, SEGMENT_BYTES, Segment, recover
-from tests.support.groups import sized
+from tests.support.tiers import sized
 
 
 def zeroed(data: bytes, start: int, size: int = SECTOR_BYTES) -> bytes:
@@ -150,7 +150,6 @@ def write_until_fsync(rng: random.Random, segment: Segment) -> list[int]:
     return [*lengths, len(segment.data)]
 
 
-@pytest.mark.sized
 def test_no_power_cut_makes_a_start_fail() -> None:
     """Each sector has the content that it had after any one of the unsynced writes."""
     discarded = 0
@@ -174,7 +173,6 @@ def test_no_power_cut_makes_a_start_fail() -> None:
     assert discarded > 300
 
 
-@pytest.mark.sized
 def test_no_series_of_power_cuts_makes_a_start_fail() -> None:
     """The power also fails during starts and new segments, and after appends that asked for no fsync."""
     for seed in range(sized(40, 3000)):

@@ -16,6 +16,8 @@ from tests.support.bad_sector import fail_with_eio
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.land
+
 SEGMENT_BYTES = 8192
 
 

@@ -11,6 +11,8 @@ from etcdpy.storage.wal.later_append import has_later_append
 from etcdpy.storage.wal.record import RecordKind, encode_record
 from tests.storage.wal.segments import encode
 
+pytestmark = pytest.mark.land
+
 
 def proves_fsync(after: str, before: str = "e10.2 h2.7.8", size: int = 0, first_index: int = 0) -> bool:
     head = encode(f"c m {before}")

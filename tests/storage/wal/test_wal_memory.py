@@ -12,6 +12,8 @@ from etcdpy.storage.wal.log import snapshot_records
 from etcdpy.storage.wal.record import WINDOW_BYTES, RecordKind, RecordReader, encode_record
 from tests.storage.wal.conftest import Writer
 
+pytestmark = pytest.mark.land
+
 SEGMENT_BYTES = 8 << 20
 
 

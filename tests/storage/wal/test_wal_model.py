@@ -14,12 +14,13 @@ from etcdpy.storage.wal.segment import list_segments
 from tests.simulation.disk import SimDisk
 from tests.storage.wal.conftest import Writer
 from tests.storage.wal.segments import CONF_STATE, DIRECTORY
-from tests.support.groups import sized
+from tests.support.tiers import sized
+
+pytestmark = pytest.mark.land
 
 SEGMENT_BYTES, SEGMENTS_MAX = 512, 3
 
 
-@pytest.mark.sized
 @pytest.mark.parametrize("seed", range(sized(6, 200)))
 def test_log_equals_the_model(seed: int) -> None:
     rng = random.Random(seed)

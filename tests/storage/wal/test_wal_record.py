@@ -18,7 +18,7 @@ from etcdpy.storage.wal.record import (
     encode_records,
     read_head,
 )
-from tests.support.groups import examples
+from tests.support.tiers import examples
 
 # The first bytes of a log of etcd 3.6.5.
 GOLDEN = bytes.fromhex(

@@ -21,6 +21,8 @@ from tests.storage.wal.segments import DIRECTORY, PATH, Segment, encode, recover
 if TYPE_CHECKING:
     from tests.simulation.disk import SimDisk
 
+pytestmark = pytest.mark.land
+
 TERM_MAX = 1 << 48
 
 

@@ -22,11 +22,13 @@ from etcdpy.storage.wal import (
     snapshot_records,
 )
 from etcdpy.storage.wal.record import RecordKind, RecordReader, encode_record
-from tests.support.groups import examples, sized
+from tests.support.tiers import examples, sized
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
+
+pytestmark = pytest.mark.land
 
 
 START = SnapshotRecord()
@@ -143,7 +145,6 @@ def test_an_entry_of_joint_consensus_is_refused(disk: Any, directory: Path, writ
 TERMS_AND_VOTES = [((1, 2, 5)[(n + n // 3) % 3], (0, 1, 0x8E9E05C52164694D)[n % 3]) for n in range(9)]
 
 
-@pytest.mark.sized
 @pytest.mark.parametrize("type_", [None, raft_pb2.EntryNormal])
 @pytest.mark.parametrize(("term", "vote"), TERMS_AND_VOTES[: sized(3, 9)])
 @pytest.mark.parametrize("last", ["entry", "state"])

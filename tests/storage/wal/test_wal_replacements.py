@@ -4,6 +4,8 @@ import pytest
 
 from etcdpy.storage.wal.replacements import Replacements
 
+pytestmark = pytest.mark.land
+
 
 @pytest.mark.parametrize(
     ("words", "expected", "unbroken_from"),

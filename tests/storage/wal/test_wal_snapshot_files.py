@@ -16,10 +16,12 @@ from etcdpy.storage.wal import (
     decode_snapshot,
     encode_snapshot,
 )
-from tests.support.groups import examples
+from tests.support.tiers import examples
 
 if TYPE_CHECKING:
     from pathlib import Path
+
+pytestmark = pytest.mark.land
 
 
 def snapshot(index: int, term: int = 1, data: bytes = b"{}") -> raft_pb2.Snapshot:

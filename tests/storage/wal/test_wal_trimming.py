@@ -6,6 +6,8 @@ from etcdpy.proto import raft_pb2
 from etcdpy.storage.wal import Log, RealFiles, SnapshotRecord
 from etcdpy.storage.wal.segment import list_segments
 
+pytestmark = pytest.mark.land
+
 SNAPSHOT = SnapshotRecord(25, 1, raft_pb2.ConfState(voters=[1]).SerializeToString())
 
 

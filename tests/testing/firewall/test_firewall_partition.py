@@ -13,7 +13,7 @@ from tests.support.waiting import eventually
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-pytestmark = needs_namespaces
+pytestmark = [pytest.mark.release, needs_namespaces]
 
 SEND = """
 import socket, sys

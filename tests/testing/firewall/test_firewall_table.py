@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-pytestmark = needs_namespaces
+pytestmark = [pytest.mark.release, needs_namespaces]
 
 CHAIN = "etcdpy-test"
 PORT = Rule(destination_port=2380, loss=0.05, comment='it\'s -s "quoted"')
@@ -54,7 +54,7 @@ def namespace() -> Iterator[Namespace]:
     params=[
         "iptables",
         "ip6tables",
-        pytest.param("iptables-legacy", marks=pytest.mark.slow),
+        pytest.param("iptables-legacy", marks=pytest.mark.release),
         "ip6tables-legacy",
         "old",
     ]

@@ -11,6 +11,8 @@ import pytest
 from etcdpy.testing import ports
 from etcdpy.testing.cluster import Cluster
 
+pytestmark = pytest.mark.land
+
 
 @pytest.mark.skipif(sys.platform != "linux", reason="ctypes cannot call sem_open like this on Apple silicon")
 def test_killed_member_leaves_no_semaphore(tmp_path, monkeypatch):

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 pytestmark = [
-    pytest.mark.cluster,
+    pytest.mark.land,
     pytest.mark.skipif(not can_fork(), reason="members cannot be forked on this system"),
 ]
 
