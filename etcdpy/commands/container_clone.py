@@ -21,13 +21,13 @@ from etcdpy.commands.container_volume import OWN
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.fsync import sync_name, sync_path
 from etcdpy.foundation.paths import is_directory, is_present, list_directory, size_of
+from etcdpy.foundation.volume_marks import CLONE_MARK
 
 VOLUMES_OF: Final = "ETCDPY_VOLUMES_OF"
 MEMORY: Final = Path("/clone")
 # The name of a project has no dot.
 ID_FILE: Final = "clone.id"
 NEW_FILE: Final = "clone.new"
-MARK_FILE: Final = ".clone"
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +74,7 @@ def claim_volume(
         if not project or not is_directory(MEMORY):  # the user's own Compose file
             return
         memory = Memory.read(MEMORY)
-        marks = _read_ids(volume / MARK_FILE)
+        marks = _read_ids(volume / CLONE_MARK)
         has_data = any(is_present(member / "snap/db") for member in list_directory(volume, "member*"))
     except OSError as error:
         raise ConfigError(f"cannot tell whose volume this is: {error}") from error
@@ -87,7 +87,7 @@ def claim_volume(
     try:
         _write(MEMORY / project, "")
         if memory.ids and marks != memory.ids[:1]:
-            _write(volume / MARK_FILE, f"{memory.ids[0]}\n")
+            _write(volume / CLONE_MARK, f"{memory.ids[0]}\n")
     except OSError as error:  # a full or read-only disk must not stop a member that may use its volume
         sys.stderr.write(f"warning: cannot note that this clone uses the volumes of {project}: {error}\n")
 

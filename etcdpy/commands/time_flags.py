@@ -6,7 +6,7 @@ import time
 from etcdpy.operations.backup.catalog import time_text
 from etcdpy.operations.backup.errors import NotRestorableError
 from etcdpy.operations.backup.moments import parse_age, parse_time
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.operations.backup.decision import Choice
 
 

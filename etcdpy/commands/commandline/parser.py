@@ -6,12 +6,13 @@ returns the command to run with its arguments and options.
 """
 
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise, takewhile
 from typing import Any, Final
 
 from etcdpy.commands.commandline.go_text import parse_int, parse_uint
+from etcdpy.commands.commandline.options import Options, Seconds, Value
 from etcdpy.commands.commandline.programs import OWN_COMMANDS, SYNONYMS, find_program
 from etcdpy.commands.commandline.slips import command_advice, flag_advice
 from etcdpy.commands.commandline.version import etcd_program_name
@@ -21,13 +22,6 @@ from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.foundation.text_input import parse_bool, split_list
 
 SUGGESTION_DISTANCE_MAX: Final = 2
-
-
-class Seconds(float):
-    """A duration. On the command line it is written in Go's notation: `5s`, `1m30s`."""
-
-
-Value = str | int | bool | Seconds | tuple[str, ...]
 
 
 def value_text(value: Value) -> str:
@@ -89,40 +83,6 @@ class Flag:
                 return text
             case _:
                 return split_list(text)
-
-
-@dataclass(frozen=True, slots=True)
-class Options:
-    """The values of a command's flags, with typed accessors.
-
-    Attributes:
-        given: names of the flags that are on the command line; the others have their defaults.
-        argv: the whole command line.
-    """
-
-    values: Mapping[str, Value]
-    given: frozenset[str] = frozenset()
-    argv: tuple[str, ...] = ()
-
-    def text(self, name: str) -> str:
-        return self._value(name, str)
-
-    def texts(self, name: str) -> tuple[str, ...]:
-        return self._value(name, tuple)
-
-    def number(self, name: str) -> int:
-        return self._value(name, int)
-
-    def seconds(self, name: str) -> float:
-        return self._value(name, Seconds)
-
-    def is_set(self, name: str) -> bool:
-        return self._value(name, bool)
-
-    def _value[T](self, name: str, kind: type[T]) -> T:
-        value = self.values[name]
-        assert isinstance(value, kind), f"--{name} is {value!r}"
-        return value
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ from etcdpy.commands.commandline.errors import check_argument_count
 from etcdpy.commands.ctl import responses
 from etcdpy.commands.ctl.client import open_client
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 
 GET_ALARMS: Final = pb.AlarmRequest(action=pb.AlarmRequest.GET)
 

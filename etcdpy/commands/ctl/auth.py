@@ -23,7 +23,7 @@ from etcdpy.foundation.text_input import find_password, text_bytes
 from etcdpy.proto import auth_pb2 as auth
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.client.rpcs import UnaryRpc
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.client import CommandClient
 
 NO_ROOT_ROLE: Final = "etcdserver: root user does not have root role"

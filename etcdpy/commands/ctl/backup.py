@@ -13,7 +13,7 @@ from etcdpy.foundation.escaping import printable
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.backup_pb2 import MakeBaseRequest, MakeBaseResponse
 from etcdpy.proto.sizes import human_bytes
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.client import CommandClient
 
 # Defined here because the gRPC proxy forwards every RPC in `rpcs`, and it must not forward this one.

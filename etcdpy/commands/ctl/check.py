@@ -22,7 +22,7 @@ from etcdpy.foundation.escaping import printable
 from etcdpy.operations.doctor.sockets import Dialer
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.client.settings import Settings
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.client import CommandClient
 
 LOAD_NAMES: Final = {"s": "s", "small": "s", "m": "m", "medium": "m", "l": "l", "large": "l"} | {

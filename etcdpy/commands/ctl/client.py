@@ -32,7 +32,8 @@ from etcdpy.commands.commandline.errors import (
     EXIT_INTERRUPTED,
     CommandError,
 )
-from etcdpy.commands.commandline.parser import Options, value_text
+from etcdpy.commands.commandline.options import Options
+from etcdpy.commands.commandline.parser import value_text
 from etcdpy.commands.ctl import flags
 from etcdpy.commands.ctl.connection_log import note_failure
 from etcdpy.commands.ctl.log_lines import log_line
@@ -56,7 +57,7 @@ lazy from etcdpy.client.sync_async import iterate_sync, run_sync
 lazy from etcdpy.client.transport.caller import Caller
 lazy from etcdpy.client.transport.srv import find_urls
 lazy from etcdpy.client.transport.sync_transport import SyncTransport
-lazy from etcdpy.commands.commandline.parser import Value
+lazy from etcdpy.commands.commandline.options import Value
 lazy from etcdpy.commands.ctl.ineffective import find_ineffective
 lazy from etcdpy.net.web_proxy import BadProxy
 lazy from etcdpy.operations.doctor.causes import Cause, Failure

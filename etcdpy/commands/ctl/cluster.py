@@ -16,7 +16,7 @@ from etcdpy.commands.ctl.client import open_client
 from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.escaping import printable
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.state.cluster.urls import BadUrl, parse_urls
 
 

@@ -15,7 +15,7 @@ from etcdpy.operations.doctor.gathering import gather
 from etcdpy.operations.doctor.report import Severity, report_json
 from etcdpy.operations.doctor.rules import judge
 from etcdpy.operations.doctor.sources import Access
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 
 # Minimum timeout for `--hash`, because computing a hash reads the whole database.
 HASH_TIMEOUT_S_MIN: Final = 60.0

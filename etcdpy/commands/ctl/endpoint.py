@@ -21,7 +21,7 @@ from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.escaping import printable
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.client.rpcs import UnaryRpc
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.client import CommandClient
 
 PROBE_KEY: Final = b"health"

@@ -15,7 +15,7 @@ from etcdpy.commands.ctl.client import command_errors, open_client
 from etcdpy.commands.ctl.printer import write
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.client.lease_stream import TEXT_NOT_FOUND
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.streams import renew_once, renewals
 
 

@@ -24,7 +24,7 @@ from etcdpy.commands.ctl.watch import run_command
 from etcdpy.foundation.systems.signals import ENDING_SIGNALS
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.client import CommandClient
 
 DEFAULT_TTL_SECONDS: Final = 60

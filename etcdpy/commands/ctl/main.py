@@ -19,7 +19,7 @@ from etcdpy.commands.commandline.help import (
     report_unknown_subcommand,
     report_usage_error,
 )
-from etcdpy.commands.commandline.parser import HelpRequested, Invocation, Options, UsageError, parse
+from etcdpy.commands.commandline.parser import HelpRequested, Invocation, UsageError, parse
 from etcdpy.commands.commandline.utf8_mode import restart_in_utf8_mode
 from etcdpy.commands.ctl.commands import ROOT
 from etcdpy.commands.ctl.connection_log import forget_failures, write_causes
@@ -27,6 +27,7 @@ from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
 from etcdpy.foundation.standard_streams import write_utf8
 lazy from etcdpy.commands.commandline.completion import completion_script, parse_shell
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.commandline.version import version_text
 lazy from etcdpy.commands.ctl import offline_commands
 lazy from etcdpy.commands.ctl.contexts import load_context

@@ -20,7 +20,7 @@ from etcdpy.commands.ctl.streams import ResumingWatch
 from etcdpy.foundation.escaping import printable
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.client import CommandClient
 
 PAGE_KEYS: Final = 1000

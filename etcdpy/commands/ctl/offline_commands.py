@@ -11,8 +11,9 @@ from dataclasses import replace
 from functools import partial
 
 from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.commandline.parser import Command, Flag, Options, define_command
+from etcdpy.commands.commandline.parser import Command, Flag, define_command
 from etcdpy.commands.ctl.commands import ROOT, SNAPSHOT, resume_collector
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.utl.commands import RESTORE_FLAGS
 lazy from etcdpy.commands.utl.main import main
 

@@ -25,7 +25,7 @@ from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.fsync import BackgroundSync, sync_file, sync_name
 from etcdpy.foundation.private_files import open_private
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.client import CommandClient
 
 

@@ -37,7 +37,7 @@ from etcdpy.operations.top_report import CANNOT_COUNT, MemberCount, format_repor
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.load import REPORTED_ROWS_MAX, TOP, check_request
 from etcdpy.proto.top_pb2 import TopRequest, TopResponse
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.client import CommandClient
 
 # It is not in `rpcs`, whose RPCs the gRPC proxy forwards regardless of its namespace.

@@ -18,7 +18,7 @@ from etcdpy.commands.commandline.errors import (
 )
 from etcdpy.commands.commandline.go_text import SPACES, parse_int, quote, split_words, trim_space, unquote
 from etcdpy.commands.commandline.help import usage_text
-from etcdpy.commands.commandline.parser import Command, Flag, HelpRequested, Options, UsageError, parse
+from etcdpy.commands.commandline.parser import Command, Flag, HelpRequested, UsageError, parse
 from etcdpy.commands.ctl import flags, responses
 from etcdpy.commands.ctl.client import open_client
 from etcdpy.commands.ctl.kv import delete_request, put_request, range_request
@@ -27,6 +27,7 @@ from etcdpy.commands.ctl.printer import write
 from etcdpy.commands.ctl.standard_input import read_line
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.proto import rpc_pb2 as pb
+lazy from etcdpy.commands.commandline.options import Options
 
 RESULTS: Final = {
     "=": pb.Compare.EQUAL,

@@ -21,7 +21,7 @@ from etcdpy.commands.commandline.errors import (
     value_errors,
 )
 from etcdpy.commands.commandline.go_text import quote, split_words
-from etcdpy.commands.commandline.parser import Options, parse_flags
+from etcdpy.commands.commandline.parser import parse_flags
 from etcdpy.commands.ctl import flags, responses
 from etcdpy.commands.ctl.client import go_error_text, open_client
 from etcdpy.commands.ctl.printer import write
@@ -33,6 +33,7 @@ from etcdpy.foundation.systems.processes import start_command
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.client import CommandClient
 
 BAD_ARGUMENT_COUNT: Final = "bad number of arguments"

@@ -19,7 +19,7 @@ from etcdpy.net.srv_records import DnsResolver, LookupFailed, find_client_endpoi
 from etcdpy.net.tls.contexts import ReloadingContext
 from etcdpy.net.tls.settings import Setup
 from etcdpy.net.tls.setups import LoggingObserver
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.net.srv_records import SrvResolver
 

@@ -13,7 +13,8 @@ from collections.abc import Sequence
 from typing import Final, NoReturn
 
 from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.commandline.parser import Command, Flag, Seconds, define_command
+from etcdpy.commands.commandline.options import Seconds
+from etcdpy.commands.commandline.parser import Command, Flag, define_command
 from etcdpy.commands.proxy import command, endpoints
 from etcdpy.commands.proxy.tcp_forwarding import Forwarder, Target
 from etcdpy.config import process
@@ -24,7 +25,7 @@ from etcdpy.foundation.systems.sockets import error_reason
 from etcdpy.net.http1.listening import is_local, is_wildcard
 from etcdpy.server.process.exception_handler import ExceptionHandler
 from etcdpy.state.cluster.urls import split_host_port
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.net.srv_records import SrvResolver
 

@@ -10,7 +10,8 @@ from etcdpy.api.rpc.port.listeners import port_limits
 from etcdpy.client.settings import BadEndpoint, Settings, Tls
 from etcdpy.client.transport.routes import TunneledTls, WatchedTls
 from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.commandline.parser import Command, Flag, Seconds, define_command
+from etcdpy.commands.commandline.options import Seconds
+from etcdpy.commands.commandline.parser import Command, Flag, define_command
 from etcdpy.commands.proxy import command, endpoints
 from etcdpy.commands.proxy.grpc.cluster import NEVER_S
 from etcdpy.commands.proxy.grpc.members import ProxyRegistration
@@ -31,7 +32,7 @@ from etcdpy.net.tls.identity import common_name
 from etcdpy.net.tls.settings import Setup, path_or_none
 from etcdpy.server.process.exception_handler import ExceptionHandler
 from etcdpy.state.cluster.urls import BadUrl, Url, valid_urls
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.config.logs.logger import Logger
 
 LISTEN_ADDRESS: Final = "127.0.0.1:23790"

@@ -15,7 +15,7 @@ from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.utl.database import Contents, is_lmdb, map_bbolt, read_contents
 from etcdpy.commands.utl.file_kind import HEAD_BYTES, damaged, foreign, has_lmdb_magic, truncated
-from etcdpy.commands.utl.output import log_warning
+from etcdpy.commands.utl.log_lines import log_warning
 from etcdpy.commands.utl.unflushed import check_against_log
 from etcdpy.commands.utl.unpacking import open_unpacked
 from etcdpy.foundation.paths import is_directory, is_present

@@ -9,7 +9,8 @@ from dataclasses import replace
 from typing import Final
 
 from etcdpy.commands.commandline.completion import SHELLS, completion_script, parse_shell
-from etcdpy.commands.commandline.parser import Command, Flag, Options, Seconds, UsageError, define_command
+from etcdpy.commands.commandline.options import Options, Seconds
+from etcdpy.commands.commandline.parser import Command, Flag, UsageError, define_command
 from etcdpy.commands.commandline.version import API_VERSION, version_text
 from etcdpy.commands.utl.defrag import defrag
 from etcdpy.commands.utl.hashkv import hashkv
@@ -19,9 +20,9 @@ from etcdpy.commands.utl.migrate import migrate
 from etcdpy.commands.utl.snapshot import restore, status
 from etcdpy.commands.utl.verify import verify
 lazy from etcdpy.commands.utl.backup import run_command
-lazy from etcdpy.commands.utl.recover import command as recover_command
-lazy from etcdpy.commands.utl.recover import whole_cluster
-lazy from etcdpy.commands.utl.salvage import command as salvage_command
+lazy from etcdpy.commands.utl.recover_cluster import recover_cluster
+lazy from etcdpy.commands.utl.recover_command import recover
+lazy from etcdpy.commands.utl.salvage_command import salvage
 
 NAME: Final = "etcdpyutl"
 
@@ -43,19 +44,17 @@ def hashkv_with_usage(arguments: Sequence[str], options: Options) -> None:
     hashkv(arguments, options)
 
 
-def salvage(arguments: Sequence[str], options: Options) -> None:
-    """Run `salvage`. It is imported lazily, because it loads the code that applies log entries."""
-    salvage_command.salvage(arguments, options)
+def run_salvage(arguments: Sequence[str], options: Options) -> None:
+    """Run `salvage`. Naming it in the command tree would load the code that applies log entries."""
+    salvage(arguments, options)
 
 
-def recover(arguments: Sequence[str], options: Options) -> None:
-    """Run `recover`, which is imported lazily like `salvage`."""
-    recover_command.recover(arguments, options)
+def run_recover(arguments: Sequence[str], options: Options) -> None:
+    recover(arguments, options)
 
 
-def recover_cluster(arguments: Sequence[str], options: Options) -> None:
-    """Run `recover-cluster`, which is imported lazily like `salvage`."""
-    whole_cluster.recover_cluster(arguments, options)
+def run_recover_cluster(arguments: Sequence[str], options: Options) -> None:
+    recover_cluster(arguments, options)
 
 
 WRITE_OUT = Flag(
@@ -366,7 +365,7 @@ ROOT = Command(
         define_command(
             f"{NAME} recover <source>... --data-dir {{output dir}}",
             "Builds a new single-member cluster from the best of several data directories and backups",
-            recover,
+            run_recover,
             RECOVER_FLAGS,
             long="Builds a new single-member cluster from the source that has the writes of all others.\n"
             "A source is a stopped member's data directory, a snapshot, or the URL of an archive.\n"
@@ -377,7 +376,7 @@ ROOT = Command(
         define_command(
             f"{NAME} recover-cluster <member>... --data-dir {{member's dir}}",
             "For scripts: finds the sources among all members and their backup, and recovers in place",
-            recover_cluster,
+            run_recover_cluster,
             RECOVER_CLUSTER_FLAGS,
             long="Runs `recover --in-place` for the scripts of Compose and Kubernetes.\n"
             "The arguments are the data directories or the descriptions of all members, also empty ones.\n"
@@ -387,7 +386,7 @@ ROOT = Command(
         define_command(
             f"{NAME} salvage <data dir> --data-dir {{output dir}}",
             "Builds a new single-member cluster from what is intact in a damaged data directory",
-            salvage,
+            run_salvage,
             SALVAGE_FLAGS,
         ),
         define_command(

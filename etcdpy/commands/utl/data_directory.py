@@ -20,7 +20,6 @@ from pathlib import Path
 from typing import Final
 
 from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.container_clone import MARK_FILE
 from etcdpy.commands.utl.database import open_lmdb
 from etcdpy.commands.utl.ownership import Owner, find_owner, hand_over, hand_over_tree
 from etcdpy.foundation.fsync import sync_path
@@ -28,6 +27,7 @@ from etcdpy.foundation.interruption import DeferredSignals
 from etcdpy.foundation.paths import is_directory, is_link, is_present, list_directory
 from etcdpy.foundation.systems.files import posix_files
 from etcdpy.foundation.systems.locks import claim_directory
+from etcdpy.foundation.volume_marks import CLONE_MARK
 from etcdpy.proto.etcdserver_pb2 import Metadata
 from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
 from etcdpy.raft import codec as raft_codec
@@ -42,7 +42,7 @@ lazy from etcdpy.server.core.member import Identity
 MEMBER_DIRECTORY: Final = "member"
 # What a new volume contains: under Compose, on ext4, ZFS and NetApp's NFS, under macOS, and under Windows.
 VOLUME_NAMES: Final = (
-    MARK_FILE,
+    CLONE_MARK,
     "lost+found",
     ".zfs",
     ".snapshot",

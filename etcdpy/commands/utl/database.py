@@ -17,7 +17,7 @@ from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.progress import Progress, file_progress
 from etcdpy.commands.utl.content_digest import ContentDigest
 from etcdpy.commands.utl.file_kind import HEAD_BYTES, explain_unreadable, has_lmdb_magic
-from etcdpy.commands.utl.output import log_info
+from etcdpy.commands.utl.log_lines import log_info
 from etcdpy.commands.utl.ownership import create_for_owner, find_owner, hand_over
 from etcdpy.foundation.advice import SEE_RECOVERY
 from etcdpy.foundation.fsync import sync_file, sync_path

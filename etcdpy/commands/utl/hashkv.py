@@ -25,7 +25,7 @@ from etcdpy.state.mvcc.compaction import FINISHED, NOTHING_COMPACTED, SCHEDULED
 from etcdpy.state.mvcc.hash import HashKV
 from etcdpy.state.mvcc.records import REVISION_BYTES, is_tombstone, main_of
 from etcdpy.storage.backend import NAMES, Bucket, explained
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 
 COMPACTED = "mvcc: required revision has been compacted"
 FUTURE_REVISION = "mvcc: required revision is a future revision"

@@ -29,7 +29,7 @@ from etcdpy.commands.utl.database import (
     write_database,
 )
 from etcdpy.commands.utl.lock import lock_data_directory, lock_database
-from etcdpy.commands.utl.output import log_info, log_warning
+from etcdpy.commands.utl.log_lines import log_info, log_warning
 from etcdpy.commands.utl.stopped_member import MemoryBuckets, StoppedMember, read_member, replay_membership
 from etcdpy.foundation.fsync import sync_file
 from etcdpy.foundation.paths import is_file
@@ -49,7 +49,7 @@ from etcdpy.state.cluster.v2_format import dump_store
 from etcdpy.state.cluster.version import MIN_CLUSTER_VERSION, BadVersion, Version
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import NAMES, Backend, Bucket, explained
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.server.startup.bootstrap import Layout
 lazy from etcdpy.state.cluster.v2_format import ClusterState
 lazy from etcdpy.storage.backend import Reader

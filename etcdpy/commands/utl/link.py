@@ -7,7 +7,7 @@ from typing import Final
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.foundation.paths import is_link, is_present, is_taken
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 
 PROGRAMS: Final = {"etcd": "etcdpy", "etcdctl": "etcdpyctl", "etcdutl": "etcdpyutl"}
 

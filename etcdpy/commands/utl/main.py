@@ -18,7 +18,7 @@ from etcdpy.commands.commandline.parser import HelpRequested, UsageError, parse
 from etcdpy.commands.commandline.progress import set_output_format
 from etcdpy.commands.commandline.utf8_mode import restart_in_utf8_mode
 from etcdpy.commands.utl.commands import ROOT
-from etcdpy.commands.utl.output import os_error_text
+from etcdpy.commands.utl.log_lines import os_error_text
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
 from etcdpy.foundation.standard_streams import write_utf8

@@ -25,7 +25,7 @@ from etcdpy.commands.utl.database import (
     rewrite_bbolt,
 )
 from etcdpy.commands.utl.lock import lock_data_directory
-from etcdpy.commands.utl.output import log_info, log_warning
+from etcdpy.commands.utl.log_lines import log_info, log_warning
 from etcdpy.commands.utl.stopped_member import read_member
 from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest
 from etcdpy.proto.version import ETCD_VERSION
@@ -34,7 +34,7 @@ from etcdpy.server.snapshots import FIRST_WITH_STORAGE_VERSION, STORAGE_VERSION,
 from etcdpy.state.cluster.membership import Membership
 from etcdpy.state.cluster.version import Version
 from etcdpy.storage.backend import Bucket, explained
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.proto.raft_pb2 import Entry as WireEntry
 lazy from etcdpy.server.startup.bootstrap import Layout
 

@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 
 from etcdpy.commands.utl.database import Contents
-from etcdpy.commands.utl.snapshot import write_member
+from etcdpy.commands.utl.new_cluster import write_member
 from etcdpy.operations.backup.archiver.notes import SOURCE_KEY, Place, SourceCluster
 from etcdpy.proto.rpc_pb2 import AlarmMember
 from etcdpy.server.apply.alarms import CORRUPT, NOSPACE

@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 lazy from pathlib import Path
 
-from etcdpy.commands.utl.output import log_warning
+from etcdpy.commands.utl.log_lines import log_warning
 from etcdpy.foundation.fsync import sync_file
 from etcdpy.foundation.paths import is_taken, status_of
 from etcdpy.foundation.systems.files import is_root

@@ -7,7 +7,7 @@ from google.protobuf.message import DecodeError
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.utl.data_directory import resolve_layout
-from etcdpy.commands.utl.output import log_warning
+from etcdpy.commands.utl.log_lines import log_warning
 from etcdpy.commands.utl.stopped_member import read_member
 from etcdpy.storage import wal
 

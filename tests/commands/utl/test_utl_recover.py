@@ -295,7 +295,7 @@ def test_interruption_is_reported(scene, utl, monkeypatch):
 def test_signal_at_any_step_leaves_all_or_nothing_that_starts(scene, utl):
     (utl.directory / "runs").mkdir()
     before = digest_of_files(scene.newest)
-    script = "import etcdpy.commands.utl.recover.command" + SCRIPT
+    script = "import etcdpy.commands.utl.recover_command" + SCRIPT
     signals = json.dumps([signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
     done = utl.run_script(script, signals, 2, "recover", scene.newest, "--data-dir=runs/RUN")
     assert done.code == 0, done.errors

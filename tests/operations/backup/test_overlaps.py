@@ -9,8 +9,8 @@ from types import SimpleNamespace
 import pytest
 
 from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.utl.backup.outcome import safe_revision
 from etcdpy.commands.utl.backup.restore import _check_above
+from etcdpy.commands.utl.replay_outcome import safe_revision
 from etcdpy.operations.backup import documents, names, newest_accounts
 from etcdpy.operations.backup.archiver.checks import Checks
 from etcdpy.operations.backup.archiver.survey import Survey, look

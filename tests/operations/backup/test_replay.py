@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from etcdpy.api.v2.extension import store_of
-from etcdpy.commands.utl.backup.outcome import contents_of
+from etcdpy.commands.utl.replay_outcome import contents_of
 from etcdpy.operations.backup import applying
 from etcdpy.operations.backup.applying import Replayer, apply_entries, offline_state
 from etcdpy.operations.backup.archive import Archive

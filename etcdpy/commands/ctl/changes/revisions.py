@@ -11,7 +11,7 @@ from itertools import groupby, pairwise
 from operator import attrgetter
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,7 +26,7 @@ from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.proto.kv_pb2 import KeyValue
 

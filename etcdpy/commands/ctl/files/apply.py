@@ -31,7 +31,7 @@ from etcdpy.commands.ctl.files.prefixes import check_prune
 from etcdpy.commands.ctl.files.report import ApplyReport
 from etcdpy.commands.ctl.files.request import read_target
 from etcdpy.commands.ctl.range_pages import shared_length
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.changes.limits import Limits
 lazy from etcdpy.commands.ctl.files.file_plan import FileTarget
 

@@ -16,7 +16,7 @@ from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.commands.ctl.history.past_events import PastEvents
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.changes.history import History
 lazy from etcdpy.commands.ctl.changes.plan import Plan
 lazy from etcdpy.commands.ctl.files.file_plan import FilePlan

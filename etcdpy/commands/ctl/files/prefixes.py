@@ -11,7 +11,7 @@ from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
 from etcdpy.commands.ctl.changes.report import count_text
 from etcdpy.commands.ctl.flags import ANY_PREFIX
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.files.file_plan import FilePlan
 lazy from etcdpy.commands.ctl.files.formats.content import KeyFile
 

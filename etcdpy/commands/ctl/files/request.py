@@ -25,7 +25,7 @@ from etcdpy.commands.ctl.files.source import STANDARD_INPUT, source_name
 from etcdpy.commands.ctl.files.tokens import FileError
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 
 # The formats whose names are whole keys.
 _EXPORTS: Final = ("etcdctl", "consul")

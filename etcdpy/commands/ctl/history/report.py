@@ -12,7 +12,7 @@ from etcdpy.commands.ctl.kube.in_history import metadata_lines, read_metadata
 from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.escaping import printable
 from etcdpy.state.usage.labels import hex_label, key_label
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.history.changes import Change, Findings, Gap
 lazy from etcdpy.commands.ctl.printer import Printer
 lazy from etcdpy.operations.backup.catalog import time_text

@@ -30,7 +30,7 @@ from etcdpy.commands.ctl.kube.search import DeletionSearch
 from etcdpy.commands.ctl.kube.span import SpanPast
 from etcdpy.foundation.escaping import printable
 from etcdpy.proto.kv_pb2 import Event, KeyValue
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.kube.layout import Layout
 
 # Controllers delete these soon after an undelete, and nothing is lost without them.

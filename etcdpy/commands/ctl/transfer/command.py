@@ -32,7 +32,7 @@ from etcdpy.commands.ctl.transfer.report import TransferReport, UndoReport
 from etcdpy.commands.ctl.transfer.writer import TransferWriter
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 
 
 def copy(arguments: Sequence[str], options: Options) -> None:

@@ -13,7 +13,7 @@ from typing import Final
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CommandError
 from etcdpy.commands.utl.backup import export, inspection, restore
 from etcdpy.operations.backup.errors import BackupError, SettingError
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 
 COMMANDS: Final = {
     "export": export.export,

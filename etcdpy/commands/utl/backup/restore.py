@@ -15,22 +15,21 @@ from typing import Final
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.time_flags import certain_revision
-from etcdpy.commands.utl.backup.flags import open_catalog, read_moment, read_timeline_id, write_result
-from etcdpy.commands.utl.backup.outcome import describe_replay, recipients_of, safe_revision
+from etcdpy.commands.utl.archive_flags import open_catalog, read_moment, read_timeline_id
+from etcdpy.commands.utl.backup.result import write_result
 from etcdpy.commands.utl.data_directory import create_data_directory
 from etcdpy.commands.utl.database import REVISION_MAX
+from etcdpy.commands.utl.new_cluster import read_member_flags
 from etcdpy.commands.utl.new_member import data_of, write_new_member
+from etcdpy.commands.utl.replay_outcome import backup_notes, describe_replay, safe_revision
 from etcdpy.commands.utl.revision_bump import REVISION_MARGIN
-from etcdpy.commands.utl.snapshot import read_member_flags
 from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.operations.backup.catalog import time_text
-from etcdpy.operations.backup.format import recorded_retention_s
 from etcdpy.operations.backup.moments import choose_files
 from etcdpy.operations.backup.replay import replayed
-from etcdpy.server.report.backup_settings import ORIGIN_KEY, SETTINGS_KEY, Origin, Settings
 from etcdpy.state.cluster.bootstrap import new_cluster
 from etcdpy.state.cluster.urls import parse_initial_cluster
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
 lazy from etcdpy.operations.backup.moments import Moment
 lazy from etcdpy.operations.backup.replay import Replay
@@ -147,15 +146,6 @@ def _new_cluster(options: Options, replay: Replay, revision: int, *, is_alone: b
     own_part = os.urandom(8).hex() if is_alone else f"{replay.timeline.id}-{replay.index}-{revision}"
     token = f"{options.text('initial-cluster-token')}-{own_part}"
     return new_cluster(parse_initial_cluster(options.text("initial-cluster")), token, options.text("name"))
-
-
-def backup_notes(replay: Replay) -> list[tuple[bytes, bytes]]:
-    """Return the rows that record the parent timeline, its encryption and its retention."""
-    timeline = replay.timeline
-    retention_s = recorded_retention_s(timeline.log.last_header(), timeline.bases[-1])
-    origin = Origin(timeline.id, replay.index)
-    settings = Settings(bool(recipients_of(replay)), retention_s)
-    return [(ORIGIN_KEY, origin.encode()), (SETTINGS_KEY, settings.encode())]
 
 
 def _repetition_warning(timeline: TimelineCatalog) -> str:

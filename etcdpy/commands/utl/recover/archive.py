@@ -9,9 +9,7 @@ lazy from pathlib import Path
 
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.time_flags import certain_revision
-from etcdpy.commands.utl.backup.flags import read_moment, read_timeline_id
-from etcdpy.commands.utl.backup.outcome import describe_replay
-from etcdpy.commands.utl.backup.restore import backup_notes
+from etcdpy.commands.utl.archive_flags import read_moment, read_timeline_id
 from etcdpy.commands.utl.new_member import data_of
 from etcdpy.commands.utl.recover.decision import are_related, covers
 from etcdpy.commands.utl.recover.facts import Facts, Fingerprint, Kind
@@ -19,13 +17,14 @@ from etcdpy.commands.utl.recover.losses import describe_losses, describe_unknown
 from etcdpy.commands.utl.recover.old_members import OldMembers
 from etcdpy.commands.utl.recover.source import Loaded, MemberSource, Source
 from etcdpy.commands.utl.recover.timeline_facts import TimelineChoice, add_members
+from etcdpy.commands.utl.replay_outcome import backup_notes, describe_replay
 from etcdpy.commands.utl.revision_bump import REVISION_MARGIN
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.backup.errors import BackupError, DamagedError, NotRestorableError, WrongKeyError
 from etcdpy.operations.backup.moments import Moment, choose_files
 from etcdpy.operations.backup.replay import Replay, replayed
 from etcdpy.operations.fencing.records import History
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
 lazy from etcdpy.raft.messages import Entry
 lazy from etcdpy.server.core.state import State

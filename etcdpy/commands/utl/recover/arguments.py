@@ -5,7 +5,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CommandError
+from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.commands.utl.damage_check import is_bbolt
 from etcdpy.commands.utl.data_directory import (
     MEMBER_DIRECTORY,
     VOLUME_NAMES,
@@ -14,11 +15,10 @@ from etcdpy.commands.utl.data_directory import (
     resolve_layout,
 )
 from etcdpy.commands.utl.database import require_exists
+from etcdpy.commands.utl.new_cluster import read_member_flags
 from etcdpy.commands.utl.recover.exchange import earlier_copies, find_own_data, is_empty_joiner
 from etcdpy.commands.utl.recover.replaced import Replaced, is_same_place
-from etcdpy.commands.utl.salvage.command import check_apart, check_bump, check_source
-from etcdpy.commands.utl.snapshot import read_member_flags
-from etcdpy.commands.utl.verify import is_bbolt
+from etcdpy.commands.utl.salvage.source import check_apart, check_source
 from etcdpy.foundation.paths import is_directory, is_file, is_present, list_directory
 from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.operations.backup.location import parse_url
@@ -27,7 +27,7 @@ from etcdpy.server.startup.bootstrap import MOVING_PATTERN, list_renamed
 from etcdpy.server.startup.unfinished_recovery import RESUME_NAME, unfinished_exchange
 from etcdpy.state.cluster.urls import parse_initial_cluster
 from etcdpy.storage import wal
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.utl.recover.directory import DirectorySource
 lazy from etcdpy.server.startup.bootstrap import Layout
 lazy from etcdpy.state.cluster.bootstrap import Cluster
@@ -44,24 +44,6 @@ def is_url(name: str) -> bool:
 
 def path_of(name: str, options: Options) -> Path:
     return Path(options.text("snapshot") if name == SNAPSHOT and "snapshot" in options.given else name)
-
-
-def check_flags(names: Sequence[str], options: Options) -> None:
-    """Raise CommandError for a mistake that shows without reading a source."""
-    if options.text("write-out") not in ("simple", "json"):
-        raise CommandError("recover supports the output formats simple and json", EXIT_BAD_FEATURE)
-    _check_form(names, options)
-    check_bump(options)
-    if "choose" in options.given and options.text("choose") not in names:
-        raise _bad(f"--choose must be one of the sources: {', '.join(names)}")
-    certain = options.text("choose") or (names[0] if len(names) == 1 else "")
-    for flag in ("revision", "time", "index"):
-        if flag in options.given and not is_url(certain):
-            raise _bad(
-                f"--{flag} gives up later writes. It needs an archive as the only source, or as --choose"
-            )
-    if options.text("initial-cluster") and len(parse_initial_cluster(options.text("initial-cluster"))) != 1:
-        raise _bad("--initial-cluster must have one member: recover it, and then let the others join")
 
 
 def find_directories(names: Sequence[str], options: Options) -> dict[str, Layout]:
@@ -95,7 +77,9 @@ def check_is_data_directory(layout: Layout, options: Options) -> None:
     # An interrupted script may have left only its command in an empty volume.
     if names is None or (names and names.isdisjoint((MEMBER_DIRECTORY, RESUME_NAME))):
         problem = "does not exist" if names is None else "is not a member's data directory"
-        raise _bad(f"{path} {problem}. Check the path. If the member has lost its data, add --new-disk")
+        raise bad_argument(
+            f"{path} {problem}. Check the path. If the member has lost its data, add --new-disk"
+        )
 
 
 def check_no_earlier_run(names: Sequence[str], options: Options) -> None:
@@ -148,10 +132,12 @@ def check_in_place_target(target: Layout, options: Options) -> None:
     if reason := unfinished_exchange(target):
         raise CommandError(reason)
     if is_directory(target.data_dir / "snap") and not is_present(target.snap_dir):
-        raise _bad(f"--data-dir must be the member's --data-dir, which is probably {target.data_dir.parent}")
+        raise bad_argument(
+            f"--data-dir must be the member's --data-dir, which is probably {target.data_dir.parent}"
+        )
     usual_log = resolve_layout(str(target.data_dir), "").wal_dir
     if wal.exists(usual_log) and not wal.exists(target.wal_dir):
-        raise _bad(
+        raise bad_argument(
             f"the member's log is in {usual_log}, so leave out --wal-dir. If an earlier recovery has lacked "
             f"that flag, just move the files from there into {target.wal_dir}, and start the member"
         )
@@ -191,7 +177,7 @@ def read_cluster(
         name = name or member.name
         urls = urls or ",".join(member.peer_urls)
     if place and not (name and urls):
-        raise _bad(f"{place} does not name its member: pass --name and --initial-advertise-peer-urls")
+        raise bad_argument(f"{place} does not name its member: pass --name and --initial-advertise-peer-urls")
     name = name or "default"
     urls = urls or "http://localhost:2380"
     values = {
@@ -214,33 +200,6 @@ def choice_command(options: Options, *flags: str) -> str:
     return SHELL.command(["etcdpyutl", *words[:end], *target, *flags, *words[end:]])
 
 
-def _check_form(names: Sequence[str], options: Options) -> None:
-    """Raise CommandError unless the sources and flags give one form of the command."""
-    sets_aside = options.is_set("set-aside")
-    is_dry = options.is_set("dry-run")
-    has_others = bool(options.texts("other-member"))
-    if sets_aside and (names or is_dry or has_others or "go-back" in options.given):
-        raise _bad("--set-aside takes no source, no --dry-run, no --other-member and no --go-back")
-    if "go-back" in options.given:
-        has_target = has_others if is_dry else options.is_set("in-place")
-        if names or not has_target or not options.text("go-back"):
-            raise _bad(
-                "--go-back needs a cluster id or a copy, and --in-place, but no source and no --dry-run"
-            )
-    elif has_others and not (options.is_set("in-place") and names):
-        raise _bad("--other-member needs --in-place, with sources or --go-back")
-    for flag in ("in-place", "set-aside"):
-        if options.is_set(flag) and not options.text("data-dir"):
-            raise _bad(f"--{flag} needs the member's --data-dir")
-    needs_no_source = (
-        sets_aside or has_others or (options.is_set("in-place") != is_dry and options.text("data-dir"))
-    )
-    if not (names or needs_no_source) or not all(names):
-        raise _bad("recover requires sources: data directories, snapshots, or the URL of an archive")
-    if not options.text("data-dir") and not is_dry:
-        raise _bad("--data-dir must name the new directory. To only compare the sources, pass --dry-run")
-
-
 def _read_wal_dirs(directories: Sequence[str], options: Options) -> dict[str, str]:
     wal_dirs = {}
     for value in options.texts("from-wal-dir"):
@@ -250,7 +209,7 @@ def _read_wal_dirs(directories: Sequence[str], options: Options) -> dict[str, st
             default=None,
         )
         if name is None and len(directories) != 1:
-            raise _bad(
+            raise bad_argument(
                 f"--from-wal-dir={value} must name one of the directories: --from-wal-dir=SOURCE=WAL-DIR"
             )
         wal_dirs[name or directories[0]] = value.removeprefix(f"{name}=") if name else value
@@ -281,7 +240,7 @@ def _find_layout(name: str, wal_dir: str, options: Options) -> Layout:
     ):
         layout = find_own_data(replace(member, wal_dir=layout.wal_dir)) or layout
     if not is_directory(layout.snap_dir) and _has_timeline(path):
-        raise _bad(f"{name} is an archive, so name it by its URL: {path.absolute().as_uri()}")
+        raise bad_argument(f"{name} is an archive, so name it by its URL: {path.absolute().as_uri()}")
     if is_bbolt(layout.backend):
         raise CommandError(
             f"{name} is a data directory of etcd. Convert it first: "
@@ -299,5 +258,5 @@ def _member_at(path: Path) -> Layout:
     return resolve_layout(str(path.parent if path.name == MEMBER_DIRECTORY else path), "")
 
 
-def _bad(text: str) -> CommandError:
+def bad_argument(text: str) -> CommandError:
     return CommandError(text, EXIT_BAD_ARGUMENTS)

@@ -5,15 +5,15 @@ from dataclasses import replace
 from typing import Any
 
 from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.utl.damage_check import is_bbolt
 from etcdpy.commands.utl.lock import lock_for_reading
 from etcdpy.commands.utl.recover.description import describe_data
 from etcdpy.commands.utl.recover.directory import DirectorySource
 from etcdpy.commands.utl.recover.exchange import find_own_data
 from etcdpy.commands.utl.recover.replaced import UNREADABLE, read_copies, read_copy, summarize
-from etcdpy.commands.utl.salvage.command import check_source
-from etcdpy.commands.utl.verify import is_bbolt
+from etcdpy.commands.utl.salvage.source import check_source
 from etcdpy.server.startup.unfinished_recovery import unfinished_exchange
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.utl.recover.facts import Facts
 lazy from etcdpy.server.startup.bootstrap import Layout
 

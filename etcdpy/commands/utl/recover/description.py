@@ -22,7 +22,7 @@ from etcdpy.commands.utl.recover.way_back import Holdings
 from etcdpy.foundation.paths import is_file
 from etcdpy.operations.backup.archiver.notes import Place
 from etcdpy.operations.fencing import codec
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.utl.recover.directory import DirectorySource
 
 # 0.8.0 has written format 1, which differs only in the record of a recovery.

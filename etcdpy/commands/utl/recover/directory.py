@@ -14,16 +14,16 @@ from google.protobuf.message import DecodeError
 
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.progress import Progress, file_progress
-from etcdpy.commands.utl import verify
+from etcdpy.commands.utl import damage_check
 from etcdpy.commands.utl.lock import lock_for_reading
 from etcdpy.commands.utl.new_member import inherited_backup_notes
 from etcdpy.commands.utl.recover import member_log
 from etcdpy.commands.utl.recover.continuation import continued
 from etcdpy.commands.utl.recover.facts import Facts, Fingerprint, Kind
 from etcdpy.commands.utl.recover.source import Loaded, MemberSource
-from etcdpy.commands.utl.salvage.command import salvaged_data, write_report
 from etcdpy.commands.utl.salvage.log import Log
 from etcdpy.commands.utl.salvage.rebuild import LEASE_TTL_MIN_S, open_database
+from etcdpy.commands.utl.salvage.source import salvaged_data, write_report
 from etcdpy.commands.utl.stopped_member import read_member_quickly, replay_membership
 from etcdpy.foundation.paths import is_present
 from etcdpy.foundation.read_errors import is_unreadable
@@ -55,7 +55,7 @@ from etcdpy.storage.backend.read_only import open_tables
 from etcdpy.storage.backend.structure import TableCheck
 from etcdpy.storage.wal.committed_reader import CommittedReader
 from etcdpy.storage.wal.entry_reader import EntryUnavailable
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.utl.recover.old_members import OldMembers
 lazy from etcdpy.raft.messages import Entry
 lazy from etcdpy.server.core.state import State
@@ -166,7 +166,7 @@ class DirectorySource(MemberSource):
     def verified(self) -> Facts:
         if self.facts.is_verified:
             return self.facts
-        report = verify.DamageReport()
+        report = damage_check.DamageReport()
         if self.facts.damage:
             report.add(self.facts.damage)
         # What looks like a torn write may be damage. Only a salvage reads past it, and reports it.
@@ -176,7 +176,7 @@ class DirectorySource(MemberSource):
                 with Progress("Checking the log", in_bytes=False):
                     is_torn = member_log.has_torn_end(self.layout)
             if not report.findings:
-                verify.check_database(self._database, report)
+                damage_check.check_database(self._database, report)
         except (wal.WalError, *_DATABASE_DAMAGE) as error:
             report.add(_without_advice(error))
         damage = next((finding.reason for finding in report.findings), "")

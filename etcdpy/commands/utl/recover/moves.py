@@ -19,7 +19,7 @@ from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, LogTail
 from etcdpy.server.startup.fence import FENCED_NAME
 from etcdpy.server.startup.unfinished_recovery import RESUME_NAME, unfinished_recovery
 from etcdpy.storage import wal
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.utl.recover.facts import Facts
 lazy from etcdpy.commands.utl.recover.replaced import OldData
 lazy from etcdpy.server.startup.bootstrap import Layout

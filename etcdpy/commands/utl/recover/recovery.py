@@ -21,7 +21,8 @@ from typing import IO
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.commandline.progress import Progress
-from etcdpy.commands.utl.backup.flags import open_catalog
+from etcdpy.commands.utl.archive_flags import open_catalog
+from etcdpy.commands.utl.damage_check import is_bbolt
 from etcdpy.commands.utl.database import REVISION_MAX
 from etcdpy.commands.utl.new_member import MemberData, write_new_member
 from etcdpy.commands.utl.recover import arguments
@@ -49,8 +50,7 @@ from etcdpy.commands.utl.recover.source import MemberSource
 from etcdpy.commands.utl.recover.way_back import find_rejected
 from etcdpy.commands.utl.revision_bump import BUMP_MAX, REVISION_MARGIN, SUGGESTED_BUMP, default_bump
 from etcdpy.commands.utl.salvage.accounts import with_root_password
-from etcdpy.commands.utl.salvage.command import check_source, read_root_password
-from etcdpy.commands.utl.verify import is_bbolt
+from etcdpy.commands.utl.salvage.source import check_source, read_root_password
 from etcdpy.config.image_variables import PASSWORD, PASSWORD_FILE
 from etcdpy.foundation.advice import SEE_RECOVERY
 from etcdpy.operations.backup.errors import BackupError, DamagedError, NotRestorableError, SettingError
@@ -62,7 +62,7 @@ from etcdpy.state.mvcc import CorruptStore
 from etcdpy.storage import bolt, wal
 from etcdpy.storage.backend import BackendError, Bucket
 from etcdpy.storage.wal.entry_reader import EntryUnavailable
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.utl.recover.facts import Facts
 lazy from etcdpy.commands.utl.recover.source import Loaded, Source
 lazy from etcdpy.server.startup.bootstrap import Layout

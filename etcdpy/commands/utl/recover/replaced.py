@@ -12,6 +12,7 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.utl.damage_check import is_bbolt
 from etcdpy.commands.utl.data_directory import has_member_data
 from etcdpy.commands.utl.lock import lock_for_reading
 from etcdpy.commands.utl.recover import member_log
@@ -20,13 +21,12 @@ from etcdpy.commands.utl.recover.exchange import earlier_copies, find_own_data
 from etcdpy.commands.utl.recover.facts import Facts, Kind
 from etcdpy.commands.utl.recover.old_members import OldMembers
 from etcdpy.commands.utl.recover.snapshot import SnapshotSource
-from etcdpy.commands.utl.verify import is_bbolt
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.read_errors import is_unreadable
 from etcdpy.state.mvcc import CorruptStore
 from etcdpy.storage import bolt, wal
 from etcdpy.storage.backend import BackendError
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.utl.recover.description import DescriptionSource
 lazy from etcdpy.commands.utl.recover.source import MemberSource
 lazy from etcdpy.operations.fencing.records import Record

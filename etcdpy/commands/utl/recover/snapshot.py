@@ -31,7 +31,7 @@ from etcdpy.state.mvcc.records import main_of
 from etcdpy.storage.backend import Bucket
 from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, TERM
 from etcdpy.storage.wal.entry_reader import EntryUnavailable
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.utl.recover.directory import DirectorySource
 lazy from etcdpy.server.core.state import State
 

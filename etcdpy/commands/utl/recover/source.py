@@ -7,7 +7,7 @@ from typing import IO, TYPE_CHECKING
 lazy from contextlib import AbstractContextManager
 lazy from pathlib import Path
 
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.utl.recover.facts import Facts, Fingerprint
 lazy from etcdpy.commands.utl.recover.old_members import OldMembers
 lazy from etcdpy.operations.backup.archiver.notes import Place

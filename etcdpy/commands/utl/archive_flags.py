@@ -1,21 +1,17 @@
-"""Flags shared by the `etcdpyutl backup` commands: the archive, the recovery target and the output format."""
+"""Reads the flags that select an archive, and a moment in it."""
 
-import json
-import sys
-from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.time_flags import read_time
-from etcdpy.foundation.escaping import printable
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog
 from etcdpy.operations.backup.encryption import Identities
 from etcdpy.operations.backup.moments import Moment
 from etcdpy.operations.backup.retrying_store import RetryingStore
 from etcdpy.operations.backup.store import open_store
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 
 
 def open_catalog(url: str, options: Options) -> Catalog:
@@ -42,10 +38,3 @@ def read_moment(options: Options) -> Moment:
             raise CommandError(f"--time and --{name} cannot be combined", EXIT_BAD_ARGUMENTS)
     time_ns = read_time(options, "time") if "time" in options.given else None
     return Moment(numbers.get("revision"), time_ns, numbers.get("index"))
-
-
-def write_result(options: Options, fields: Mapping[str, object], lines: Iterable[str]) -> None:
-    """Print `fields` if the output format is JSON, and `lines` otherwise."""
-    if options.text("write-out") == "json":
-        lines = [json.dumps(fields, separators=(",", ":"))]
-    sys.stdout.write("".join(printable(line) + "\n" for line in lines))

@@ -11,13 +11,12 @@ from pathlib import Path
 from typing import IO, Final
 
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
-from etcdpy.commands.utl.data_directory import create_data_directory, resolve_layout
+from etcdpy.commands.utl.data_directory import create_data_directory
 from etcdpy.commands.utl.recover import arguments
 from etcdpy.commands.utl.recover.describing import describe_member
 from etcdpy.commands.utl.recover.description import DescriptionSource
 from etcdpy.commands.utl.recover.moves import StoppedMember, naming_resume_command, stopped_members
 from etcdpy.commands.utl.recover.recovery import Recovery, errors_of
-from etcdpy.commands.utl.recover.report import RecoveryReport
 from etcdpy.commands.utl.recover.way_back import (
     PREVIOUS,
     Holdings,
@@ -25,36 +24,18 @@ from etcdpy.commands.utl.recover.way_back import (
     find_ways_back,
     plan_going_back,
 )
-from etcdpy.commands.utl.salvage.command import REPORT_MEMORY_BYTES
+from etcdpy.commands.utl.salvage.source import REPORT_MEMORY_BYTES
 from etcdpy.server.startup.unfinished_recovery import unfinished_exchange
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.utl.recover.exchange import Exchange
+lazy from etcdpy.commands.utl.recover.report import RecoveryReport
 lazy from etcdpy.server.startup.bootstrap import Layout
 
 # The result lists lost keys, so it waits among the staged files for the run that finishes the exchange.
 _RESULT_NAME: Final = "result"
 
 
-def recover(words: Sequence[str], options: Options) -> None:
-    """Build a single member from the source that has the writes of all others. Raises CommandError."""
-    names = list(dict.fromkeys(words))
-    arguments.check_no_earlier_run(names, options)
-    arguments.check_flags(names, options)
-    layout = resolve_layout(options.text("data-dir"), options.text("wal-dir"))
-    report = RecoveryReport(
-        is_json=options.text("write-out") == "json",
-        has_script=bool(options.text("resume-command")),
-        script=options.text("script"),
-    )
-    if options.is_set("dry-run"):
-        _preview(names, layout, options, report)
-    elif options.is_set("set-aside") or options.is_set("in-place"):
-        _change_in_place(names, layout, options, report)
-    else:
-        _build_elsewhere(arguments.without_empty(names), layout, options, report)
-
-
-def _preview(names: Sequence[str], layout: Layout, options: Options, report: RecoveryReport) -> None:
+def preview(names: Sequence[str], layout: Layout, options: Options, report: RecoveryReport) -> None:
     if options.text("go-back"):
         described = {name: DescriptionSource(name, options) for name in options.texts("other-member")}
         members = {name: source.holdings for name, source in described.items()}
@@ -72,7 +53,7 @@ def _preview(names: Sequence[str], layout: Layout, options: Options, report: Rec
         report.end_dry_run()
 
 
-def _build_elsewhere(names: Sequence[str], layout: Layout, options: Options, report: RecoveryReport) -> None:
+def build_elsewhere(names: Sequence[str], layout: Layout, options: Options, report: RecoveryReport) -> None:
     directories = _find_directories(names, layout, options)
     recovery = Recovery(layout, options, report)
     with _spooled_file(layout.data_dir) as details:
@@ -84,7 +65,7 @@ def _build_elsewhere(names: Sequence[str], layout: Layout, options: Options, rep
         report.end_built(member, details, sys.stdout)
 
 
-def _change_in_place(names: Sequence[str], layout: Layout, options: Options, report: RecoveryReport) -> None:
+def change_in_place(names: Sequence[str], layout: Layout, options: Options, report: RecoveryReport) -> None:
     back_to = Path(options.text("go-back")).name
     has_task = bool(names or back_to) or options.is_set("set-aside")
     layouts = [layout, *arguments.find_other_members(layout, options)]

@@ -1,9 +1,6 @@
-"""The command `salvage`: checks its arguments, and writes the salvaged state as a restore would."""
+"""Checks and opens the source of a salvage, for the commands `salvage` and `recover`."""
 
-import shutil
 import sqlite3
-import sys
-import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -11,30 +8,26 @@ from typing import IO, Final
 
 from etcdpy.commands.commandline.errors import (
     EXIT_BAD_ARGUMENTS,
-    EXIT_BAD_FEATURE,
     CommandError,
     value_errors,
 )
-from etcdpy.commands.utl.data_directory import create_data_directory, resolve_layout
+from etcdpy.commands.utl.data_directory import resolve_layout
 from etcdpy.commands.utl.database import REVISION_MAX, require_exists
-from etcdpy.commands.utl.lock import lock_for_reading
-from etcdpy.commands.utl.new_member import MemberData, alarm_warnings, data_of, write_new_member
-from etcdpy.commands.utl.revision_bump import SUGGESTED_BUMP, default_bump
+from etcdpy.commands.utl.new_member import MemberData, alarm_warnings, data_of
+from etcdpy.commands.utl.revision_bump import SUGGESTED_BUMP
 from etcdpy.commands.utl.salvage.rebuild import rebuilt
 from etcdpy.commands.utl.salvage.report import Result, write_json, write_text
-from etcdpy.commands.utl.snapshot import read_member_flags
 from etcdpy.foundation.paths import is_directory
 from etcdpy.foundation.text_input import read_password_file
 from etcdpy.server.startup.unfinished_recovery import unfinished_exchange
 from etcdpy.state.auth import passwords
 from etcdpy.storage import wal
 from etcdpy.storage.backend import Bucket
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.utl.salvage.rebuild import Rebuilt
 lazy from etcdpy.server.startup.bootstrap import Layout
-lazy from etcdpy.state.cluster.bootstrap import Cluster
 
-_WRITERS: Final = {"simple": write_text, "json": write_json}
+WRITERS: Final = {"simple": write_text, "json": write_json}
 _SCRATCH_CACHE_KIB: Final = 32 << 10
 _SCRATCH_SETTINGS: Final = (
     "locking_mode = EXCLUSIVE",
@@ -45,37 +38,6 @@ _SCRATCH_SETTINGS: Final = (
 
 # A longer report waits in the new directory, because the machine may have no temporary one.
 REPORT_MEMORY_BYTES = 1 << 20
-
-
-def salvage(arguments: Sequence[str], options: Options) -> None:
-    """Create a new single-member cluster from a damaged data directory, and print what is lost."""
-    if options.text("write-out") not in _WRITERS:
-        raise CommandError("salvage supports the output formats simple and json", EXIT_BAD_FEATURE)
-    if len(arguments) != 1 or not arguments[0]:
-        raise CommandError("salvage requires exactly one argument, the data directory", EXIT_BAD_ARGUMENTS)
-    source = resolve_layout(arguments[0], options.text("from-wal-dir"))
-    cluster, target = read_member_flags(options)
-    _check_flags(options, cluster)
-    check_source(source, options, has_wal_flag=bool(options.text("from-wal-dir")))
-    check_apart(target, (source.data_dir, source.snap_dir, source.wal_dir), "salvage")
-    # The report is printed only when the directory is complete, and the scratch database is gone by then.
-    with (
-        tempfile.SpooledTemporaryFile(
-            REPORT_MEMORY_BYTES, "w+", encoding="utf-8", dir=str(target.data_dir)
-        ) as output,
-        lock_for_reading(source, options.seconds("timeout")),
-    ):
-        with (
-            create_data_directory(target, [source]) as staging,
-            salvaged_data(source, staging.data_dir, options) as (salvaged, data),
-        ):
-            revision = salvaged.highest_revision + (options.number("bump-revision") or default_bump())
-            # The changes of listed keys have taken revisions, which can be more than a small bump.
-            revision = max(revision, salvaged.state.store.revision + 1)
-            write_new_member(data, staging, cluster, revision)
-            write_report(salvaged, options, output, revision)
-            output.seek(0)
-        shutil.copyfileobj(output, sys.stdout)
 
 
 @contextmanager
@@ -101,19 +63,8 @@ def salvaged_data(
 
 def write_report(salvaged: Rebuilt, options: Options, output: IO[str], revision: int) -> None:
     keys = salvaged.state.store.range(b"\0", b"\0", count_only=True).count
-    write = _WRITERS[options.text("write-out")]
+    write = WRITERS[options.text("write-out")]
     write(output, salvaged.report, Result(Path(options.text("data-dir")), keys, revision))
-
-
-def _check_flags(options: Options, cluster: Cluster) -> None:
-    if not options.text("data-dir"):
-        raise CommandError("--data-dir must name the new directory", EXIT_BAD_ARGUMENTS)
-    if len(cluster.members) != 1:
-        raise CommandError(
-            "--initial-cluster must have one member: salvage it, and then let the others join",
-            EXIT_BAD_ARGUMENTS,
-        )
-    check_bump(options)
 
 
 def check_bump(options: Options) -> None:

@@ -1,4 +1,4 @@
-"""Turns a replayed archive into snapshot contents and a report, for `backup restore` and `backup export`."""
+"""Turns a replayed archive into snapshot contents and a report, for restores and `backup export`."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -10,7 +10,9 @@ from etcdpy.commands.utl.revision_bump import default_bump
 from etcdpy.operations.backup.catalog import time_text
 from etcdpy.operations.backup.comparison import Accounts, account_changes
 from etcdpy.operations.backup.errors import BackupError, StoreError
+from etcdpy.operations.backup.format import recorded_retention_s
 from etcdpy.operations.backup.newest_accounts import newest_accounts
+from etcdpy.server.report.backup_settings import ORIGIN_KEY, SETTINGS_KEY, Origin, Settings
 from etcdpy.state.mvcc.records import main_of
 from etcdpy.storage.backend import BackendError, Bucket
 lazy from etcdpy.commands.utl.database import Contents
@@ -50,6 +52,15 @@ def contents_of(replay: Replay) -> Iterator[Contents]:
     """Yield the buckets for a snapshot, after clearing the old members' NOSPACE alarms."""
     with data_of(replay.state.backend) as data:
         yield data.without_space_alarms().contents
+
+
+def backup_notes(replay: Replay) -> list[tuple[bytes, bytes]]:
+    """Return the rows that record the parent timeline, its encryption and its retention."""
+    timeline = replay.timeline
+    retention_s = recorded_retention_s(timeline.log.last_header(), timeline.bases[-1])
+    origin = Origin(timeline.id, replay.index)
+    settings = Settings(bool(recipients_of(replay)), retention_s)
+    return [(ORIGIN_KEY, origin.encode()), (SETTINGS_KEY, settings.encode())]
 
 
 def describe_replay(catalog: Catalog, replay: Replay, extra_warnings: list[str]) -> Outcome:

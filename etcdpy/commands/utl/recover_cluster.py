@@ -15,15 +15,15 @@ from typing import Final, NamedTuple
 from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.utl.data_directory import resolve_layout
 from etcdpy.commands.utl.recover.arguments import SNAPSHOT, check_no_earlier_run, choice_command, is_url
-from etcdpy.commands.utl.recover.command import recover
 from etcdpy.commands.utl.recover.description import DescriptionSource, is_description
 from etcdpy.commands.utl.recover.recovery import AuthenticationIsOff
+from etcdpy.commands.utl.recover_command import recover
 from etcdpy.config.image_variables import PASSWORD, PASSWORD_FILE
 from etcdpy.config.settings import NONE
 from etcdpy.foundation.paths import is_present, size_of
 from etcdpy.operations.backup.errors import BackupError, WrongKeyError
 from etcdpy.server.core.origin import ORIGIN_NAME
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.commands.commandline.options import Options
 
 ARCHIVE: Final = "archive"
 
