@@ -39,7 +39,7 @@ GLOBS = ("glob", "iglob", "rglob")
 # Here the answer only chooses a hint, a refusal or one of several programs, or the object is no `Path`.
 MAY_HIDE_ERRORS = (
     "commands/greeting.py",
-    "commands/utl/unpacking.py",
+    "operations/offline/unpacking.py",
     "config/sources.py",
     "foundation/installation.py",
     "foundation/systems/programs.py",

@@ -8,8 +8,7 @@
     proxy           `etcdpy gateway` and `etcdpy grpc-proxy`
     ctl             `etcdpyctl`, which talks to a running cluster through `etcdpy.client`
     utl             `etcdpyutl`, which works on the files of a stopped member, snapshots and backups
-    commandline     the parser, help pages, tables and progress lines that these programs share
-    time_flags      reads the flags of `ctl` and `utl` that take a time or an age
+    commandline     the parser, help pages and tables that these programs share
 
 Flags, output formats and exit codes match those of etcd, because scripts depend on them. Commands
 import their code only when they run, to keep startup fast. No other package imports this one.

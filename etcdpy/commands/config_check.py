@@ -42,13 +42,13 @@ from etcdpy.state.cluster.bootstrap import (
 )
 from etcdpy.state.cluster.urls import is_ip, valid_urls
 from etcdpy.storage import wal
-lazy from etcdpy.commands.utl.recover.member_log import read_own_record
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.config.sources import DeferredLog
 lazy from etcdpy.operations import root_user
 lazy from etcdpy.operations.backup.archiver import service
 lazy from etcdpy.operations.join.cluster_api import ClusterApi
 lazy from etcdpy.operations.join.founding import founding_cluster
+lazy from etcdpy.operations.recover.member_log import read_own_record
 lazy from etcdpy.state.cluster.urls import Url
 
 # Parent packages come first, because `find_spec` imports the parents of a module.

@@ -3,6 +3,10 @@
     backup      continuous backup to a directory or an object store, and restoring from it
     join        `--join`: a member without data bootstraps a cluster, joins one or replaces itself
     root_user   `ETCD_ROOT_PASSWORD`: creates root, and enables authentication
+    recover     builds a new cluster from the best of the remaining disks, snapshots and archives
+    salvage     builds a new member from what is intact in a damaged data directory
+    offline     reads and writes the files of stopped members
+    invocation  the flags, errors and progress line of the command that runs an operation
     fencing     who stops when a recovered cluster meets the one that it replaces
     doctor      collects what the members report, compares it, and suggests remedies
     top_report  sums what the members have counted for `etcdpyctl top`

@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from etcdpy.client import Client, DeadlineExceeded, Unavailable
-from etcdpy.commands.utl.backup_file import open_backup
+from etcdpy.operations.offline.backup_file import open_backup
 from etcdpy.storage.backend import Bucket
 from tests.support.programs import clean_environment
 from tests.support.quorum import MixedCluster

@@ -14,10 +14,10 @@ import pytest
 
 from etcdpy import embed
 from etcdpy.api.v2.extension import V2Extension
-from etcdpy.commands.utl import database as utl_database
 from etcdpy.commands.utl import main as utl
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
+from etcdpy.operations.offline import database as utl_database
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.raft.messages import HardState, Ready, Snapshot

@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from etcdpy.client import Client
-from etcdpy.commands.utl.backup_file import open_backup
-from etcdpy.commands.utl.revision_bump import REVISION_MARGIN
 from etcdpy.operations.backup.encryption import generate_identity
+from etcdpy.operations.offline.backup_file import open_backup
+from etcdpy.operations.offline.revision_bump import REVISION_MARGIN
 from etcdpy.storage.backend import Bucket
 from tests.commands.utl.conftest import utl  # noqa: F401 - a fixture
 from tests.commands.utl.lost_cluster import assert_one_cluster_at_most, cluster_of, lost  # noqa: F401 - a fixture

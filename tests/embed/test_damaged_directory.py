@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy import embed
-from etcdpy.commands.utl.data_directory import create_log, finish_log
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.settings import Config
+from etcdpy.operations.offline.data_directory import create_log, finish_log
 from etcdpy.proto import raft_pb2
 from etcdpy.raft.codec import encode_entry, encode_hard_state
 from etcdpy.raft.errors import MalformedMessage

@@ -35,7 +35,7 @@ REPAIR_TASKS = "damage_guard failed_transfers obstacles repair repair_log scrubb
 DECISIONS = [
     *each("server/repair/{}.py", REPAIR),
     *each("server/agreement/{}.py", AGREEMENT),
-    *each("commands/utl/recover/{}.py", "decision facts"),
+    *each("operations/recover/{}.py", "decision facts"),
     "server/base/comparison_messages.py",
     "operations/backup/decision.py",
 ]
@@ -63,7 +63,7 @@ AREAS = {
         each("server/repair/{}.py", REPAIR_TASKS), ["server/repair", "server/loop/test_stalled_flush.py"]
     ),
     "recover": Area(
-        ["commands/utl/recover/*.py"],
+        ["operations/recover/*.py"],
         each("commands/utl/test_utl_{}.py", RECOVER_TESTS),
         has_servers=True,
     ),
@@ -71,7 +71,7 @@ AREAS = {
         [
             "server/repair/*.py",
             *each("server/agreement/{}.py", "copies copy_decision standing"),
-            "commands/utl/recover/*.py",
+            "operations/recover/*.py",
             *each("operations/backup/{}.py", "catalog log retention"),
         ],
         [

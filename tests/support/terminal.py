@@ -7,7 +7,7 @@ import termios
 import threading
 from unittest.mock import patch
 
-from etcdpy.commands.commandline import progress
+from etcdpy.operations.invocation import progress
 
 
 @contextlib.contextmanager

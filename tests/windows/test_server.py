@@ -14,11 +14,11 @@ import pytest
 
 from etcdpy import embed
 from etcdpy.client import AsyncClient, Client, Tls
-from etcdpy.commands.utl.data_directory import claimed
 from etcdpy.config.logs.outputs import RotatedFile, Rotation
 from etcdpy.config.settings import Config
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.systems import processes
+from etcdpy.operations.offline.data_directory import claimed
 from etcdpy.state.cluster.urls import parse_urls
 from etcdpy.storage.backend.address_space import FIRST_MAP_BYTES
 from etcdpy.testing.cluster import Cluster

@@ -6,9 +6,7 @@ slips           what a mistyped flag or command probably stands for
 plain_lines     log lines for a terminal
 help            help pages and usage errors
 completion      shell completion scripts
-errors          exit codes, and the exception that ends a command
 go_text         numbers, quoted strings and JSON in Go's formats
 table           tables with and without borders
-progress        the progress line on a terminal
 version         the output of `version`
 """

@@ -4,7 +4,6 @@ import sys
 from collections.abc import Iterator, Sequence
 from operator import attrgetter
 
-from etcdpy.commands.commandline.errors import EXIT_ERROR
 from etcdpy.commands.commandline.parser import (
     Command,
     Flag,
@@ -17,6 +16,7 @@ from etcdpy.commands.commandline.parser import (
 )
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_setting
+from etcdpy.operations.invocation.errors import EXIT_ERROR
 
 
 def help_text(root: Command, command: Command) -> str:

@@ -12,7 +12,6 @@ from itertools import pairwise, takewhile
 from typing import Any, Final
 
 from etcdpy.commands.commandline.go_text import parse_int, parse_uint
-from etcdpy.commands.commandline.options import Options, Seconds, Value
 from etcdpy.commands.commandline.programs import OWN_COMMANDS, SYNONYMS, find_program
 from etcdpy.commands.commandline.slips import command_advice, flag_advice
 from etcdpy.commands.commandline.version import etcd_program_name
@@ -20,6 +19,7 @@ from etcdpy.foundation.durations import duration_text, parse_duration
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.foundation.text_input import parse_bool, split_list
+from etcdpy.operations.invocation.options import Options, Seconds, Value
 
 SUGGESTION_DISTANCE_MAX: Final = 2
 

@@ -4,11 +4,11 @@ from collections.abc import Sequence
 from typing import Final
 
 from etcdpy.client import rpcs
-from etcdpy.commands.commandline.errors import check_argument_count
 from etcdpy.commands.ctl import responses
 from etcdpy.commands.ctl.client import open_client
+from etcdpy.operations.invocation.errors import check_argument_count
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.commands.commandline.options import Options
+lazy from etcdpy.operations.invocation.options import Options
 
 GET_ALARMS: Final = pb.AlarmRequest(action=pb.AlarmRequest.GET)
 

@@ -8,23 +8,23 @@ lazy from concurrent.futures import ThreadPoolExecutor
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
 from etcdpy.client.keys import UNBOUNDED, prefix_end
-from etcdpy.commands.commandline.errors import (
-    EXIT_BAD_ARGUMENTS,
-    CommandError,
-    check_argument_count,
-    value_errors,
-)
 from etcdpy.commands.ctl import responses
 from etcdpy.commands.ctl.client import go_error_text, open_client, read_password
 from etcdpy.commands.ctl.log_lines import log_line
 from etcdpy.commands.ctl.printer import write
 from etcdpy.commands.ctl.standard_input import read_line, read_rest_of_file
 from etcdpy.foundation.text_input import find_password, text_bytes
+from etcdpy.operations.invocation.errors import (
+    EXIT_BAD_ARGUMENTS,
+    CommandError,
+    check_argument_count,
+    value_errors,
+)
 from etcdpy.proto import auth_pb2 as auth
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.client.rpcs import UnaryRpc
-lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.operations.invocation.options import Options
 
 NO_ROOT_ROLE: Final = "etcdserver: root user does not have root role"
 ROLE_EXISTS: Final = "etcdserver: role name already exists"

@@ -5,16 +5,16 @@ from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_USER_EMPTY, EtcdError, PermissionDenied, Unimplemented
-from etcdpy.commands.commandline.errors import CommandError, check_argument_count
-from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.client import go_error_text, open_quiet_client
 from etcdpy.commands.ctl.printer import Output, write
 from etcdpy.foundation.escaping import printable
+from etcdpy.operations.invocation.errors import CommandError, check_argument_count
+from etcdpy.operations.invocation.progress import Progress
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.backup_pb2 import MakeBaseRequest, MakeBaseResponse
 from etcdpy.proto.sizes import human_bytes
-lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.operations.invocation.options import Options
 
 # Defined here because the gRPC proxy forwards every RPC in `rpcs`, and it must not forward this one.
 MAKE_BASE: Final = rpcs.UnaryRpc("/etcdpy.Backup/MakeBase", MakeBaseRequest, MakeBaseResponse)

@@ -25,14 +25,6 @@ from etcdpy.client.etcdctl_settings import (
     variable_name,
     variable_value,
 )
-from etcdpy.commands.commandline.errors import (
-    EXIT_BAD_ARGUMENTS,
-    EXIT_BAD_CONNECTION,
-    EXIT_ERROR,
-    EXIT_INTERRUPTED,
-    CommandError,
-)
-from etcdpy.commands.commandline.options import Options
 from etcdpy.commands.commandline.parser import value_text
 from etcdpy.commands.ctl import flags
 from etcdpy.commands.ctl.connection_log import note_failure
@@ -43,6 +35,14 @@ from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_setting, looks_secret
 from etcdpy.foundation.systems.terminal import is_input_terminal
 from etcdpy.foundation.text_input import check_variable_names
+from etcdpy.operations.invocation.errors import (
+    EXIT_BAD_ARGUMENTS,
+    EXIT_BAD_CONNECTION,
+    EXIT_ERROR,
+    EXIT_INTERRUPTED,
+    CommandError,
+)
+from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.client.errors import (
     Code,
     DeadlineExceeded,
@@ -57,10 +57,10 @@ lazy from etcdpy.client.sync_async import iterate_sync, run_sync
 lazy from etcdpy.client.transport.caller import Caller
 lazy from etcdpy.client.transport.srv import find_urls
 lazy from etcdpy.client.transport.sync_transport import SyncTransport
-lazy from etcdpy.commands.commandline.options import Value
 lazy from etcdpy.commands.ctl.ineffective import find_ineffective
 lazy from etcdpy.net.web_proxy import BadProxy
 lazy from etcdpy.operations.doctor.causes import Cause, Failure
+lazy from etcdpy.operations.invocation.options import Value
 
 SECRET_FLAGS: Final = ("password", "auth-jwt-token")
 # Default message size limits of etcd's Go client, used if the corresponding flag is 0.

@@ -3,20 +3,20 @@
 from collections.abc import Sequence
 
 from etcdpy.client import rpcs
-from etcdpy.commands.commandline.errors import (
+from etcdpy.commands.commandline.go_text import parse_uint, quote
+from etcdpy.commands.ctl import responses
+from etcdpy.commands.ctl.client import open_client
+from etcdpy.commands.ctl.printer import write
+from etcdpy.foundation.escaping import printable
+from etcdpy.operations.invocation.errors import (
     EXIT_BAD_ARGUMENTS,
     EXIT_BAD_FEATURE,
     CommandError,
     check_argument_count,
     value_errors,
 )
-from etcdpy.commands.commandline.go_text import parse_uint, quote
-from etcdpy.commands.ctl import responses
-from etcdpy.commands.ctl.client import open_client
-from etcdpy.commands.ctl.printer import write
-from etcdpy.foundation.escaping import printable
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.commands.commandline.options import Options
+lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.state.cluster.urls import BadUrl, parse_urls
 
 

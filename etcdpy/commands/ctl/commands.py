@@ -10,11 +10,11 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from etcdpy.commands.commandline.completion import SHELLS
-from etcdpy.commands.commandline.options import Options
 from etcdpy.commands.commandline.parser import Command, Flag, define_command
-from etcdpy.commands.commandline.progress import set_output_format
 from etcdpy.commands.ctl import flags, help_texts
 from etcdpy.commands.ctl.help_texts import NAME
+from etcdpy.operations.invocation.options import Options
+from etcdpy.operations.invocation.progress import set_output_format
 lazy from etcdpy.commands.ctl import (
     alarm,
     auth,

@@ -9,12 +9,12 @@ from pathlib import Path
 from typing import Final
 
 from etcdpy.client.etcdctl_settings import VARIABLE_PREFIX, variable_name, variable_value
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.ctl import flags
 from etcdpy.commands.ctl.files.formats.env import parse_env
 from etcdpy.commands.ctl.files.source import decode_source, file_errors, read_source
 from etcdpy.commands.ctl.files.tokens import FileError
 from etcdpy.foundation.paths import is_taken, list_directory
+from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
 
 _NAME: Final = re.compile(r"\w[\w.@+-]*")
 _SUFFIX: Final = ".env"

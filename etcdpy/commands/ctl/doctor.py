@@ -5,7 +5,6 @@ from contextlib import closing
 from functools import partial
 from typing import Final
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.commands.ctl.client import open_quiet_client
 from etcdpy.commands.ctl.doctor_text import report_text
 from etcdpy.commands.ctl.ineffective import warn_of_unused_proxy
@@ -15,7 +14,8 @@ from etcdpy.operations.doctor.gathering import gather
 from etcdpy.operations.doctor.report import Severity, report_json
 from etcdpy.operations.doctor.rules import judge
 from etcdpy.operations.doctor.sources import Access
-lazy from etcdpy.commands.commandline.options import Options
+from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
+lazy from etcdpy.operations.invocation.options import Options
 
 # Minimum timeout for `--hash`, because computing a hash reads the whole database.
 HASH_TIMEOUT_S_MIN: Final = 60.0

@@ -11,7 +11,6 @@ lazy from google.protobuf.message import Message
 from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_PERMISSION_DENIED, DeadlineExceeded, EtcdError, Unavailable
 from etcdpy.client.settings import BadEndpoint
-from etcdpy.commands.commandline.errors import EXIT_ERROR, CommandError
 from etcdpy.commands.ctl import responses
 from etcdpy.commands.ctl.alarm import GET_ALARMS
 from etcdpy.commands.ctl.client import command_errors, go_error_text, open_client
@@ -19,10 +18,11 @@ from etcdpy.commands.ctl.fields_format import EndpointHealth, alarm_name
 from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.durations import duration_text
 from etcdpy.foundation.escaping import printable
+from etcdpy.operations.invocation.errors import EXIT_ERROR, CommandError
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.client.rpcs import UnaryRpc
-lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.operations.invocation.options import Options
 
 PROBE_KEY: Final = b"health"
 # How long a member may take to respond at all. A longer --dial-timeout extends it.

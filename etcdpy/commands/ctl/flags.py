@@ -5,8 +5,8 @@ This module avoids heavy imports, so that the command line can be parsed before 
 
 from typing import Final
 
-from etcdpy.commands.commandline.options import Seconds
 from etcdpy.commands.commandline.parser import Flag
+from etcdpy.operations.invocation.options import Seconds
 
 # Environment variable that stops the gRPC library from logging failed handshakes. It must be set before
 # `grpc` is imported.

@@ -6,7 +6,7 @@ from etcdpy.client.settings import Endpoint, proxy_for
 from etcdpy.commands.ctl.log_lines import log_line
 from etcdpy.net.web_proxy import has_proxy
 lazy from etcdpy.client.settings import Settings
-lazy from etcdpy.commands.commandline.options import Options
+lazy from etcdpy.operations.invocation.options import Options
 
 
 def find_ineffective(options: Options, settings: Settings) -> Iterator[str]:

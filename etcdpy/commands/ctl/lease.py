@@ -3,20 +3,20 @@
 from collections.abc import Sequence
 
 from etcdpy.client import rpcs
-from etcdpy.commands.commandline.errors import (
+from etcdpy.commands.commandline.go_text import parse_int
+from etcdpy.commands.ctl import responses
+from etcdpy.commands.ctl.client import command_errors, open_client
+from etcdpy.commands.ctl.printer import write
+from etcdpy.operations.invocation.errors import (
     EXIT_BAD_CONNECTION,
     CommandError,
     check_argument_count,
     value_errors,
 )
-from etcdpy.commands.commandline.go_text import parse_int
-from etcdpy.commands.ctl import responses
-from etcdpy.commands.ctl.client import command_errors, open_client
-from etcdpy.commands.ctl.printer import write
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.client.lease_stream import TEXT_NOT_FOUND
-lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.streams import renew_once, renewals
+lazy from etcdpy.operations.invocation.options import Options
 
 
 def _parse_lease_id(text: str) -> int:

@@ -12,7 +12,6 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from etcdpy.commands.commandline.errors import EXIT_ERROR, CommandError, NothingFound
 from etcdpy.commands.commandline.help import (
     flag_lines,
     help_text,
@@ -26,11 +25,12 @@ from etcdpy.commands.ctl.connection_log import forget_failures, write_causes
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
 from etcdpy.foundation.standard_streams import write_utf8
+from etcdpy.operations.invocation.errors import EXIT_ERROR, CommandError, NothingFound
 lazy from etcdpy.commands.commandline.completion import completion_script, parse_shell
-lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.commandline.version import version_text
 lazy from etcdpy.commands.ctl import offline_commands
 lazy from etcdpy.commands.ctl.contexts import load_context
+lazy from etcdpy.operations.invocation.options import Options
 
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer

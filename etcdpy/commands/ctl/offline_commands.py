@@ -10,12 +10,12 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.parser import Command, Flag, define_command
 from etcdpy.commands.ctl.commands import ROOT, SNAPSHOT, resume_collector
-lazy from etcdpy.commands.commandline.options import Options
+from etcdpy.operations.invocation.errors import CommandError
 lazy from etcdpy.commands.utl.commands import RESTORE_FLAGS
 lazy from etcdpy.commands.utl.main import main
+lazy from etcdpy.operations.invocation.options import Options
 
 
 def is_requested(command: Command | None, argv: Sequence[str]) -> bool:

@@ -15,7 +15,7 @@ from etcdpy.commands.ctl.help_texts import NAME
 from etcdpy.foundation.deployment import own_deployment
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.foundation.systems.shells import SHELL
-lazy from etcdpy.commands.commandline.options import Options
+lazy from etcdpy.operations.invocation.options import Options
 
 _REPEATED_FLAGS: Final = (
     *("context", "endpoints", "discovery-srv", "discovery-srv-name"),

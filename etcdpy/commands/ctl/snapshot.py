@@ -10,23 +10,23 @@ from etcdpy.client import rpcs
 from etcdpy.client.catching_up import catch_up
 from etcdpy.client.errors import EtcdError, InvalidArgument, NotSent, PermissionDenied
 from etcdpy.client.sync_async import run_sync
-from etcdpy.commands.commandline.errors import (
-    EXIT_BAD_FEATURE,
-    EXIT_INTERRUPTED,
-    CommandError,
-    check_argument_count,
-)
 from etcdpy.commands.commandline.go_text import quote
-from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.commandline.version import etcd_program_name
 from etcdpy.commands.ctl.client import go_error_text, open_client
 from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.fsync import BackgroundSync, sync_file, sync_name
 from etcdpy.foundation.private_files import open_private
+from etcdpy.operations.invocation.errors import (
+    EXIT_BAD_FEATURE,
+    EXIT_INTERRUPTED,
+    CommandError,
+    check_argument_count,
+)
+from etcdpy.operations.invocation.progress import Progress
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.operations.invocation.options import Options
 
 
 def save(arguments: Sequence[str], options: Options) -> None:

@@ -10,7 +10,7 @@ import sys
 from typing import TextIO
 from weakref import WeakSet
 
-from etcdpy.commands.commandline.errors import EXIT_INVALID_INPUT, CommandError
+from etcdpy.operations.invocation.errors import EXIT_INVALID_INPUT, CommandError
 
 _started: WeakSet[TextIO] = WeakSet()
 

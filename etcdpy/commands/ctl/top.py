@@ -19,12 +19,6 @@ from typing import Any, Final
 from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_PERMISSION_DENIED, TEXT_USER_EMPTY, EtcdError, Unimplemented
 from etcdpy.client.settings import BadEndpoint, Endpoint
-from etcdpy.commands.commandline.errors import (
-    EXIT_BAD_ARGUMENTS,
-    CommandError,
-    check_argument_count,
-    value_errors,
-)
 from etcdpy.commands.commandline.table import columns_text, table_text
 from etcdpy.commands.ctl.client import go_error_text, open_quiet_client
 from etcdpy.commands.ctl.printer import write
@@ -33,12 +27,18 @@ from etcdpy.foundation.systems.terminal import clear_screen_text
 from etcdpy.foundation.text_input import text_bytes
 from etcdpy.operations.doctor import threads
 from etcdpy.operations.doctor.urls import WITHHELD, full_url, is_local, may_receive_token
+from etcdpy.operations.invocation.errors import (
+    EXIT_BAD_ARGUMENTS,
+    CommandError,
+    check_argument_count,
+    value_errors,
+)
 from etcdpy.operations.top_report import CANNOT_COUNT, MemberCount, format_report, report_json
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.load import REPORTED_ROWS_MAX, TOP, check_request
 from etcdpy.proto.top_pb2 import TopRequest, TopResponse
-lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.operations.invocation.options import Options
 
 # It is not in `rpcs`, whose RPCs the gRPC proxy forwards regardless of its namespace.
 COUNT: Final = rpcs.UnaryRpc(TOP, TopRequest, TopResponse)

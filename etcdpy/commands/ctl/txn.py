@@ -10,12 +10,6 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from etcdpy.client import rpcs
-from etcdpy.commands.commandline.errors import (
-    EXIT_INVALID_INPUT,
-    CommandError,
-    check_argument_count,
-    value_errors,
-)
 from etcdpy.commands.commandline.go_text import SPACES, parse_int, quote, split_words, trim_space, unquote
 from etcdpy.commands.commandline.help import usage_text
 from etcdpy.commands.commandline.parser import Command, Flag, HelpRequested, UsageError, parse
@@ -26,8 +20,14 @@ from etcdpy.commands.ctl.log_lines import log_line
 from etcdpy.commands.ctl.printer import write
 from etcdpy.commands.ctl.standard_input import read_line
 from etcdpy.foundation.text_input import text_bytes
+from etcdpy.operations.invocation.errors import (
+    EXIT_INVALID_INPUT,
+    CommandError,
+    check_argument_count,
+    value_errors,
+)
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.commands.commandline.options import Options
+lazy from etcdpy.operations.invocation.options import Options
 
 RESULTS: Final = {
     "=": pb.Compare.EQUAL,

@@ -9,8 +9,6 @@ from typing import Final
 from etcdpy.client import rpcs
 from etcdpy.client.errors import PermissionDenied, Unimplemented
 from etcdpy.client.sync_async import iterate_sync
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, value_errors
-from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.client import CommandClient, command_errors, open_quiet_client
 from etcdpy.commands.ctl.endpoint import find_silence
 from etcdpy.commands.ctl.printed_commands import ctl_command
@@ -19,11 +17,13 @@ from etcdpy.commands.ctl.usage_ranges import report_from_ranges
 from etcdpy.commands.ctl.usage_text import report_text
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.text_input import text_bytes
+from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError, value_errors
+from etcdpy.operations.invocation.progress import Progress
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.usage_pb2 import UsageReport, UsageRequest, UsageResponse
 from etcdpy.state.usage.json_report import report_json
 from etcdpy.state.usage.sums import check_request
-lazy from etcdpy.commands.commandline.options import Options
+lazy from etcdpy.operations.invocation.options import Options
 
 # Defined here because the gRPC proxy forwards every RPC in `rpcs`. A forwarded scan would reveal keys outside
 # the proxy's namespace.

@@ -12,14 +12,6 @@ lazy import signal
 
 from etcdpy.client.errors import TEXT_COMPACTED, EtcdError
 from etcdpy.client.keys import prefix_end
-from etcdpy.commands.commandline.errors import (
-    EXIT_BAD_ARGUMENTS,
-    EXIT_ERROR,
-    EXIT_INTERRUPTED,
-    EXIT_INVALID_INPUT,
-    CommandError,
-    value_errors,
-)
 from etcdpy.commands.commandline.go_text import quote, split_words
 from etcdpy.commands.commandline.parser import parse_flags
 from etcdpy.commands.ctl import flags, responses
@@ -31,10 +23,18 @@ from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.systems.process_groups import run_while
 from etcdpy.foundation.systems.processes import start_command
 from etcdpy.foundation.text_input import text_bytes
+from etcdpy.operations.invocation.errors import (
+    EXIT_BAD_ARGUMENTS,
+    EXIT_ERROR,
+    EXIT_INTERRUPTED,
+    EXIT_INVALID_INPUT,
+    CommandError,
+    value_errors,
+)
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.operations.invocation.options import Options
 
 BAD_ARGUMENT_COUNT: Final = "bad number of arguments"
 

@@ -4,10 +4,10 @@ import os
 import sys
 from collections.abc import Sequence
 
-from etcdpy.commands.commandline.errors import EXIT_ERROR, CommandError
 from etcdpy.commands.commandline.help import help_text, report_unknown_subcommand, usage_text
 from etcdpy.commands.commandline.parser import Command, HelpRequested, UsageError, parse
 from etcdpy.commands.failed_start import system_remedy
+from etcdpy.operations.invocation.errors import EXIT_ERROR, CommandError
 
 PROGRAM = "etcdpy"
 

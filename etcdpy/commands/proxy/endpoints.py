@@ -11,7 +11,6 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.parser import Flag
 from etcdpy.config.logs.logger import error_text
 from etcdpy.net.dialing import dial
@@ -19,9 +18,10 @@ from etcdpy.net.srv_records import DnsResolver, LookupFailed, find_client_endpoi
 from etcdpy.net.tls.contexts import ReloadingContext
 from etcdpy.net.tls.settings import Setup
 from etcdpy.net.tls.setups import LoggingObserver
-lazy from etcdpy.commands.commandline.options import Options
+from etcdpy.operations.invocation.errors import CommandError
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.net.srv_records import SrvResolver
+lazy from etcdpy.operations.invocation.options import Options
 
 # The flags that `find_endpoints` reads.
 FLAGS: Final = (

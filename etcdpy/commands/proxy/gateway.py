@@ -12,8 +12,6 @@ import sys
 from collections.abc import Sequence
 from typing import Final, NoReturn
 
-from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.commandline.options import Seconds
 from etcdpy.commands.commandline.parser import Command, Flag, define_command
 from etcdpy.commands.proxy import command, endpoints
 from etcdpy.commands.proxy.tcp_forwarding import Forwarder, Target
@@ -23,11 +21,13 @@ from etcdpy.foundation.redaction import hide_in_arguments, hide_in_setting
 from etcdpy.foundation.systems import limits
 from etcdpy.foundation.systems.sockets import error_reason
 from etcdpy.net.http1.listening import is_local, is_wildcard
+from etcdpy.operations.invocation.errors import CommandError
+from etcdpy.operations.invocation.options import Seconds
 from etcdpy.server.process.exception_handler import ExceptionHandler
 from etcdpy.state.cluster.urls import split_host_port
-lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.net.srv_records import SrvResolver
+lazy from etcdpy.operations.invocation.options import Options
 
 # The retry delay used when `--retry-delay` is 0, as in etcd.
 RETRY_DELAY_DEFAULT_S: Final = 300.0

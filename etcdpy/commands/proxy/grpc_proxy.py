@@ -9,8 +9,6 @@ lazy import signal
 from etcdpy.api.rpc.port.listeners import port_limits
 from etcdpy.client.settings import BadEndpoint, Settings, Tls
 from etcdpy.client.transport.routes import TunneledTls, WatchedTls
-from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.commandline.options import Seconds
 from etcdpy.commands.commandline.parser import Command, Flag, define_command
 from etcdpy.commands.proxy import command, endpoints
 from etcdpy.commands.proxy.grpc.cluster import NEVER_S
@@ -30,10 +28,12 @@ from etcdpy.net.tls.contexts import ReloadingContext
 from etcdpy.net.tls.files import read_certificates
 from etcdpy.net.tls.identity import common_name
 from etcdpy.net.tls.settings import Setup, path_or_none
+from etcdpy.operations.invocation.errors import CommandError
+from etcdpy.operations.invocation.options import Seconds
 from etcdpy.server.process.exception_handler import ExceptionHandler
 from etcdpy.state.cluster.urls import BadUrl, Url, valid_urls
-lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.config.logs.logger import Logger
+lazy from etcdpy.operations.invocation.options import Options
 
 LISTEN_ADDRESS: Final = "127.0.0.1:23790"
 INT32_MAX: Final = 2**31 - 1

@@ -9,7 +9,6 @@ from dataclasses import replace
 from typing import Final
 
 from etcdpy.commands.commandline.completion import SHELLS, completion_script, parse_shell
-from etcdpy.commands.commandline.options import Options, Seconds
 from etcdpy.commands.commandline.parser import Command, Flag, UsageError, define_command
 from etcdpy.commands.commandline.version import API_VERSION, version_text
 from etcdpy.commands.utl.defrag import defrag
@@ -19,6 +18,7 @@ from etcdpy.commands.utl.link import link
 from etcdpy.commands.utl.migrate import migrate
 from etcdpy.commands.utl.snapshot import restore, status
 from etcdpy.commands.utl.verify import verify
+from etcdpy.operations.invocation.options import Options, Seconds
 lazy from etcdpy.commands.utl.backup import run_command
 lazy from etcdpy.commands.utl.recover_cluster import recover_cluster
 lazy from etcdpy.commands.utl.recover_command import recover

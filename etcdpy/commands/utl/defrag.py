@@ -5,19 +5,19 @@ from collections.abc import Callable, Sequence
 from functools import partial
 lazy from pathlib import Path
 
-from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.commandline.progress import file_progress
-from etcdpy.commands.utl.data_directory import resolve_layout
-from etcdpy.commands.utl.database import is_lmdb, open_lmdb, require_exists, rewrite_bbolt
-from etcdpy.commands.utl.lock import lock_data_directory
-from etcdpy.commands.utl.log_lines import log_info, os_error_text
-from etcdpy.commands.utl.ownership import find_owner, hand_over
 from etcdpy.foundation.durations import duration_text
+from etcdpy.operations.invocation.errors import CommandError
+from etcdpy.operations.invocation.progress import file_progress
+from etcdpy.operations.offline.data_directory import resolve_layout
+from etcdpy.operations.offline.database import is_lmdb, open_lmdb, require_exists, rewrite_bbolt
+from etcdpy.operations.offline.lock import lock_data_directory
+from etcdpy.operations.offline.log_lines import log_info, os_error_text
+from etcdpy.operations.offline.ownership import find_owner, hand_over
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import BackendError, explained
 from etcdpy.storage.backend.replacement import COPY_SUFFIX
-lazy from etcdpy.commands.commandline.options import Options
+lazy from etcdpy.operations.invocation.options import Options
 
 
 def defrag(arguments: Sequence[str], options: Options) -> None:

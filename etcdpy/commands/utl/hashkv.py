@@ -12,20 +12,20 @@ from pathlib import Path
 from google.protobuf.message import DecodeError
 from google_crc32c import extend
 
-from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.utl.backup_file import open_backup
-from etcdpy.commands.utl.database import Contents, is_lmdb, open_lmdb, require_exists
-from etcdpy.commands.utl.lock import LOCK_FILE_NAME, lock_database
 from etcdpy.commands.utl.output import ResultValue, check_format, print_result
-from etcdpy.commands.utl.unflushed import check_against_log
 from etcdpy.foundation.paths import is_file
+from etcdpy.operations.invocation.errors import CommandError
+from etcdpy.operations.offline.backup_file import open_backup
+from etcdpy.operations.offline.database import Contents, is_lmdb, open_lmdb, require_exists
+from etcdpy.operations.offline.lock import LOCK_FILE_NAME, lock_database
+from etcdpy.operations.offline.unflushed import check_against_log
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.state.mvcc import Compacted, CorruptStore, FutureRevision, Store
 from etcdpy.state.mvcc.compaction import FINISHED, NOTHING_COMPACTED, SCHEDULED
 from etcdpy.state.mvcc.hash import HashKV
 from etcdpy.state.mvcc.records import REVISION_BYTES, is_tombstone, main_of
 from etcdpy.storage.backend import NAMES, Bucket, explained
-lazy from etcdpy.commands.commandline.options import Options
+lazy from etcdpy.operations.invocation.options import Options
 
 COMPACTED = "mvcc: required revision has been compacted"
 FUTURE_REVISION = "mvcc: required revision is a future revision"

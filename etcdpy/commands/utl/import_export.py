@@ -15,10 +15,18 @@ lazy from pathlib import Path
 
 from etcdpy.api.v2.extension import V2Extension
 from etcdpy.api.v2.store import dump
-from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.commandline.progress import file_progress
-from etcdpy.commands.utl.data_directory import create_data_directory, create_log, finish_log, resolve_layout
-from etcdpy.commands.utl.database import (
+from etcdpy.foundation.fsync import sync_file
+from etcdpy.foundation.paths import is_file
+from etcdpy.foundation.systems.files import posix_files
+from etcdpy.operations.invocation.errors import CommandError
+from etcdpy.operations.invocation.progress import file_progress
+from etcdpy.operations.offline.data_directory import (
+    create_data_directory,
+    create_log,
+    finish_log,
+    resolve_layout,
+)
+from etcdpy.operations.offline.database import (
     Position,
     check_is_placed,
     is_lmdb,
@@ -28,12 +36,14 @@ from etcdpy.commands.utl.database import (
     read_contents,
     write_database,
 )
-from etcdpy.commands.utl.lock import lock_data_directory, lock_database
-from etcdpy.commands.utl.log_lines import log_info, log_warning
-from etcdpy.commands.utl.stopped_member import MemoryBuckets, StoppedMember, read_member, replay_membership
-from etcdpy.foundation.fsync import sync_file
-from etcdpy.foundation.paths import is_file
-from etcdpy.foundation.systems.files import posix_files
+from etcdpy.operations.offline.lock import lock_data_directory, lock_database
+from etcdpy.operations.offline.log_lines import log_info, log_warning
+from etcdpy.operations.offline.stopped_member import (
+    MemoryBuckets,
+    StoppedMember,
+    read_member,
+    replay_membership,
+)
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.raft.messages import ConfState, EntryType, HardState, Snapshot
 from etcdpy.server.snapshots import (
@@ -49,7 +59,7 @@ from etcdpy.state.cluster.v2_format import dump_store
 from etcdpy.state.cluster.version import MIN_CLUSTER_VERSION, BadVersion, Version
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import NAMES, Backend, Bucket, explained
-lazy from etcdpy.commands.commandline.options import Options
+lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.server.startup.bootstrap import Layout
 lazy from etcdpy.state.cluster.v2_format import ClusterState
 lazy from etcdpy.storage.backend import Reader

@@ -5,9 +5,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.foundation.paths import is_link, is_present, is_taken
-lazy from etcdpy.commands.commandline.options import Options
+from etcdpy.operations.invocation.errors import CommandError
+lazy from etcdpy.operations.invocation.options import Options
 
 PROGRAMS: Final = {"etcd": "etcdpy", "etcdctl": "etcdpyctl", "etcdutl": "etcdpyutl"}
 

@@ -6,7 +6,7 @@ from itertools import chain, pairwise
 from pathlib import Path
 from typing import Final
 
-from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.storage.backend.row_sorter import RowSorter
 
 # Maximum number of keys held in memory (about 25 MB). Beyond this, keys spill to a temporary file.

@@ -12,17 +12,17 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from etcdpy.commands.commandline.errors import EXIT_ERROR, CommandError
 from etcdpy.commands.commandline.help import report_unknown_subcommand, report_usage_error, usage_text
 from etcdpy.commands.commandline.parser import HelpRequested, UsageError, parse
-from etcdpy.commands.commandline.progress import set_output_format
 from etcdpy.commands.commandline.utf8_mode import restart_in_utf8_mode
 from etcdpy.commands.utl.commands import ROOT
-from etcdpy.commands.utl.log_lines import os_error_text
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
 from etcdpy.foundation.standard_streams import write_utf8
 from etcdpy.foundation.systems.features import HAS_UNIX_FEATURES, needs_unix
+from etcdpy.operations.invocation.errors import EXIT_ERROR, CommandError
+from etcdpy.operations.invocation.progress import set_output_format
+from etcdpy.operations.offline.log_lines import os_error_text
 from etcdpy.raft.errors import RaftError
 from etcdpy.server.startup.bootstrap import DataDirectoryError
 from etcdpy.state.cluster.bootstrap import BootstrapError

@@ -13,10 +13,10 @@ lazy from pathlib import Path
 
 from google.protobuf.message import DecodeError
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, value_errors
 from etcdpy.commands.commandline.go_text import parse_int
-from etcdpy.commands.utl.data_directory import resolve_layout
-from etcdpy.commands.utl.database import (
+from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError, value_errors
+from etcdpy.operations.offline.data_directory import resolve_layout
+from etcdpy.operations.offline.database import (
     is_lmdb,
     open_bbolt,
     open_lmdb,
@@ -24,9 +24,9 @@ from etcdpy.commands.utl.database import (
     require_exists,
     rewrite_bbolt,
 )
-from etcdpy.commands.utl.lock import lock_data_directory
-from etcdpy.commands.utl.log_lines import log_info, log_warning
-from etcdpy.commands.utl.stopped_member import read_member
+from etcdpy.operations.offline.lock import lock_data_directory
+from etcdpy.operations.offline.log_lines import log_info, log_warning
+from etcdpy.operations.offline.stopped_member import read_member
 from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.raft.messages import EntryType
@@ -34,7 +34,7 @@ from etcdpy.server.snapshots import FIRST_WITH_STORAGE_VERSION, STORAGE_VERSION,
 from etcdpy.state.cluster.membership import Membership
 from etcdpy.state.cluster.version import Version
 from etcdpy.storage.backend import Bucket, explained
-lazy from etcdpy.commands.commandline.options import Options
+lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.proto.raft_pb2 import Entry as WireEntry
 lazy from etcdpy.server.startup.bootstrap import Layout
 

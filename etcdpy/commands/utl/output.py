@@ -9,8 +9,8 @@ import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_FEATURE, CommandError
 from etcdpy.commands.commandline.table import table_text
+from etcdpy.operations.invocation.errors import EXIT_BAD_FEATURE, CommandError
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,18 +12,18 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
-from etcdpy.commands.utl.data_directory import resolve_layout
-from etcdpy.commands.utl.recover.arguments import SNAPSHOT, check_no_earlier_run, choice_command, is_url
-from etcdpy.commands.utl.recover.description import DescriptionSource, is_description
-from etcdpy.commands.utl.recover.recovery import AuthenticationIsOff
 from etcdpy.commands.utl.recover_command import recover
 from etcdpy.config.image_variables import PASSWORD, PASSWORD_FILE
 from etcdpy.config.settings import NONE
 from etcdpy.foundation.paths import is_present, size_of
 from etcdpy.operations.backup.errors import BackupError, WrongKeyError
+from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.operations.offline.data_directory import resolve_layout
+from etcdpy.operations.recover.arguments import SNAPSHOT, check_no_earlier_run, choice_command, is_url
+from etcdpy.operations.recover.description import DescriptionSource, is_description
+from etcdpy.operations.recover.recovery import AuthenticationIsOff
 from etcdpy.server.core.origin import ORIGIN_NAME
-lazy from etcdpy.commands.commandline.options import Options
+lazy from etcdpy.operations.invocation.options import Options
 
 ARCHIVE: Final = "archive"
 

@@ -2,16 +2,16 @@
 
 from collections.abc import Sequence
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_FEATURE, CommandError
-from etcdpy.commands.utl.data_directory import (
+from etcdpy.operations.invocation.errors import EXIT_BAD_FEATURE, CommandError
+from etcdpy.operations.offline.data_directory import (
     resolve_layout,
 )
-from etcdpy.commands.utl.recover.arguments import bad_argument, check_no_earlier_run, is_url, without_empty
-from etcdpy.commands.utl.recover.forms import build_elsewhere, change_in_place, preview
-from etcdpy.commands.utl.recover.report import RecoveryReport
-from etcdpy.commands.utl.salvage.source import check_bump
+from etcdpy.operations.recover.arguments import bad_argument, check_no_earlier_run, is_url, without_empty
+from etcdpy.operations.recover.forms import build_elsewhere, change_in_place, preview
+from etcdpy.operations.recover.report import RecoveryReport
+from etcdpy.operations.salvage.source import check_bump
 from etcdpy.state.cluster.urls import parse_initial_cluster
-lazy from etcdpy.commands.commandline.options import Options
+lazy from etcdpy.operations.invocation.options import Options
 
 
 def recover(words: Sequence[str], options: Options) -> None:

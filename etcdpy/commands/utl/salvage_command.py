@@ -5,17 +5,17 @@ import sys
 import tempfile
 from collections.abc import Sequence
 
-from etcdpy.commands.commandline.errors import (
+from etcdpy.operations.invocation.errors import (
     EXIT_BAD_ARGUMENTS,
     EXIT_BAD_FEATURE,
     CommandError,
 )
-from etcdpy.commands.utl.data_directory import create_data_directory, resolve_layout
-from etcdpy.commands.utl.lock import lock_for_reading
-from etcdpy.commands.utl.new_cluster import read_member_flags
-from etcdpy.commands.utl.new_member import write_new_member
-from etcdpy.commands.utl.revision_bump import default_bump
-from etcdpy.commands.utl.salvage.source import (
+from etcdpy.operations.offline.data_directory import create_data_directory, resolve_layout
+from etcdpy.operations.offline.lock import lock_for_reading
+from etcdpy.operations.offline.new_cluster import read_member_flags
+from etcdpy.operations.offline.new_member import write_new_member
+from etcdpy.operations.offline.revision_bump import default_bump
+from etcdpy.operations.salvage.source import (
     REPORT_MEMORY_BYTES,
     WRITERS,
     check_apart,
@@ -24,7 +24,7 @@ from etcdpy.commands.utl.salvage.source import (
     salvaged_data,
     write_report,
 )
-lazy from etcdpy.commands.commandline.options import Options
+lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.state.cluster.bootstrap import Cluster
 
 

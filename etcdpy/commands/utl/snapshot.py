@@ -4,24 +4,24 @@ from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.commands.commandline.version import etcd_program_name
-from etcdpy.commands.utl.backup_file import open_backup
-from etcdpy.commands.utl.data_directory import (
+from etcdpy.commands.utl.live_keys import LiveKeys
+from etcdpy.commands.utl.output import ResultValue, check_format, print_result
+from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
+from etcdpy.operations.offline.backup_file import open_backup
+from etcdpy.operations.offline.data_directory import (
     create_data_directory,
 )
-from etcdpy.commands.utl.database import require_exists
-from etcdpy.commands.utl.file_kind import damaged
-from etcdpy.commands.utl.live_keys import LiveKeys
-from etcdpy.commands.utl.lock import lock_database
-from etcdpy.commands.utl.log_lines import log_info, log_warning
-from etcdpy.commands.utl.new_cluster import read_member_flags, write_member
-from etcdpy.commands.utl.output import ResultValue, check_format, print_result
-from etcdpy.commands.utl.revision_bump import REVISION_MARGIN, default_bump
+from etcdpy.operations.offline.database import require_exists
+from etcdpy.operations.offline.file_kind import damaged
+from etcdpy.operations.offline.lock import lock_database
+from etcdpy.operations.offline.log_lines import log_info, log_warning
+from etcdpy.operations.offline.new_cluster import read_member_flags, write_member
+from etcdpy.operations.offline.revision_bump import REVISION_MARGIN, default_bump
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.state.mvcc import CorruptStore
 from etcdpy.storage import bolt
-lazy from etcdpy.commands.commandline.options import Options
+lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.state.cluster.bootstrap import Cluster
 
 

@@ -6,15 +6,15 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_FEATURE, CommandError
-from etcdpy.commands.utl.damage_check import DamageReport, check_database, check_log, is_bbolt
-from etcdpy.commands.utl.data_directory import resolve_layout
-from etcdpy.commands.utl.database import require_exists
-from etcdpy.commands.utl.lock import lock_for_reading
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.paths import is_directory
+from etcdpy.operations.invocation.errors import EXIT_BAD_FEATURE, CommandError
+from etcdpy.operations.offline.damage_check import DamageReport, check_database, check_log, is_bbolt
+from etcdpy.operations.offline.data_directory import resolve_layout
+from etcdpy.operations.offline.database import require_exists
+from etcdpy.operations.offline.lock import lock_for_reading
 from etcdpy.storage.wal.errors import WAY_OUT
-lazy from etcdpy.commands.commandline.options import Options
+lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.state.mvcc.errors import Finding
 
 

@@ -11,7 +11,7 @@ class Advancing(Protocol):
 
 
 class ShowProgress(Protocol):
-    """Shows the progress of one step during a `with` block, like `commandline.progress.Progress`."""
+    """Shows the progress of one step during a `with` block, like `invocation.progress.Progress`."""
 
     def __call__(
         self, label: str, total: int = 0, *, in_bytes: bool = True

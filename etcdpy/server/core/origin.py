@@ -2,7 +2,7 @@
 
 A restored member has the IDs and the first log entries of the cluster from before the restore. It has no
 history ID until a request is committed. Raft would let the old leader append its log to the restored data.
-So a restore records an *origin*, a digest of the restored content (`commands.utl.content_digest`).
+So a restore records an *origin*, a digest of the restored content (`operations.offline.content_digest`).
 
 An origin causes a refusal only while the restored member is *strict*, which `server.core.history_id` decides.
 Later it cannot be strict, because members of its own cluster may lack the origin: those that were imported

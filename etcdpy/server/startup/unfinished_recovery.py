@@ -6,7 +6,7 @@ from etcdpy.foundation.paths import is_present
 from etcdpy.server.startup.advice import in_place_flags
 lazy from etcdpy.server.startup.bootstrap import Layout
 
-# The phase follows after a dot. See `commands.utl.recover.exchange`.
+# The phase follows after a dot. See `operations.recover.exchange`.
 JOURNAL_NAME: Final = "recovery-in-progress"
 # Holds the value of `--resume-command`, which a script passes.
 RESUME_NAME: Final = "resume-command"

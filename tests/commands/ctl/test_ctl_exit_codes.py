@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.commands.commandline import errors
+from etcdpy.operations.invocation import errors
 from tests.support.programs import clean_environment, reference_program
 from tests.support.server import Server
 

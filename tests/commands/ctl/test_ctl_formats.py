@@ -7,7 +7,6 @@ import tracemalloc
 import pytest
 import yaml
 
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.parser import parse
 from etcdpy.commands.ctl.commands import ROOT
 from etcdpy.commands.ctl.files import key_file
@@ -16,6 +15,7 @@ from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX, SizeLimit
 from etcdpy.commands.ctl.files.key_file import parse_key_file, read_key_file
 from etcdpy.commands.ctl.files.request import read_target
 from etcdpy.commands.ctl.files.tokens import LEVELS_MAX, FileError
+from etcdpy.operations.invocation.errors import CommandError
 from tests.deploy.manifests import DEPLOY
 
 VALUES = {b"db/port": b"010", b"motd": "gr\u00fc\u00df\n%USER".encode(), b"none": b""}

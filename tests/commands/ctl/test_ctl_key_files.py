@@ -9,7 +9,6 @@ import yaml
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.changes import diff
 from etcdpy.commands.ctl.changes.diff import diff_lines
 from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX
@@ -17,6 +16,7 @@ from etcdpy.commands.ctl.files.json_output import escape_for_terminal, json_part
 from etcdpy.commands.ctl.files.key_file import parse_key_file, read_key_file
 from etcdpy.commands.ctl.files.tokens import FileError
 from etcdpy.commands.ctl.files.yaml_output import yaml_parts
+from etcdpy.operations.invocation.errors import CommandError
 from tests.commands.ctl.odd_keys import ODD_TEXTS
 
 pytestmark = pytest.mark.land

@@ -8,7 +8,6 @@ import pytest
 
 from etcdpy.client import op, prefix, rpcs
 from etcdpy.client.errors import TEXT_COMPACTED, Code, PermissionDenied
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.parser import parse
 from etcdpy.commands.ctl import mirror, streams
 from etcdpy.commands.ctl.changes import limits
@@ -16,6 +15,7 @@ from etcdpy.commands.ctl.changes.plan import Change, WriteKind
 from etcdpy.commands.ctl.client import CommandClient, open_client
 from etcdpy.commands.ctl.main import ROOT, main
 from etcdpy.commands.ctl.watch import run_command
+from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto import kv_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.servers import Servers

@@ -6,9 +6,9 @@ import sys
 
 import pytest
 
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.go_text import split_words, trim_space, unquote
 from etcdpy.commands.ctl import txn
+from etcdpy.operations.invocation.errors import CommandError
 from tests.support.programs import clean_environment
 
 ASCII_SPACES = "\t\f\r "

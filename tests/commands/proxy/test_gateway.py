@@ -15,12 +15,12 @@ import grpc
 import pytest
 
 from etcdpy.commands import cli
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.parser import parse_flags
 from etcdpy.commands.proxy.gateway import START, open_gateway
 from etcdpy.commands.proxy.tcp_forwarding import Forwarder, Target
 from etcdpy.config.logs.logger import Level, Logger
 from etcdpy.net.http1.listening import close_listeners
+from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.testing.ports import free_ports
 from tests.api.rpc.listening import on_both_loops
 from tests.support.client import Client

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.commands.utl import revision_bump
 from etcdpy.commands.utl.main import main
+from etcdpy.operations.offline import revision_bump
 from etcdpy.proto import auth_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.testing.ports import keep_reserved

@@ -8,8 +8,8 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from unittest.mock import patch
 
-from etcdpy.commands.utl.data_directory import resolve_layout
-from etcdpy.commands.utl.stopped_member import read_member
+from etcdpy.operations.offline.data_directory import resolve_layout
+from etcdpy.operations.offline.stopped_member import read_member
 from etcdpy.server.startup.bootstrap import DataDirectoryError, check_is_usable
 from etcdpy.server.startup.crash_note import CrashNote
 from tests.commands.utl.conftest import Utl

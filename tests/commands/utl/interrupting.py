@@ -5,8 +5,8 @@
 SCRIPT = """
 import functools, json, os, signal, sys
 import etcdpy.api.peer.initial_cluster, etcdpy.commands.utl.backup, gzip
-from etcdpy.commands.commandline.progress import Progress
-from etcdpy.commands.utl import database
+from etcdpy.operations.invocation.progress import Progress
+from etcdpy.operations.offline import database
 from etcdpy.commands.utl.main import main
 
 signal.signal(signal.SIGINT, signal.default_int_handler)

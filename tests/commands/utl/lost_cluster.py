@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdpy.commands.utl.data_directory import resolve_layout
-from etcdpy.commands.utl.stopped_member import read_member
 from etcdpy.operations.fencing import files
+from etcdpy.operations.offline.data_directory import resolve_layout
+from etcdpy.operations.offline.stopped_member import read_member
 from etcdpy.server.startup.unfinished_recovery import unfinished_recovery
 from tests.commands.utl.outages import Outage
 

@@ -7,10 +7,10 @@ import shutil
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from etcdpy.commands.utl.backup_file import open_backup
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog
 from etcdpy.operations.backup.store import open_store
+from etcdpy.operations.offline.backup_file import open_backup
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.storage.backend import Bucket

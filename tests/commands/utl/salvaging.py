@@ -17,9 +17,9 @@ from etcdpy.api.callbacks import result_of
 from etcdpy.api.v2.extension import encode_entry as encode_v2
 from etcdpy.api.v2.store.rows import V2Rows, read_rows
 from etcdpy.client import Client
-from etcdpy.commands.utl.data_directory import resolve_layout
-from etcdpy.commands.utl.stopped_member import read_member
 from etcdpy.config.settings import Config
+from etcdpy.operations.offline.data_directory import resolve_layout
+from etcdpy.operations.offline.stopped_member import read_member
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.etcdserver_pb2 import Request
 from etcdpy.proto.kv_pb2 import KeyValue

@@ -6,9 +6,9 @@ from unittest.mock import patch
 
 import pytest
 
-from etcdpy.commands.utl.data_directory import resolve_layout
-from etcdpy.commands.utl.recover import recovery
-from etcdpy.commands.utl.stopped_member import read_member
+from etcdpy.operations.offline.data_directory import resolve_layout
+from etcdpy.operations.offline.stopped_member import read_member
+from etcdpy.operations.recover import recovery
 from etcdpy.proto import raft_pb2
 from etcdpy.raft import codec
 from etcdpy.raft.messages import HardState

@@ -17,8 +17,8 @@ from dataclasses import replace
 import lmdb
 import pytest
 
-from etcdpy.commands.utl import unpacking
-from etcdpy.commands.utl.database import open_lmdb
+from etcdpy.operations.offline import unpacking
+from etcdpy.operations.offline.database import open_lmdb
 from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.storage.backend.environment import ENGINE
 from etcdpy.storage.bolt import write_snapshot

@@ -7,9 +7,9 @@ from unittest.mock import patch
 
 import pytest
 
-from etcdpy.commands.utl.data_directory import resolve_layout
-from etcdpy.commands.utl.recover.facts import Facts, Fingerprint, Kind
 from etcdpy.operations.backup.archiver.notes import Place
+from etcdpy.operations.offline.data_directory import resolve_layout
+from etcdpy.operations.recover.facts import Facts, Fingerprint, Kind
 from tests.commands.utl.outages import describe
 from tests.commands.utl.stopped_source import (  # noqa: F401 - two are fixtures
     add_raft_snapshot,
@@ -36,7 +36,7 @@ def test_a_description_has_the_facts_of_its_directory(stopped, utl, data):
 
 
 def test_a_description_has_the_terms_of_the_entries_that_it_leaves_out(stopped, utl, data):
-    with patch("etcdpy.commands.utl.recover.facts.COMPARED_ENTRIES", 0):
+    with patch("etcdpy.operations.recover.facts.COMPARED_ENTRIES", 0):
         describe(utl, data, "data.json")
     assert facts_of(utl, "data.json").entries[stopped.last.Index - 1] == Fingerprint(stopped.last.Term)
 

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from etcdpy.commands.utl.revision_bump import REVISION_MARGIN
+from etcdpy.operations.offline.revision_bump import REVISION_MARGIN
 from tests.commands.utl import salvaging
 from tests.commands.utl.lost_cluster import lost  # noqa: F401 - a fixture
 from tests.commands.utl.outages import describe, digest_of_files, stored_keys

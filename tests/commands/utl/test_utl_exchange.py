@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.commands.utl.data_directory import resolve_layout
-from etcdpy.commands.utl.stopped_member import read_member
+from etcdpy.operations.offline.data_directory import resolve_layout
+from etcdpy.operations.offline.stopped_member import read_member
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.storage.backend import Backend

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.commands.utl.data_directory import STAGING_NAME, create_data_directory, resolve_layout
-from etcdpy.commands.utl.stopped_member import read_member
+from etcdpy.operations.offline.data_directory import STAGING_NAME, create_data_directory, resolve_layout
+from etcdpy.operations.offline.stopped_member import read_member
 from etcdpy.storage import wal
 from etcdpy.storage.backend import Backend, Bucket
 from etcdpy.storage.bolt import BoltFile, write_file, write_snapshot

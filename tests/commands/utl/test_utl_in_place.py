@@ -13,15 +13,6 @@ from unittest.mock import patch
 
 import pytest
 
-from etcdpy.commands.commandline.progress import Progress
-from etcdpy.commands.utl.backup_file import open_backup
-from etcdpy.commands.utl.data_directory import resolve_layout
-from etcdpy.commands.utl.new_member import write_new_member
-from etcdpy.commands.utl.recover import recovery
-from etcdpy.commands.utl.recover.report import RecoveryReport
-from etcdpy.commands.utl.recover.scope import REQUEST_IDS_MAX
-from etcdpy.commands.utl.revision_bump import REVISION_MARGIN
-from etcdpy.commands.utl.stopped_member import read_member
 from etcdpy.operations.backup.store import open_store
 from etcdpy.operations.fencing.files import (
     SetAside,
@@ -31,6 +22,15 @@ from etcdpy.operations.fencing.files import (
     write_set_aside,
 )
 from etcdpy.operations.fencing.records import History, LogTail
+from etcdpy.operations.invocation.progress import Progress
+from etcdpy.operations.offline.backup_file import open_backup
+from etcdpy.operations.offline.data_directory import resolve_layout
+from etcdpy.operations.offline.new_member import write_new_member
+from etcdpy.operations.offline.revision_bump import REVISION_MARGIN
+from etcdpy.operations.offline.stopped_member import read_member
+from etcdpy.operations.recover import recovery
+from etcdpy.operations.recover.report import RecoveryReport
+from etcdpy.operations.recover.scope import REQUEST_IDS_MAX
 from etcdpy.proto.etcdserver_pb2 import Metadata
 from etcdpy.proto.raft_pb2 import ConfChange, ConfChangeRemoveNode
 from etcdpy.proto.rpc_pb2 import PutRequest

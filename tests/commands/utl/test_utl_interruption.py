@@ -6,7 +6,7 @@ import signal
 
 import pytest
 
-from etcdpy.commands.utl.data_directory import resolve_layout
+from etcdpy.operations.offline.data_directory import resolve_layout
 from etcdpy.server.startup.bootstrap import STAGING_NAME, DataDirectoryError, lock_data_directory
 from tests.commands.utl.interrupting import SCRIPT
 from tests.support.backups import sample_snapshot

@@ -5,9 +5,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.commands.utl.data_directory import resolve_layout
 from etcdpy.commands.utl.main import main
-from etcdpy.commands.utl.stopped_member import read_member
+from etcdpy.operations.offline.data_directory import resolve_layout
+from etcdpy.operations.offline.stopped_member import read_member
 from etcdpy.proto import raft_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.raft_internal_pb2 import InternalRaftRequest

@@ -2,9 +2,9 @@
 
 import pytest
 
-from etcdpy.commands.utl.data_directory import create_data_directory, resolve_layout
-from etcdpy.commands.utl.database import Contents
-from etcdpy.commands.utl.new_cluster import write_member
+from etcdpy.operations.offline.data_directory import create_data_directory, resolve_layout
+from etcdpy.operations.offline.database import Contents
+from etcdpy.operations.offline.new_cluster import write_member
 from etcdpy.proto.auth_pb2 import Permission, Role, User, UserAddOptions
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.lease_pb2 import Lease

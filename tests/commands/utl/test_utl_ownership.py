@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from etcdpy.commands.utl.database import open_lmdb
-from etcdpy.commands.utl.ownership import Owner, hand_over, hand_over_tree
 from etcdpy.foundation.systems.files import posix_files
+from etcdpy.operations.offline.database import open_lmdb
+from etcdpy.operations.offline.ownership import Owner, hand_over, hand_over_tree
 
 pytestmark = [pytest.mark.land, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
 

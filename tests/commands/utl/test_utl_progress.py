@@ -6,9 +6,9 @@ import shutil
 
 import pytest
 
-from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl import main as ctl
 from etcdpy.commands.utl.main import main
+from etcdpy.operations.invocation.progress import Progress
 from tests.support.backups import sample_snapshot
 from tests.support.server import Server
 from tests.support.terminal import terminal

@@ -11,10 +11,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdpy.commands.commandline.progress import Progress
-from etcdpy.commands.utl.data_directory import resolve_layout
-from etcdpy.commands.utl.revision_bump import REVISION_MARGIN
 from etcdpy.operations.backup.encryption import generate_identity
+from etcdpy.operations.invocation.progress import Progress
+from etcdpy.operations.offline.data_directory import resolve_layout
+from etcdpy.operations.offline.revision_bump import REVISION_MARGIN
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.core.stored_id import encode_id
 from etcdpy.server.startup.bootstrap import DataDirectoryError, lock_data_directory

@@ -12,13 +12,13 @@ import pytest
 
 from etcdpy.client import Client
 from etcdpy.commands.ctl.backup import MAKE_BASE
-from etcdpy.commands.utl.backup_file import open_backup
-from etcdpy.commands.utl.recover import directory
-from etcdpy.commands.utl.recover.timelines import Branch, Rival, rivals
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.archiver.copies import PAUSED
 from etcdpy.operations.backup.catalog import Catalog
 from etcdpy.operations.backup.store import open_store
+from etcdpy.operations.offline.backup_file import open_backup
+from etcdpy.operations.recover import directory
+from etcdpy.operations.recover.timelines import Branch, Rival, rivals
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import User
 from etcdpy.proto.backup_pb2 import MakeBaseRequest

@@ -5,10 +5,10 @@ from itertools import permutations
 
 import pytest
 
-from etcdpy.commands.utl.recover.decision import Code, Decision, covers, decide, is_superseded
-from etcdpy.commands.utl.recover.facts import Facts, Fingerprint, Kind
-from etcdpy.commands.utl.recover.losses import Result, count_left_out, describe_losses
 from etcdpy.operations.fencing.records import Record
+from etcdpy.operations.recover.decision import Code, Decision, covers, decide, is_superseded
+from etcdpy.operations.recover.facts import Facts, Fingerprint, Kind
+from etcdpy.operations.recover.losses import Result, count_left_out, describe_losses
 
 
 def log(text, **facts):

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from etcdpy.commands.utl.revision_bump import REVISION_MARGIN
+from etcdpy.operations.offline.revision_bump import REVISION_MARGIN
 from tests.commands.utl.outages import Outage, describe, digest_of_files, keys_in_files, recover, stored_keys
 from tests.commands.utl.salvaging import DATABASE, copy, overwrite, segment
 from tests.support.tiers import sized

@@ -10,15 +10,15 @@ from unittest.mock import patch
 
 import pytest
 
-from etcdpy.commands.utl.data_directory import resolve_layout
-from etcdpy.commands.utl.recover import recovery
-from etcdpy.commands.utl.recover.archive import ArchiveSource
-from etcdpy.commands.utl.recover.facts import Facts, Fingerprint, Kind
-from etcdpy.commands.utl.recover.member_log import fingerprints, read_committed
-from etcdpy.commands.utl.stopped_member import read_member
 from etcdpy.operations.backup.format import Anchor, Mark
 from etcdpy.operations.backup.store import open_store
 from etcdpy.operations.fencing.files import read_notes
+from etcdpy.operations.offline.data_directory import resolve_layout
+from etcdpy.operations.offline.stopped_member import read_member
+from etcdpy.operations.recover import recovery
+from etcdpy.operations.recover.archive import ArchiveSource
+from etcdpy.operations.recover.facts import Facts, Fingerprint, Kind
+from etcdpy.operations.recover.member_log import fingerprints, read_committed
 from etcdpy.proto import raft_pb2
 from etcdpy.proto.etcdserver_pb2 import Request
 from etcdpy.proto.rpc_pb2 import PutRequest

@@ -11,10 +11,10 @@ import pytest
 from etcdpy.client import Client
 from etcdpy.client.errors import CompactedError
 from etcdpy.commands.ctl.main import main as etcdpyctl
-from etcdpy.commands.utl import revision_bump
 from etcdpy.commands.utl.main import main as etcdpyutl
-from etcdpy.commands.utl.recover.timelines import Branch, Rival, rivals
-from etcdpy.commands.utl.revision_bump import BUMP_MAX, REVISION_MARGIN
+from etcdpy.operations.offline import revision_bump
+from etcdpy.operations.offline.revision_bump import BUMP_MAX, REVISION_MARGIN
+from etcdpy.operations.recover.timelines import Branch, Rival, rivals
 from tests.support.backups import sample_snapshot
 from tests.support.client import Client as RawClient
 from tests.support.server import Server

@@ -12,7 +12,7 @@ import pytest
 
 from etcdpy.client import Client
 from etcdpy.client.errors import CompactedError
-from etcdpy.commands.utl import revision_bump
+from etcdpy.operations.offline import revision_bump
 from tests.operations.backup.drill import wait_until_archived
 from tests.support.programs import clean_environment, reference_program
 from tests.support.proxies import GrpcProxy

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING
 import lmdb
 import pytest
 
-from etcdpy.commands.utl.data_directory import resolve_layout
-from etcdpy.commands.utl.revision_bump import REVISION_MARGIN
-from etcdpy.commands.utl.stopped_member import read_member
+from etcdpy.operations.offline.data_directory import resolve_layout
+from etcdpy.operations.offline.revision_bump import REVISION_MARGIN
+from etcdpy.operations.offline.stopped_member import read_member
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Role, User
 from etcdpy.raft import codec

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.utl.data_directory import create_data_directory, resolve_layout
-from etcdpy.commands.utl.database import open_bbolt, rewrite_bbolt
 from etcdpy.foundation.systems.files import posix_files
+from etcdpy.operations.invocation.errors import CommandError
+from etcdpy.operations.offline.data_directory import create_data_directory, resolve_layout
+from etcdpy.operations.offline.database import open_bbolt, rewrite_bbolt
 from etcdpy.server.startup.bootstrap import DataDirectoryError, check_is_usable
 from etcdpy.storage import bolt
 

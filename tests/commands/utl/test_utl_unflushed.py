@@ -2,10 +2,10 @@
 
 import pytest
 
-from etcdpy.commands.utl.data_directory import resolve_layout
 from etcdpy.commands.utl.import_export import UNCOMMITTED, _commit_if_only_voter
-from etcdpy.commands.utl.stopped_member import StoppedMember, read_member
-from etcdpy.commands.utl.unflushed import UNCHECKED, UNFLUSHED
+from etcdpy.operations.offline.data_directory import resolve_layout
+from etcdpy.operations.offline.stopped_member import StoppedMember, read_member
+from etcdpy.operations.offline.unflushed import UNCHECKED, UNFLUSHED
 from etcdpy.proto import raft_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import HardState

@@ -20,13 +20,13 @@ from etcdpy.client import AsyncClient, Client, DeadlineExceeded, NotSent, Tls, U
 from etcdpy.client.etcdctl_settings import TlsOptions
 from etcdpy.client.settings import Endpoint, Settings
 from etcdpy.client.transport.routes import Routes
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.client import load_tls
 from etcdpy.net.tls.contexts import ReloadingContext
 from etcdpy.net.tls.files import read_certificates
 from etcdpy.net.tls.private_file import as_file
 from etcdpy.net.tls.settings import Setup
 from etcdpy.net.tls.tunnel import Tunnel
+from etcdpy.operations.invocation.errors import CommandError
 from tests.net.tls import table
 from tests.net.tls.handshakes import handshake, presenting
 from tests.support.server import Server

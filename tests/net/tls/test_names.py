@@ -8,12 +8,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.parser import parse_flags
 from etcdpy.commands.proxy import grpc_proxy
 from etcdpy.net.tls.certificates import BadCertificate
 from etcdpy.net.tls.files import read_certificates
 from etcdpy.net.tls.identity import alternative_names, common_name
+from etcdpy.operations.invocation.errors import CommandError
 from tests.api.rpc.listening import Peer, client_port, on_both_loops, port_member
 from tests.net.tls.handshakes import client_port_tls, handshake, peer_port_tls
 from tests.support.pki import Authority

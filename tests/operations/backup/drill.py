@@ -23,9 +23,9 @@ from dataclasses import dataclass
 
 import grpc
 
-from etcdpy.commands.utl.database import open_lmdb
 from etcdpy.commands.utl.main import main
 from etcdpy.operations.backup.applying import offline_state
+from etcdpy.operations.offline.database import open_lmdb
 from etcdpy.proto import auth_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue

@@ -6,11 +6,11 @@ So the entries may be those of etcd, and the state after each step is known from
 from contextlib import closing
 from dataclasses import dataclass
 
-from etcdpy.commands.utl.data_directory import resolve_layout
-from etcdpy.commands.utl.stopped_member import read_member
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.format import BaseState, Mark, Timeline
 from etcdpy.operations.backup.store import open_store
+from etcdpy.operations.offline.data_directory import resolve_layout
+from etcdpy.operations.offline.stopped_member import read_member
 from etcdpy.proto import auth_pb2
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue

@@ -8,9 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.utl.backup.restore import _check_above
-from etcdpy.commands.utl.replay_outcome import safe_revision
 from etcdpy.operations.backup import documents, names, newest_accounts
 from etcdpy.operations.backup.archiver.checks import Checks
 from etcdpy.operations.backup.archiver.survey import Survey, look
@@ -20,6 +18,8 @@ from etcdpy.operations.backup.format import Gap, Mark
 from etcdpy.operations.backup.moments import Moment, choose_files
 from etcdpy.operations.backup.replay import Replay
 from etcdpy.operations.backup.retention import prune
+from etcdpy.operations.invocation.errors import CommandError
+from etcdpy.operations.offline.replay_outcome import safe_revision
 from tests.operations.backup.archives import SECOND, History, back_to, newest, ranges, read_moment
 
 pytestmark = pytest.mark.release

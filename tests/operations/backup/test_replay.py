@@ -8,7 +8,6 @@ from types import SimpleNamespace
 import pytest
 
 from etcdpy.api.v2.extension import store_of
-from etcdpy.commands.utl.replay_outcome import contents_of
 from etcdpy.operations.backup import applying
 from etcdpy.operations.backup.applying import Replayer, apply_entries, offline_state
 from etcdpy.operations.backup.archive import Archive
@@ -19,6 +18,7 @@ from etcdpy.operations.backup.moments import Moment, parse_time
 from etcdpy.operations.backup.replay import replayed
 from etcdpy.operations.backup.store import open_store
 from etcdpy.operations.backup.workspace import PREFIX, SUFFIX, workspace
+from etcdpy.operations.offline.replay_outcome import contents_of
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import Entry, EntryType
 from etcdpy.server.apply.requests import decode_entry, encode_request

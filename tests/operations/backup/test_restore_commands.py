@@ -12,10 +12,7 @@ from pathlib import Path
 import pytest
 
 from etcdpy.api.v2.extension import store_of
-from etcdpy.commands.utl import revision_bump
-from etcdpy.commands.utl.database import open_lmdb
 from etcdpy.commands.utl.main import main
-from etcdpy.commands.utl.revision_bump import REVISION_MARGIN
 from etcdpy.operations.backup import names
 from etcdpy.operations.backup.applying import offline_state
 from etcdpy.operations.backup.archive import Archive
@@ -23,6 +20,9 @@ from etcdpy.operations.backup.catalog import time_text
 from etcdpy.operations.backup.encryption import Recipients, generate_identity
 from etcdpy.operations.backup.format import Gap, Timeline
 from etcdpy.operations.backup.store import open_store
+from etcdpy.operations.offline import revision_bump
+from etcdpy.operations.offline.database import open_lmdb
+from etcdpy.operations.offline.revision_bump import REVISION_MARGIN
 from etcdpy.raft.messages import Entry, EntryType
 from etcdpy.storage.backend import Bucket
 from tests.operations.backup.archives import with_checksum

@@ -7,8 +7,8 @@ import signal
 import pytest
 
 from etcdpy.commands.utl.backup import export
-from etcdpy.commands.utl.data_directory import resolve_layout
 from etcdpy.operations.backup.workspace import PREFIX
+from etcdpy.operations.offline.data_directory import resolve_layout
 from etcdpy.server.startup.bootstrap import STAGING_NAME, DataDirectoryError, lock_data_directory
 from tests.commands.utl.conftest import Utl
 from tests.commands.utl.interrupting import SCRIPT

@@ -12,15 +12,15 @@ from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import PermissionDenied
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.flags import ANY_PREFIX
 from etcdpy.commands.ctl.kube.kinds import BUILT_IN
 from etcdpy.commands.ctl.kube.layout import DEFAULT_PREFIX, KUBE_SYSTEM, Layout
 from etcdpy.commands.ctl.kube.objects import recognize
+from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 # A byte of a word: an ASCII letter or digit, or a part of any other character.

@@ -18,11 +18,11 @@ from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.state.usage.labels import hex_label, key_label
-lazy from etcdpy.commands.commandline.errors import CommandError
 lazy from etcdpy.commands.ctl.changes.history import History
 lazy from etcdpy.commands.ctl.changes.plan import Plan
 lazy from etcdpy.commands.ctl.changes.problems import Problem
 lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.operations.invocation.errors import CommandError
 
 # Maximum number of keys listed per category before the confirmation prompt.
 ASKED_KEYS_MAX: Final = 20

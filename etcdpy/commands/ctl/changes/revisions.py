@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from itertools import groupby, pairwise
 from operator import attrgetter
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
-lazy from etcdpy.commands.commandline.options import Options
+from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
+lazy from etcdpy.operations.invocation.options import Options
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,8 +8,6 @@ from dataclasses import replace
 from typing import Final
 
 from etcdpy.client.errors import CompactedError, EtcdError, NoSpace
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, EXIT_INTERRUPTED, CommandError
-from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.changes.history import Selection
 from etcdpy.commands.ctl.changes.limits import ONE_BY_ONE, Limits, find_limits, find_oversized_change
 from etcdpy.commands.ctl.changes.plan import KeyState
@@ -18,14 +16,16 @@ from etcdpy.commands.ctl.changes.signals import stopping_on_signals
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.client import RESPONSE_BYTES_MAX, CommandClient, go_error_text, open_quiet_client
 from etcdpy.commands.ctl.standard_input import read_line
+from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, EXIT_INTERRUPTED, CommandError
+from etcdpy.operations.invocation.progress import Progress
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.changes.history import History
 lazy from etcdpy.commands.ctl.changes.plan import Change, Plan
 lazy from etcdpy.commands.ctl.changes.plan_watch import PlanWatch
 lazy from etcdpy.commands.ctl.changes.problems import Problem
 lazy from etcdpy.commands.ctl.changes.report import PlanReport
 lazy from etcdpy.commands.ctl.changes.writer import PlanWriter
+lazy from etcdpy.operations.invocation.options import Options
 
 UNCHANGED: Final = "Nothing was changed"
 

@@ -8,12 +8,6 @@ lazy from pathlib import Path
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError, NoSpace
-from etcdpy.commands.commandline.errors import (
-    EXIT_ERROR,
-    EXIT_INVALID_INPUT,
-    CommandError,
-    check_argument_count,
-)
 from etcdpy.commands.commandline.go_text import json_text
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.steps import UNCHANGED, open_writing_client
@@ -24,10 +18,16 @@ from etcdpy.commands.ctl.edit.editor import find_editor, recorded_signals, run_e
 from etcdpy.commands.ctl.files.output import as_text
 from etcdpy.commands.ctl.printer import write
 from etcdpy.foundation.text_input import text_bytes
+from etcdpy.operations.invocation.errors import (
+    EXIT_ERROR,
+    EXIT_INVALID_INPUT,
+    CommandError,
+    check_argument_count,
+)
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 

@@ -7,8 +7,8 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.foundation.paths import is_present, list_directory
+from etcdpy.operations.invocation.errors import CommandError
 
 _NAME_LETTERS_MAX: Final = 100
 

@@ -10,12 +10,12 @@ from contextlib import contextmanager, suppress
 from typing import Final
 lazy from pathlib import Path
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_INTERRUPTED, CommandError
 from etcdpy.commands.ctl import flags
 from etcdpy.foundation.systems.processes import start_command
 from etcdpy.foundation.systems.programs import DEFAULT_EDITOR, POSIX_SHELL, find_program
 from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.foundation.systems.terminal import is_input_terminal
+from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, EXIT_INTERRUPTED, CommandError
 
 # A terminal sends these to the editor too, which decides what they mean.
 _KEYBOARD_SIGNALS: Final = ("SIGINT", "SIGQUIT", "SIGBREAK")

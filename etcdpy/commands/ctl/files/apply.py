@@ -7,8 +7,6 @@ from functools import partial
 from typing import Final
 
 from etcdpy.client.errors import CompactedError, EtcdError, PermissionDenied
-from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.changes.foreign_keys import KubernetesKeys
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.plan import KeyState
@@ -31,9 +29,11 @@ from etcdpy.commands.ctl.files.prefixes import check_prune
 from etcdpy.commands.ctl.files.report import ApplyReport
 from etcdpy.commands.ctl.files.request import read_target
 from etcdpy.commands.ctl.range_pages import shared_length
-lazy from etcdpy.commands.commandline.options import Options
+from etcdpy.operations.invocation.errors import CommandError
+from etcdpy.operations.invocation.progress import Progress
 lazy from etcdpy.commands.ctl.changes.limits import Limits
 lazy from etcdpy.commands.ctl.files.file_plan import FileTarget
+lazy from etcdpy.operations.invocation.options import Options
 
 # The exit code of `--check` if the keys differ from the file.
 EXIT_DIFFERENT: Final = 6

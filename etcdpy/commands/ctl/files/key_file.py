@@ -8,8 +8,6 @@ import re
 from pathlib import PurePath
 from typing import Final
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
-from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.files.formats.dump_fields import parse_dump
 from etcdpy.commands.ctl.files.formats.env import parse_env
 from etcdpy.commands.ctl.files.formats.exports import parse_consul, parse_etcdctl
@@ -25,6 +23,8 @@ from etcdpy.commands.ctl.files.source import (
 )
 from etcdpy.commands.ctl.files.tokens import FileError
 from etcdpy.foundation.paths import is_directory
+from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.operations.invocation.progress import Progress
 lazy from etcdpy.commands.ctl.files.formats.content import KeyFile
 
 # The formats that can have several documents.

@@ -5,12 +5,6 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 from etcdpy.client.etcdctl_settings import split_user, variable_name
-from etcdpy.commands.commandline.errors import (
-    EXIT_BAD_ARGUMENTS,
-    EXIT_INVALID_INPUT,
-    CommandError,
-    check_argument_count,
-)
 from etcdpy.commands.ctl.files.file_plan import FileTarget
 from etcdpy.commands.ctl.files.key_file import (
     FORMATS,
@@ -24,8 +18,14 @@ from etcdpy.commands.ctl.files.prefixes import check_new_prefix, warn, warn_abou
 from etcdpy.commands.ctl.files.source import STANDARD_INPUT, source_name
 from etcdpy.commands.ctl.files.tokens import FileError
 from etcdpy.foundation.text_input import text_bytes
+from etcdpy.operations.invocation.errors import (
+    EXIT_BAD_ARGUMENTS,
+    EXIT_INVALID_INPUT,
+    CommandError,
+    check_argument_count,
+)
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.commandline.options import Options
+lazy from etcdpy.operations.invocation.options import Options
 
 # The formats whose names are whole keys.
 _EXPORTS: Final = ("etcdctl", "consul")

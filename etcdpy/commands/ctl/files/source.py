@@ -5,10 +5,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from typing import Final
 
-from etcdpy.commands.commandline.errors import EXIT_INVALID_INPUT, CommandError
 from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX, SizeLimit
 from etcdpy.commands.ctl.files.tokens import FileError
 from etcdpy.foundation.text_input import BOM, decode_text
+from etcdpy.operations.invocation.errors import EXIT_INVALID_INPUT, CommandError
 
 STANDARD_INPUT: Final = "-"
 

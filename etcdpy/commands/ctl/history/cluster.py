@@ -18,12 +18,12 @@ from typing import Final
 from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_COMPACTED, Code, CompactedError, EtcdError
 from etcdpy.client.transport.retry import is_stream_interrupted, is_token_refused
-from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.history.changes import Change, Findings, NewestChanges
 from etcdpy.commands.ctl.history.past_events import PastEvents
 from etcdpy.commands.ctl.range_pages import read_pages
 from etcdpy.commands.ctl.streams import RETRY_SECONDS
+from etcdpy.operations.invocation.errors import CommandError
+from etcdpy.operations.invocation.progress import Progress
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.commands.ctl.changes.history import History
 

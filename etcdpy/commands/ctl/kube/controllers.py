@@ -7,12 +7,12 @@ import sys
 import time
 from typing import Final
 
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.changes.steps import has_terminal, is_confirmed
 from etcdpy.commands.ctl.kube.kinds import LEASES
 from etcdpy.commands.ctl.kube.layout import Place
 from etcdpy.commands.ctl.kube.objects import read_object
 from etcdpy.foundation.escaping import printable
+from etcdpy.operations.invocation.errors import CommandError
 lazy from etcdpy.commands.ctl.kube.live import Registry
 
 LEASE: Final = Place(LEASES, "kube-system", "kube-controller-manager")

@@ -5,12 +5,12 @@ from contextlib import suppress
 from typing import Final
 
 from etcdpy.client.errors import CompactedError
-from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.kube import kinds
 from etcdpy.commands.ctl.kube.decision import Live
 from etcdpy.commands.ctl.kube.layout import KUBE_SYSTEM, Place
 from etcdpy.commands.ctl.kube.objects import KubeObject, encryption_key, helm_record, read_object
+from etcdpy.operations.invocation.progress import Progress
 from etcdpy.state.usage.labels import key_label
 lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.commands.ctl.kube.layout import Layout

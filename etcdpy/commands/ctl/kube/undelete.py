@@ -6,7 +6,6 @@ from contextlib import closing, contextmanager
 from typing import Final
 
 from etcdpy.client.errors import EtcdError
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.changes import steps
 from etcdpy.commands.ctl.changes.limits import ONE_BY_ONE
 from etcdpy.commands.ctl.changes.plan import Plan
@@ -29,9 +28,10 @@ from etcdpy.commands.ctl.kube.reverts import revert_mark, revert_overwrite
 from etcdpy.commands.ctl.kube.search import DeletionSearch
 from etcdpy.commands.ctl.kube.span import SpanPast
 from etcdpy.foundation.escaping import printable
+from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto.kv_pb2 import Event, KeyValue
-lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.commands.ctl.kube.layout import Layout
+lazy from etcdpy.operations.invocation.options import Options
 
 # Controllers delete these soon after an undelete, and nothing is lost without them.
 _SHORT_LIVED: Final = ("endpointslices", "jobs")

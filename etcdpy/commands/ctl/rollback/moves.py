@@ -14,13 +14,13 @@ from etcdpy.client import rpcs
 from etcdpy.client.errors import PermissionDenied
 from etcdpy.client.keys import FIRST_KEY
 from etcdpy.client.sync_async import run_sync
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.changes.history import Selection
 from etcdpy.commands.ctl.changes.limits import may_be_restricted
 from etcdpy.commands.ctl.changes.plan import KeyState
 from etcdpy.commands.ctl.changes.steps import UNCHANGED
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.history.past_events import PastEvents
+from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission
 from etcdpy.state.usage.labels import key_label

@@ -10,11 +10,11 @@ from contextlib import closing
 from itertools import groupby
 from operator import itemgetter
 
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.changes.history import Cursor
 from etcdpy.commands.ctl.changes.plan import KeyState
 from etcdpy.commands.ctl.history.past_events import PastEvents
 from etcdpy.commands.ctl.rollback.merge import merge_key
+from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.commands.ctl.changes.history import History
 lazy from etcdpy.commands.ctl.changes.plan import Plan

@@ -5,8 +5,6 @@ from collections.abc import Sequence
 from contextlib import closing
 
 from etcdpy.client.errors import CompactedError, EtcdError, PermissionDenied
-from etcdpy.commands.commandline.errors import CommandError, check_argument_count
-from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.changes.foreign_keys import check_prefix_end
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.plan import KeyState
@@ -31,8 +29,10 @@ from etcdpy.commands.ctl.transfer.plan import Transfer, TransferPlan
 from etcdpy.commands.ctl.transfer.report import TransferReport, UndoReport
 from etcdpy.commands.ctl.transfer.writer import TransferWriter
 from etcdpy.foundation.text_input import text_bytes
+from etcdpy.operations.invocation.errors import CommandError, check_argument_count
+from etcdpy.operations.invocation.progress import Progress
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.commandline.options import Options
+lazy from etcdpy.operations.invocation.options import Options
 
 
 def copy(arguments: Sequence[str], options: Options) -> None:

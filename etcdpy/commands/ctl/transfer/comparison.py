@@ -9,13 +9,13 @@ from operator import itemgetter
 from typing import Final
 
 from etcdpy.client.errors import CompactedError, PermissionDenied
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.changes.foreign_keys import KubernetesKeys
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.plan import Change, KeyState, WriteKind
 from etcdpy.commands.ctl.rollback.merge import content
 from etcdpy.commands.ctl.transfer.plan import plan_write
 from etcdpy.commands.ctl.transfer.writer import has_lease_ended
+from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto.kv_pb2 import KeyValue
 lazy from etcdpy.commands.ctl.changes.revisions import RunRevisions
 lazy from etcdpy.commands.ctl.client import CommandClient

@@ -4,7 +4,6 @@ from collections.abc import Collection, Iterator, Mapping, Set
 from itertools import chain
 from typing import ClassVar, Final
 
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.changes.history import Selection
 from etcdpy.commands.ctl.changes.limits import find_oversized_change
 from etcdpy.commands.ctl.changes.plan import KeyState, WriteKind
@@ -14,6 +13,7 @@ from etcdpy.commands.ctl.changes.steps import UNCHANGED, check_sizes, oversized_
 from etcdpy.commands.ctl.changes.suggestions import cluster_command
 from etcdpy.commands.ctl.transfer.plan import MISSING_KEYS_MAX
 from etcdpy.foundation.systems.shells import SHELL
+from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.state.usage.labels import hex_label, key_label
 lazy from etcdpy.commands.ctl.changes.history import History
 lazy from etcdpy.commands.ctl.changes.limits import Limits

@@ -10,10 +10,10 @@ flags           the archive, the recovery target and the output format
 from collections.abc import Sequence
 from typing import Final
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CommandError
 from etcdpy.commands.utl.backup import export, inspection, restore
 from etcdpy.operations.backup.errors import BackupError, SettingError
-lazy from etcdpy.commands.commandline.options import Options
+from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, EXIT_ERROR, CommandError
+lazy from etcdpy.operations.invocation.options import Options
 
 COMMANDS: Final = {
     "export": export.export,

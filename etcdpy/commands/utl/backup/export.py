@@ -6,12 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from etcdpy.api.v2.extension import store_of
-from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.commandline.progress import Progress, file_progress
-from etcdpy.commands.time_flags import certain_revision
-from etcdpy.commands.utl.archive_flags import open_catalog, read_moment, read_timeline_id
 from etcdpy.commands.utl.backup.result import write_result
-from etcdpy.commands.utl.replay_outcome import bump_to, contents_of, describe_replay, safe_revision
 from etcdpy.foundation.fsync import sync_file, sync_name
 from etcdpy.foundation.paths import is_taken
 from etcdpy.foundation.private_files import open_private
@@ -19,9 +14,14 @@ from etcdpy.foundation.systems.files import UNSUPPORTED
 from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.operations.backup.moments import choose_files
 from etcdpy.operations.backup.replay import replayed
+from etcdpy.operations.invocation.errors import CommandError
+from etcdpy.operations.invocation.progress import Progress, file_progress
+from etcdpy.operations.invocation.time_flags import certain_revision
+from etcdpy.operations.offline.archive_flags import open_catalog, read_moment, read_timeline_id
+from etcdpy.operations.offline.replay_outcome import bump_to, contents_of, describe_replay, safe_revision
 from etcdpy.storage import bolt
-lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.operations.backup.replay import Replay
+lazy from etcdpy.operations.invocation.options import Options
 
 
 def export(arguments: Sequence[str], options: Options) -> None:

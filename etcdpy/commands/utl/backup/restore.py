@@ -12,27 +12,27 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
-from etcdpy.commands.commandline.progress import Progress
-from etcdpy.commands.time_flags import certain_revision
-from etcdpy.commands.utl.archive_flags import open_catalog, read_moment, read_timeline_id
 from etcdpy.commands.utl.backup.result import write_result
-from etcdpy.commands.utl.data_directory import create_data_directory
-from etcdpy.commands.utl.database import REVISION_MAX
-from etcdpy.commands.utl.new_cluster import read_member_flags
-from etcdpy.commands.utl.new_member import data_of, write_new_member
-from etcdpy.commands.utl.replay_outcome import backup_notes, describe_replay, safe_revision
-from etcdpy.commands.utl.revision_bump import REVISION_MARGIN
 from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.operations.backup.catalog import time_text
 from etcdpy.operations.backup.moments import choose_files
 from etcdpy.operations.backup.replay import replayed
+from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.operations.invocation.progress import Progress
+from etcdpy.operations.invocation.time_flags import certain_revision
+from etcdpy.operations.offline.archive_flags import open_catalog, read_moment, read_timeline_id
+from etcdpy.operations.offline.data_directory import create_data_directory
+from etcdpy.operations.offline.database import REVISION_MAX
+from etcdpy.operations.offline.new_cluster import read_member_flags
+from etcdpy.operations.offline.new_member import data_of, write_new_member
+from etcdpy.operations.offline.replay_outcome import backup_notes, describe_replay, safe_revision
+from etcdpy.operations.offline.revision_bump import REVISION_MARGIN
 from etcdpy.state.cluster.bootstrap import new_cluster
 from etcdpy.state.cluster.urls import parse_initial_cluster
-lazy from etcdpy.commands.commandline.options import Options
 lazy from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
 lazy from etcdpy.operations.backup.moments import Moment
 lazy from etcdpy.operations.backup.replay import Replay
+lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.state.cluster.bootstrap import Cluster
 
 EXPLICIT_FLAGS: Final = frozenset(("timeline", "revision", "bump-revision"))

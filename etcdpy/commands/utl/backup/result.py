@@ -5,7 +5,7 @@ import sys
 from collections.abc import Iterable, Mapping
 
 from etcdpy.foundation.escaping import printable
-lazy from etcdpy.commands.commandline.options import Options
+lazy from etcdpy.operations.invocation.options import Options
 
 
 def write_result(options: Options, fields: Mapping[str, object], lines: Iterable[str]) -> None:

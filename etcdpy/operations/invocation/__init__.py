@@ -1,0 +1,7 @@
+"""What an operation shares with the command that runs it. `etcdpyctl` loads this, so keep it light.
+
+options         the values of the command's flags
+time_flags      reads the flags that take a time or an age
+errors          exit codes, and the exception that ends a command
+progress        the progress line on a terminal
+"""

@@ -1,0 +1,14 @@
+"""Reads and writes the files of stopped members, for `recover`, `salvage` and the rest of `etcdpyutl`.
+
+backup_file         opens a snapshot or a database copy, with `unpacking`, `file_kind` and `unflushed`
+archive_flags       opens an archive; `replay_outcome` describes what its replay has given
+database            reads bbolt files and converts them to LMDB; `content_digest` identifies the result
+stopped_member      reads a member's Raft log and snapshots
+damage_check        searches them and the database for damage
+new_member          decides what a new member inherits; `new_cluster` writes its files
+revision_bump       chooses the revision at which a restored member begins
+data_directory      creates a data directory atomically
+lock                keeps a member from starting while its files are in use
+ownership           gives the files that root creates to the owner of the data
+log_lines           log lines in etcdutl's format
+"""

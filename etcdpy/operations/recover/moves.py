@@ -1,0 +1,147 @@
+"""`--set-aside` and `--go-back`, which move the data of stopped members without building any."""
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from typing import NamedTuple
+lazy from pathlib import Path
+
+from etcdpy.api.peer.addresses import find_listening
+from etcdpy.foundation.paths import is_present
+from etcdpy.operations.fencing import files
+from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, LogTail
+from etcdpy.operations.offline.data_directory import future_owner
+from etcdpy.operations.offline.ownership import hand_over
+from etcdpy.operations.recover.directory import count_keys
+from etcdpy.operations.recover.exchange import Exchange, is_empty_joiner, locked_exchange
+from etcdpy.operations.recover.old_members import check_stopped
+from etcdpy.operations.recover.replaced import read_copies, read_current
+from etcdpy.operations.recover.way_back import Holdings, find_copy, is_in_place
+from etcdpy.server.startup.fence import FENCED_NAME
+from etcdpy.server.startup.unfinished_recovery import RESUME_NAME, unfinished_recovery
+from etcdpy.storage import wal
+lazy from etcdpy.operations.invocation.options import Options
+lazy from etcdpy.operations.recover.facts import Facts
+lazy from etcdpy.operations.recover.replaced import OldData
+lazy from etcdpy.server.startup.bootstrap import Layout
+
+
+class Moved(NamedTuple):
+    """The result of a move.
+
+    Attributes:
+        facts: of the data that was set aside or put back. None if the member had no data.
+        kept: where the member's previous data is now. Empty if nothing was moved.
+        listening: the peer URLs at which the cluster that has fenced the member may still run.
+        keys: the number of keys in the database that was set aside. None if it cannot be read.
+    """
+
+    facts: Facts | None
+    kept: Sequence[Path]
+    listening: str = ""
+    keys: int | None = None
+
+
+class StoppedMember:
+    """A locked data directory. All methods raise CommandError and OSError.
+
+    Args:
+        command: a digest of the command line, for the journal.
+    """
+
+    def __init__(self, layout: Layout, exchange: Exchange, options: Options, command: str) -> None:
+        self.layout = layout
+        self.exchange = exchange
+        self._options = options
+        self._command = command
+
+    @property
+    def name(self) -> str:
+        return str(self.layout.data_dir)
+
+    def read_holdings(self) -> Holdings:
+        copies = read_copies(self.layout, self._options)
+        usable = {name: copies[name] for name in self.exchange.usable_copies() if name in copies}
+        return Holdings(read_current(self.layout, self._options), usable)
+
+    def set_aside(self) -> Moved:
+        """Keep the member's data as a copy, and forbid it to bootstrap."""
+        current = None if is_empty_joiner(self.layout) else read_current(self.layout, self._options)
+        keys = count_keys(self.layout.backend)
+        kept_name = self.exchange.new_kept_name()
+        if current is not None or not files.is_set_aside(self.layout):
+            # The mark comes first, so that no crash leaves an empty member without it.
+            tail = LogTail(UNKNOWN_HISTORY) if current is None else current.facts.tail
+            source_logs = (
+                current.record.logs if current and current.record and not current.has_written else ()
+            )
+            self._hand_over(files.write_set_aside(self.layout, files.SetAside(tail, kept_name, source_logs)))
+        self.exchange.set_aside(kept_name, self._command)
+        return Moved(None if current is None else current.facts, self._places_of(kept_name), keys=keys)
+
+    def go_back(self, target: str, announce: Callable[[str, OldData | None], None]) -> Moved:
+        """Put back the copy that has a name or a cluster id, and remove its fence.
+
+        Args:
+            announce: receives the data that this displaces, before a crash could leave it unmentioned.
+        """
+        holdings = self.read_holdings()
+        current = holdings.current
+        checks = not self._options.is_set("skip-peer-check")
+        if current is not None and is_in_place(holdings, target):
+            is_fenced = is_present(self.layout.wal_dir / FENCED_NAME)
+            wal.remove_file(wal.RealFiles(), self.layout.wal_dir / FENCED_NAME)
+            return Moved(
+                current.facts, [], find_listening(current.members.urls) if is_fenced and checks else ""
+            )
+        if current is not None and checks:
+            check_stopped(current.members.urls)  # they would lose their quorum, or become a second cluster
+        name = find_copy(self.name, holdings, target)
+        announce(self.name, current)
+        wal.remove_file(wal.RealFiles(), self.exchange.log_of(name) / FENCED_NAME)
+        kept_name = self.exchange.new_kept_name()
+        self.exchange.go_back(name, kept_name, self._command)
+        files.remove_set_aside(wal.RealFiles(), self.layout)
+        return Moved(holdings.copies[name].facts, self._places_of(kept_name))
+
+    def note_resume_command(self, command: str) -> None:
+        """Store what the member names if it cannot start, or remove that for an empty text."""
+        path = self.layout.data_dir / RESUME_NAME
+        if command:
+            wal.replace_file(wal.RealFiles(), path, command.encode(errors="replace"))
+            self._hand_over(path)
+        else:
+            wal.remove_file(wal.RealFiles(), path)
+
+    def _places_of(self, kept_name: str) -> list[Path]:
+        return self.exchange.places_of(kept_name) if kept_name else []
+
+    def _hand_over(self, path: Path) -> None:
+        hand_over(future_owner(self.layout, ()), path)
+
+
+@contextmanager
+def stopped_members(
+    layouts: Sequence[Layout], options: Options, command: str
+) -> Iterator[list[StoppedMember]]:
+    """Lock data directories. Raises CommandError and OSError."""
+    with ExitStack() as stack:
+        exchanges = [
+            stack.enter_context(locked_exchange(layout, options.seconds("timeout"))) for layout in layouts
+        ]
+        yield [StoppedMember(*pair, options, command) for pair in zip(layouts, exchanges, strict=True)]
+
+
+@contextmanager
+def naming_resume_command(members: Sequence[StoppedMember], options: Options) -> Iterator[None]:
+    """Let members that cannot start name `--resume-command`, until the block has succeeded."""
+    for member in members:
+        member.note_resume_command(options.text("resume-command"))
+    try:
+        yield
+    except BaseException:
+        for member in members:
+            if not (files.is_set_aside(member.layout) or unfinished_recovery(member.layout)):
+                member.note_resume_command("")
+        raise
+    for member in members:
+        member.note_resume_command("")

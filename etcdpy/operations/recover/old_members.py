@@ -1,0 +1,77 @@
+"""The members of the clusters that `--in-place` ends.
+
+Nothing stops a member that is running during the recovery, and the result would lack its next writes.
+"""
+
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+from google.protobuf.message import DecodeError
+
+from etcdpy.api.peer.addresses import find_listening
+from etcdpy.operations.invocation.errors import CommandError
+from etcdpy.raft import codec as raft_codec
+from etcdpy.raft.errors import RaftError
+from etcdpy.raft.messages import ConfChangeType, EntryType
+from etcdpy.state.cluster.ids import parse_id
+from etcdpy.state.cluster.member import decode_context, decode_member
+from etcdpy.storage.backend import Bucket
+lazy from etcdpy.raft.messages import Entry
+lazy from etcdpy.state.cluster.v2_format import ClusterState
+lazy from etcdpy.state.mvcc.key_index import Row
+
+
+@dataclass(slots=True)
+class OldMembers:
+    """Collects members from databases and logs.
+
+    Attributes:
+        ids: of all members, including removed ones.
+        peer_urls: of the members that may be running, by id.
+        warnings: why some may be missing.
+    """
+
+    ids: set[int] = field(default_factory=set)
+    peer_urls: dict[int, tuple[str, ...]] = field(default_factory=dict)
+    warnings: list[str] = field(default_factory=list)
+
+    @property
+    def urls(self) -> set[str]:
+        return {url for urls in self.peer_urls.values() for url in urls}
+
+    def add_state(self, state: ClusterState) -> None:
+        self.ids.update(state.members, state.removed)
+        self.peer_urls.update({member.id: member.peer_urls for member in state.members.values()})
+
+    def add_buckets(self, rows_of: Callable[[Bucket], Iterable[Row]]) -> None:
+        for bucket in (Bucket.MEMBERS, Bucket.MEMBERS_REMOVED):
+            for key, value in rows_of(bucket):
+                with suppress(ValueError):
+                    member_id = parse_id(key.decode())
+                    self.ids.add(member_id)
+                    if bucket is Bucket.MEMBERS:
+                        self.peer_urls.setdefault(member_id, decode_member(value).peer_urls)
+
+    def add_entries(self, entries: Iterable[Entry]) -> None:
+        for entry in entries:
+            if entry.type is not EntryType.CONF_CHANGE:
+                continue
+            with suppress(DecodeError, RaftError, ValueError):
+                change = raft_codec.decode_conf_change(entry.data)
+                self.ids.add(change.node_id)
+                if change.type is not ConfChangeType.REMOVE_NODE:
+                    if urls := decode_context(change.context).member.peer_urls:
+                        self.peer_urls[change.node_id] = urls
+                elif change.id:  # `--force-new-cluster` sets no id, and those that it removes keep running
+                    self.peer_urls.pop(change.node_id, None)
+
+
+def check_stopped(peer_urls: Iterable[str]) -> None:
+    """Raise CommandError if one of these URLs accepts a connection. Silence proves nothing."""
+    if listening := find_listening(peer_urls):
+        raise CommandError(
+            f"a member is still running at {listening}, so nothing was "
+            "changed. If its cluster has a quorum, start this member empty with --join instead. Otherwise "
+            "stop all members first. If another program listens there, pass --skip-peer-check"
+        )

@@ -1,0 +1,132 @@
+"""Checks and opens the source of a salvage, for the commands `salvage` and `recover`."""
+
+import sqlite3
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import IO, Final
+
+from etcdpy.foundation.paths import is_directory
+from etcdpy.foundation.text_input import read_password_file
+from etcdpy.operations.invocation.errors import (
+    EXIT_BAD_ARGUMENTS,
+    CommandError,
+    value_errors,
+)
+from etcdpy.operations.offline.data_directory import resolve_layout
+from etcdpy.operations.offline.database import REVISION_MAX, require_exists
+from etcdpy.operations.offline.new_member import MemberData, alarm_warnings, data_of
+from etcdpy.operations.offline.revision_bump import SUGGESTED_BUMP
+from etcdpy.operations.salvage.rebuild import rebuilt
+from etcdpy.operations.salvage.report import Result, write_json, write_text
+from etcdpy.server.startup.unfinished_recovery import unfinished_exchange
+from etcdpy.state.auth import passwords
+from etcdpy.storage import wal
+from etcdpy.storage.backend import Bucket
+lazy from etcdpy.operations.invocation.options import Options
+lazy from etcdpy.operations.salvage.rebuild import Rebuilt
+lazy from etcdpy.server.startup.bootstrap import Layout
+
+WRITERS: Final = {"simple": write_text, "json": write_json}
+_SCRATCH_CACHE_KIB: Final = 32 << 10
+_SCRATCH_SETTINGS: Final = (
+    "locking_mode = EXCLUSIVE",
+    "journal_mode = OFF",
+    "synchronous = OFF",
+    f"cache_size = -{_SCRATCH_CACHE_KIB}",
+)
+
+# A longer report waits in the new directory, because the machine may have no temporary one.
+REPORT_MEMORY_BYTES = 1 << 20
+
+
+@contextmanager
+def salvaged_data(
+    source: Layout, scratch_dir: Path, options: Options
+) -> Iterator[tuple[Rebuilt, MemberData]]:
+    """Yield what is intact in a data directory."""
+    root_hash = read_root_password(options.text("root-password-file"))
+    with (
+        _scratch_database(scratch_dir / "scratch.db") as scratch,
+        rebuilt(source, scratch, scratch_dir, root_hash) as salvaged,
+    ):
+        if salvaged.has_lost_bump and "bump-revision" not in options.given:
+            raise CommandError(
+                "the last revision is unknown, and an earlier restore or salvage may have raised it far "
+                f"above {salvaged.highest_revision}, the highest one found. Pass "
+                f"{SUGGESTED_BUMP}, or watchers will miss events"
+            )
+        with data_of(salvaged.state.backend, salvaged.identity_rows) as data:
+            salvaged.report.warnings += alarm_warnings(data.contents.items(Bucket.ALARM))
+            yield salvaged, data
+
+
+def write_report(salvaged: Rebuilt, options: Options, output: IO[str], revision: int) -> None:
+    keys = salvaged.state.store.range(b"\0", b"\0", count_only=True).count
+    write = WRITERS[options.text("write-out")]
+    write(output, salvaged.report, Result(Path(options.text("data-dir")), keys, revision))
+
+
+def check_bump(options: Options) -> None:
+    if "bump-revision" in options.given and not 0 < options.number("bump-revision") <= REVISION_MAX // 4:
+        raise CommandError(f"--bump-revision must be between 1 and {REVISION_MAX // 4}", EXIT_BAD_ARGUMENTS)
+
+
+def check_source(source: Layout, options: Options, *, has_wal_flag: bool) -> None:
+    """Raise CommandError unless this is a data directory whose log is present or may be missing."""
+    require_exists(source.data_dir)
+    # During an exchange, the kept copy is as incomplete as the member itself.
+    if reason := unfinished_exchange(resolve_layout(str(source.snap_dir.absolute().parent.parent), "")):
+        raise CommandError(reason)
+    if has_wal_flag and not wal.exists(source.wal_dir):
+        raise CommandError(f"--from-wal-dir: {source.wal_dir} holds no log")
+    if not is_directory(source.snap_dir) and not is_directory(source.wal_dir):
+        raise CommandError(f"{source.data_dir} is not a data directory: it has no member/snap and no log")
+    if not wal.exists(source.wal_dir) and not options.is_set("allow-missing-log"):
+        raise CommandError(
+            f"{source.wal_dir} holds no log, so writes would be lost. If the member has a --wal-dir, pass "
+            "it as --from-wal-dir. If the log is lost, pass --allow-missing-log"
+        )
+
+
+def check_apart(target: Layout, sources: Sequence[Path], command: str) -> None:
+    """Raise CommandError if a new directory is inside a source's, or contains it."""
+    for new in (target.data_dir, target.wal_dir):
+        for old in sources:
+            if new.resolve().is_relative_to(old.resolve()):
+                raise CommandError(f"{new} is inside {old}, which {command} leaves unchanged")
+            if old.resolve().is_relative_to(new.resolve()):
+                raise CommandError(f"{new} contains {old}, which {command} leaves unchanged")
+
+
+def read_root_password(file: str) -> bytes | None:
+    """Return the hash of the password in a file, if one is given."""
+    if not file:
+        return None
+    with value_errors("--root-password-file: {}", code=EXIT_BAD_ARGUMENTS):
+        password = read_password_file(file).encode()
+    if len(password) > passwords.PASSWORD_BYTES_MAX:
+        raise CommandError(
+            f"--root-password-file: {file} must have 1 to {passwords.PASSWORD_BYTES_MAX} bytes",
+            EXIT_BAD_ARGUMENTS,
+        )
+    return passwords.hash_password(password, passwords.COST_DEFAULT)
+
+
+@contextmanager
+def _scratch_database(path: Path) -> Iterator[sqlite3.Connection]:
+    """Yield a temporary database, which keeps the memory use independent of the number of keys."""
+    path.touch(0o600)  # SQLite does not say why it cannot create a file
+    try:
+        with closing(sqlite3.connect(path)) as scratch:
+            for setting in _SCRATCH_SETTINGS:
+                scratch.execute(f"PRAGMA {setting}")
+            yield scratch
+    except sqlite3.OperationalError as error:
+        raise CommandError(f"cannot write {path}: {error}") from error
+    except sqlite3.DatabaseError as error:
+        if error.sqlite_errorcode != sqlite3.SQLITE_CORRUPT:  # SQLite's name for a read that gives EIO
+            raise
+        raise CommandError(f"cannot read {path}: disk I/O error") from error
+    finally:
+        path.unlink(missing_ok=True)
