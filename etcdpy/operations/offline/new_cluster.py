@@ -14,11 +14,11 @@ from etcdpy.operations.offline.data_directory import (
 )
 from etcdpy.operations.offline.database import Position, write_database
 from etcdpy.raft import codec as raft_codec
-from etcdpy.raft.messages import ConfState, Entry, EntryType, HardState, Snapshot
+from etcdpy.raft.messages import ConfState, HardState, Snapshot
 from etcdpy.server.core.member import Identity
 from etcdpy.server.core.origin import UNBUMPED_KEY
-from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
-from etcdpy.state.cluster.bootstrap import check_advertised_urls, initial_conf_changes, new_cluster
+from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM, first_entries
+from etcdpy.state.cluster.bootstrap import check_advertised_urls, new_cluster
 from etcdpy.state.cluster.urls import parse_initial_cluster, parse_urls
 from etcdpy.state.cluster.v2_format import ClusterState, dump_store
 lazy from etcdpy.api.peer.initial_cluster import resolve_url
@@ -69,15 +69,6 @@ def write_member(
     )
     log = create_log(staging, Identity(cluster.local.id, cluster.id))
     state = HardState(BOOTSTRAP_TERM, cluster.members[0].id, head.index)
-    log.append(_first_entries(cluster), raft_codec.encode_hard_state(state), sync=True)
+    log.append(first_entries(cluster), raft_codec.encode_hard_state(state), sync=True)
     finish_log(staging, log, head, [], state, frees_tail=True)
     record_origin(staging, origin)
-
-
-def _first_entries(cluster: Cluster) -> list[tuple[int, bytes]]:
-    entries = []
-    for index, change in enumerate(initial_conf_changes(cluster.members), start=1):
-        data = raft_codec.encode_conf_change(change)
-        entry = Entry(BOOTSTRAP_TERM, index, EntryType.CONF_CHANGE, data)
-        entries.append((index, raft_codec.encode_entry(entry)))
-    return entries
