@@ -30,10 +30,11 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from etcdpy.commands import container_clone
 from etcdpy.commands.container_files import CA_FILE, MEMBER_USER, PEER_FILE, PEER_NAME, SERVER_FILE
 from etcdpy.commands.container_legacy import mark_secure_volumes
-from etcdpy.foundation.fsync import sync_file, sync_name
 from etcdpy.foundation.paths import is_present, is_taken, list_directory
+from etcdpy.foundation.private_files import replace_file
 from etcdpy.foundation.systems import locks
 from etcdpy.foundation.text_input import split_list
+from etcdpy.net.tls.certificates import begin_certificate, key_pem
 
 CA_KEY_FILE = "ca-key.pem"
 CA_LIFETIME: Final = datetime.timedelta(days=3650)
@@ -73,7 +74,7 @@ class Authority:
             .add_extension(x509.SubjectAlternativeName(dict.fromkeys(hosts)), critical=False)
             .sign(self.key, hashes.SHA256())
         )
-        return _key_pem(key) + certificate.public_bytes(PEM)
+        return key_pem(key) + certificate.public_bytes(PEM)
 
     def _key_identifier(self) -> x509.AuthorityKeyIdentifier:
         for extension in self.certificate.extensions:
@@ -122,7 +123,7 @@ def renew(directory: Path, members: Sequence[str], hosts: Sequence[str], user: i
             folder = directory / member
             folder.mkdir(exist_ok=True)
             folder.chmod(0o755)
-            _inherit_owner(folder)
+            os.chown(folder, directory.stat().st_uid, -1)
             mark_secure_volumes(folder, os.environ)
             _write(folder / CA_FILE, authority.pem, 0o644)
             names = [own, *shared, *_names_in(folder / SERVER_FILE)]
@@ -162,7 +163,7 @@ def _create_authority(directory: Path) -> None:
         .not_valid_after(_now() + CA_LIFETIME)
         .sign(key, hashes.SHA256())
     )
-    _write(directory / CA_KEY_FILE, _key_pem(key), 0o600)
+    _write(directory / CA_KEY_FILE, key_pem(key), 0o600)
     _write(directory / CA_FILE, certificate.public_bytes(PEM), 0o644)
     sys.stdout.write(f"Created a CA. Clients that use TLS need {CA_FILE}\n")
 
@@ -196,27 +197,8 @@ def _read_authority(directory: Path) -> Authority:
 
 
 def _builder(name: str, key: ec.EllipticCurvePrivateKey, *, is_ca: bool) -> x509.CertificateBuilder:
-    usage = x509.KeyUsage(
-        digital_signature=True,
-        key_cert_sign=is_ca,
-        crl_sign=is_ca,
-        content_commitment=False,
-        key_encipherment=False,
-        data_encipherment=False,
-        key_agreement=False,
-        encipher_only=False,
-        decipher_only=False,
-    )
-    return (
-        x509.CertificateBuilder()
-        .subject_name(_subject(name))
-        .public_key(key.public_key())
-        .serial_number(x509.random_serial_number())
-        .not_valid_before(_now() - CLOCK_SKEW)
-        .add_extension(x509.BasicConstraints(ca=is_ca, path_length=None), critical=True)
-        .add_extension(usage, critical=True)
-        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
-    )
+    builder = begin_certificate(_subject(name), key, _now() - CLOCK_SKEW, is_ca=is_ca)
+    return builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
 
 
 def _general_name(host: str) -> x509.GeneralName | None:
@@ -237,34 +219,13 @@ def _subject(name: str) -> x509.Name:
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
 
 
-def _key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
-    return key.private_bytes(PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
-
-
 def _now() -> datetime.datetime:
     return datetime.datetime.now(datetime.UTC)
 
 
 def _write(path: Path, data: bytes, mode: int, user: int | None = None) -> None:
-    """Replace a file atomically. It belongs to `user`, by default to the owner of its directory."""
-    temporary = path.with_name(path.name + ".tmp")
-    temporary.unlink(missing_ok=True)
-    with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
-        file.write(data)
-        file.flush()
-        temporary.chmod(mode)
-        if user is None:
-            _inherit_owner(temporary)
-        else:
-            os.fchown(file.fileno(), user, -1)
-        sync_file(file.fileno())
-    temporary.replace(path)
-    sync_name(path)
-
-
-def _inherit_owner(path: Path) -> None:
-    """Give a file to the owner of its directory, who can then copy and delete it without being root."""
-    os.chown(path, path.parent.stat().st_uid, -1)
+    """Replace a file. By default it belongs to the directory's owner, who need not be root to copy it."""
+    replace_file(path, data, mode, path.parent.stat().st_uid if user is None else user)
 
 
 def _make_private(directory: Path, owner: int) -> None:

@@ -1,8 +1,7 @@
-"""Creates self-signed certificates (`--auto-tls`)."""
+"""Creates certificates: the self-signed ones of `--auto-tls`, and the parts that Compose shares with them."""
 
 import datetime
 import ipaddress
-import os
 from collections.abc import Iterable
 lazy from pathlib import Path
 
@@ -11,8 +10,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from etcdpy.foundation.fsync import sync_file, sync_name
 from etcdpy.foundation.paths import is_present
+from etcdpy.foundation.private_files import replace_file
 
 CERT_NAME = "cert.pem"
 KEY_NAME = "key.pem"
@@ -44,44 +43,19 @@ def make_self_signed(directory: Path, hosts: Iterable[str], validity_years: int)
     key = ec.generate_private_key(ec.SECP256R1())
     certificate = _self_signed(key, set(hosts), validity_years)
     directory.mkdir(parents=True, exist_ok=True, mode=0o700)
-    _write_new(
-        key_path,
-        key.private_bytes(
-            serialization.Encoding.PEM,
-            serialization.PrivateFormat.TraditionalOpenSSL,
-            serialization.NoEncryption(),
-        ),
-        0o600,
-    )
-    _write_new(cert_path, certificate.public_bytes(serialization.Encoding.PEM), 0o644)
+    replace_file(key_path, key_pem(key, serialization.PrivateFormat.TraditionalOpenSSL), 0o600)
+    replace_file(cert_path, certificate.public_bytes(serialization.Encoding.PEM), 0o644)
     return cert_path, key_path
 
 
 def _self_signed(key: ec.EllipticCurvePrivateKey, hosts: set[str], validity_years: int) -> x509.Certificate:
     name = x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, "etcd")])
     now = datetime.datetime.now(datetime.UTC)
-    usage = x509.KeyUsage(
-        digital_signature=True,
-        key_encipherment=True,
-        content_commitment=False,
-        data_encipherment=False,
-        key_agreement=False,
-        key_cert_sign=False,
-        crl_sign=False,
-        encipher_only=False,
-        decipher_only=False,
-    )
     builder = (
-        x509.CertificateBuilder()
-        .subject_name(name)
+        begin_certificate(name, key, now, enciphers=True)
         .issuer_name(name)
-        .public_key(key.public_key())
-        .serial_number(x509.random_serial_number())
-        .not_valid_before(now)
         .not_valid_after(now + datetime.timedelta(days=DAYS_PER_YEAR * validity_years))
-        .add_extension(usage, critical=True)
         .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
-        .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
     )
     if hosts:
         names = [_general_name(host) for host in sorted(hosts)]
@@ -89,20 +63,45 @@ def _self_signed(key: ec.EllipticCurvePrivateKey, hosts: set[str], validity_year
     return builder.sign(key, hashes.SHA256())
 
 
+def begin_certificate(
+    subject: x509.Name,
+    key: ec.EllipticCurvePrivateKey,
+    start: datetime.datetime,
+    *,
+    is_ca: bool = False,
+    enciphers: bool = False,
+) -> x509.CertificateBuilder:
+    """Return a builder that still needs the issuer, the end of the validity and the hosts."""
+    usage = x509.KeyUsage(
+        digital_signature=True,
+        key_encipherment=enciphers,
+        key_cert_sign=is_ca,
+        crl_sign=is_ca,
+        content_commitment=False,
+        data_encipherment=False,
+        key_agreement=False,
+        encipher_only=False,
+        decipher_only=False,
+    )
+    return (
+        x509.CertificateBuilder()
+        .subject_name(subject)
+        .public_key(key.public_key())
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(start)
+        .add_extension(usage, critical=True)
+        .add_extension(x509.BasicConstraints(ca=is_ca, path_length=None), critical=True)
+    )
+
+
+def key_pem(
+    key: ec.EllipticCurvePrivateKey, form: serialization.PrivateFormat = serialization.PrivateFormat.PKCS8
+) -> bytes:
+    return key.private_bytes(serialization.Encoding.PEM, form, serialization.NoEncryption())
+
+
 def _general_name(host: str) -> x509.GeneralName:
     try:
         return x509.IPAddress(ipaddress.ip_address(host))
     except ValueError:
         return x509.DNSName(host)
-
-
-def _write_new(path: Path, data: bytes, mode: int) -> None:
-    """Create a file atomically. Its permissions are set before anything is written."""
-    temporary = path.with_name(path.name + ".tmp")
-    temporary.unlink(missing_ok=True)
-    with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
-        file.write(data)
-        file.flush()
-        sync_file(file.fileno())
-    temporary.replace(path)
-    sync_name(path)
