@@ -14,7 +14,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 
-from etcdpy.config.logs.outputs import StreamSink
+from etcdpy.config.logs.outputs import StreamSink, take_batch
 lazy from etcdpy.config.logs.outputs import Output
 
 # Queue capacity per output: about 20,000 lines.
@@ -95,11 +95,7 @@ class LineQueue:
         """Write a batch of the oldest lines, preceded by a notice if lines were dropped."""
         with self._changed:
             dropped = self.dropped_lines
-            lines = [self._lines.popleft()]
-            size = len(lines[0])
-            while self._lines and size + len(self._lines[0]) <= WRITE_BYTES_MAX:
-                lines.append(self._lines.popleft())
-                size += len(lines[-1])
+            lines, size = take_batch(self._lines, WRITE_BYTES_MAX)
             self._size_bytes -= size
         gap = dropped - self._reported_lines
         if self._output.write((self.describe_gap(gap) if gap else b"") + b"".join(lines)):

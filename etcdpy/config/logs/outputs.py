@@ -13,11 +13,13 @@ import os
 import select
 import shutil
 import threading
+from collections.abc import Sized
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Protocol
 lazy import gzip
+lazy from collections import deque
 
 from etcdpy.foundation.paths import is_present, list_directory
 from etcdpy.foundation.private_files import open_private
@@ -249,3 +251,13 @@ def compress(path: Path) -> None:
         path.unlink()
     except OSError:
         compressed.unlink(missing_ok=True)
+
+
+def take_batch[Line: Sized](queue: deque[Line], size_max: int) -> tuple[list[Line], int]:
+    """Remove the oldest lines that fit into one write, but at least one. Also return their total length."""
+    lines = [queue.popleft()]
+    size = len(lines[0])
+    while queue and size + len(queue[0]) <= size_max:
+        lines.append(queue.popleft())
+        size += len(lines[-1])
+    return lines, size

@@ -1,7 +1,8 @@
 """Writes audit lines in a thread, so that a full or hung output never delays a request.
 
 Unlike `LineQueue`, a full queue drops the newest lines, and a failed write is repeated. Otherwise a flood of
-requests could erase the lines about what came before it.
+requests could erase the lines about what came before it. Only the event loop adds lines, so this queue needs
+no lock either.
 """
 
 import contextlib
@@ -14,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from etcdpy.config.flags import AUDIT_STREAMS
-from etcdpy.config.logs.outputs import RotatedFile, Rotation, open_to_append
+from etcdpy.config.logs.outputs import RotatedFile, Rotation, open_to_append, take_batch
 from etcdpy.foundation.paths import is_file, is_present
 from etcdpy.foundation.systems.files import ATOMIC_PIPE_BYTES, HAS_MODES, NO_TERMINAL, posix_files
 lazy from etcdpy.config.logs.outputs import Output
@@ -184,14 +185,9 @@ class Writer:
         self._output.close()
 
     def _write_queued(self) -> None:
-        queue = self.queue
         left = len(self.queue)
-        while left:
-            lines = [queue.popleft()]
-            size = len(lines[0])
-            while len(lines) < left and size + len(queue[0]) <= self._batch_bytes:
-                lines.append(queue.popleft())
-                size += len(lines[-1])
+        while left > 0:
+            lines, size = take_batch(self.queue, self._batch_bytes)
             left -= len(lines)
             data = "".join(lines).encode()
             while not self._output.write(data):
