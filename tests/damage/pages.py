@@ -4,7 +4,7 @@ import struct
 from collections import defaultdict
 from dataclasses import dataclass
 
-from etcdpy.storage.backend.file_check import BRANCH, IN_OVERFLOW, LEAF, NO_PAGE, NODE, OVERFLOW, PAGE
+from etcdpy.storage.backend.page_format import BRANCH, IN_OVERFLOW, LEAF, NO_PAGE, NODE, OVERFLOW, PAGE
 
 # The names of LMDB's own pages. They contain a dot, which the name of a table does not.
 META_PAGE, MAIN, FREE_LIST = "lmdb.meta", "lmdb.main", "lmdb.free"

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.storage.backend.file_check import PageFile
-from etcdpy.storage.backend.structure import TABLE, TableCheck
+from etcdpy.storage.backend.page_format import TABLE
+from etcdpy.storage.backend.structure import TableCheck
 from etcdpy.testing.cluster import MemberFailed
 from tests.support.server import Server
 

@@ -6,23 +6,16 @@ continues it.
 """
 
 from dataclasses import dataclass
-from struct import Struct
-from typing import Final
 
 from etcdpy.operations.salvage.log import LAST
 from etcdpy.operations.salvage.shapes import fits
 from etcdpy.storage.backend import NAMES, Bucket
 from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, TABLE_NAMES, TERM
 from etcdpy.storage.backend.checksums import digest_of
-from etcdpy.storage.backend.file_check import PAGE
+from etcdpy.storage.backend.page_format import MAGIC, TABLE, Meta
 from etcdpy.storage.backend.seal import SEAL_NAME, Seal, stored_seal
-from etcdpy.storage.backend.structure import TABLE
 lazy from etcdpy.operations.salvage.log import Log
 lazy from etcdpy.operations.salvage.pages import Pages
-
-# The magic number, the roots of the free list and of the catalog, and the transaction id.
-_META: Final = Struct("=I60xQ40xQ8xQ")
-_MAGIC: Final = 0xBEEFC0DE
 
 
 @dataclass(slots=True)
@@ -54,12 +47,12 @@ class Catalog:
 
 def choose_catalog(pages: Pages, log: Log) -> Catalog:
     """Return the best state. Its list of tables is empty if the file has none."""
-    metas = [_META.unpack_from(pages.page(number), PAGE.size) for number in (0, 1)]
-    metas = [meta for meta in metas if meta[0] == _MAGIC]
-    catalogs = []
-    for _, free_root, root, txn_id in metas:
-        if rows := _catalog_rows(pages, root):
-            catalogs.append(_examine(Catalog(rows, txn_id, free_root), pages, log))
+    metas = [meta for number in (0, 1) if (meta := Meta(pages.page(number))).magic == MAGIC]
+    catalogs = [
+        _examine(Catalog(rows, meta.txn_id, meta.free_root), pages, log)
+        for meta in metas
+        if (rows := _catalog_rows(pages, meta.main_root))
+    ]
     is_pair = len(catalogs) == 2 and abs(catalogs[0].txn_id - catalogs[1].txn_id) == 1
     if not is_pair or (catalogs[0].seal is None) != (catalogs[1].seal is None):
         catalogs += _search(pages, log)
@@ -70,7 +63,7 @@ def choose_catalog(pages: Pages, log: Log) -> Catalog:
         reverse=True,
     )
     # If the ids are consecutive, neither is damaged. Otherwise only the seals can be trusted.
-    ids = [meta[3] for meta in metas]
+    ids = [meta.txn_id for meta in metas]
     newest = max(ids) if len(ids) == 1 or (ids and max(ids) - min(ids) == 1) else 0
     for catalog in catalogs:
         is_newest = catalog is catalogs[0] and catalog.txn_id >= newest

@@ -8,21 +8,30 @@ import re
 from bisect import bisect_right
 from collections.abc import Iterator
 from contextlib import suppress
-from struct import Struct
 from typing import Final, NamedTuple
 
 from etcdpy.foundation.read_errors import is_unreadable
 from etcdpy.foundation.systems.files import posix_files
 from etcdpy.proto.wire.protobuf import read_field
-from etcdpy.storage.backend.file_check import BRANCH, IN_OVERFLOW, LEAF, NO_PAGE, NODE, OVERFLOW, PAGE
+from etcdpy.storage.backend.page_format import (
+    BRANCH,
+    IN_OVERFLOW,
+    LEAF,
+    NO_PAGE,
+    NODE,
+    NUMBER,
+    OVERFLOW,
+    OVERFLOW_PAGE,
+    PAGE,
+    node_offsets,
+    read_child,
+)
 
 BLOCK_BYTES: Final = 4096
 _PAGE_SIZES: Final = (4096, 8192, 16384, 32768, 65536)
 _PROBED_PAGES: Final = 256
 # A larger size is believed only if the header of the value's first page confirms it.
 _UNCONFIRMED_BYTES_MAX: Final = 16 << 20
-_OVERFLOW_PAGE: Final = Struct("=QHHI")  # page number, padding, flags, number of pages
-_NUMBER: Final = Struct("=Q")
 # The end of a node header and the start of its key, if the key is a revision.
 _RECORD_NODE: Final = re.compile(rb"(?s)(?=.{4}[\x00\x01]\x00[\x11\x12]\x00.{8}_)")
 _RECORD_TAGS: Final = b"\x0a\x10\x18\x20\x2a\x30"
@@ -110,9 +119,7 @@ class Pages:
         """Count the pages that start with their own number. The size in the meta pages may be damaged."""
         pages = self.size_bytes // page_bytes
         numbers = range(1, pages, 1 + pages // _PROBED_PAGES)
-        found = sum(
-            self.read(number * page_bytes, _NUMBER.size) == _NUMBER.pack(number) for number in numbers
-        )
+        found = sum(self.read(number * page_bytes, NUMBER.size) == NUMBER.pack(number) for number in numbers)
         return found * _PROBED_PAGES // max(len(numbers), 1)
 
     def read(self, offset: int, size: int) -> bytes:
@@ -146,7 +153,7 @@ class Pages:
 
         Only its leaf has the length and the revision, so the nodes have no key.
         """
-        pages = _OVERFLOW_PAGE.unpack_from(self.page(number))[3]
+        pages = OVERFLOW_PAGE.unpack_from(self.page(number))[3]
         offset = number * self.page_bytes + PAGE.size
         data = self.read(offset, min(pages * self.page_bytes, _UNCONFIRMED_BYTES_MAX))
         nodes = []
@@ -182,7 +189,7 @@ class Pages:
 
     def _nodes(self, number: int, page: bytes) -> tuple[list[Node], bool]:
         """Return the readable rows of a leaf, and whether these are all."""
-        offsets = _offsets(page)
+        offsets = node_offsets(page)
         nodes = [node for offset in offsets if (node := self._node(number, page, offset)) is not None]
         return nodes, 0 < len(nodes) == len(offsets)
 
@@ -197,15 +204,15 @@ class Pages:
             return None
         if start + size <= len(page) and flags != IN_OVERFLOW:
             return Node(key, page[start : start + size], number * self.page_bytes + start, True)
-        if start + _NUMBER.size > len(page):
+        if start + NUMBER.size > len(page):
             return None
-        return self._large_node(key, _NUMBER.unpack_from(page, start)[0], size)
+        return self._large_node(key, NUMBER.unpack_from(page, start)[0], size)
 
     def _large_node(self, key: bytes, first: int, size: int) -> Node | None:
         offset = first * self.page_bytes + PAGE.size
         if offset + size > self.size_bytes:
             return None
-        number, _, flags, pages = _OVERFLOW_PAGE.unpack(self.read(offset - PAGE.size, PAGE.size))
+        number, _, flags, pages = OVERFLOW_PAGE.unpack(self.read(offset - PAGE.size, PAGE.size))
         is_sound = (number, flags) == (first, OVERFLOW) and PAGE.size + size <= pages * self.page_bytes
         if not is_sound and size > _UNCONFIRMED_BYTES_MAX:
             return None
@@ -213,20 +220,15 @@ class Pages:
         return Node(key, value, offset, is_sound and is_read)
 
 
-def _offsets(page: bytes) -> list[int]:
-    lower = min(PAGE.unpack_from(page)[3], len(page))
-    return memoryview(page)[PAGE.size : lower & ~1].cast("H").tolist()
-
-
 def _children(page: bytes, low: bytes, high: bytes) -> list[tuple[int, bytes, bytes]]:
     """Return the page number and the key range of each child of a branch page."""
     numbers = []
     bounds = []
-    for offset in _offsets(page):
+    for offset in node_offsets(page):
         if PAGE.size < offset <= len(page) - NODE.size:
-            first, second, third, key_bytes = NODE.unpack_from(page, offset)
-            numbers.append(first | second << 16 | third << 32)
-            bounds.append(page[offset + NODE.size :][:key_bytes])
+            number, start, end = read_child(page, offset)
+            numbers.append(number)
+            bounds.append(page[start:end])
     if not numbers:
         return [(NO_PAGE, low, high)]
     bounds = [low, *bounds[1:], high]

@@ -16,8 +16,8 @@ from etcdpy.operations.salvage.shapes import fits, owner_of
 from etcdpy.state.mvcc.records import REVISION_BYTES
 from etcdpy.storage.backend import NAMES, Bucket
 from etcdpy.storage.backend.buckets import TAILS_NAME
-from etcdpy.storage.backend.file_check import NO_PAGE
 from etcdpy.storage.backend.long_keys import CHUNK, DIGEST_BYTES
+from etcdpy.storage.backend.page_format import NO_PAGE
 lazy from etcdpy.operations.salvage.catalog import Catalog
 lazy from etcdpy.operations.salvage.pages import Pages
 

@@ -36,6 +36,7 @@ Read `layers` first, then `backend`.
     committer       the thread that writes a batch to LMDB, in one `transaction`
     buckets         the list of buckets
     environment     creating, locking and mapping the file; `file_check` checks it for damage first
+    page_format     the layout of its pages, for the modules that read them without LMDB
     replacement     replaces the open file with its copy, also on NFS and SMB
     exclusive       changes that wait until nobody reads the file, on Windows
     structure       a check of all pages, without LMDB

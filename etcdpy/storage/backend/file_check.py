@@ -8,33 +8,28 @@ the free list.
 
 import os
 from collections.abc import Iterator
-from struct import Struct
 from typing import Final
 lazy from pathlib import Path
 
 from etcdpy.foundation.read_errors import is_unreadable
 from etcdpy.foundation.systems.files import posix_files
 from etcdpy.storage.backend.errors import damaged
+from etcdpy.storage.backend.page_format import (
+    BRANCH,
+    IN_OVERFLOW,
+    LEAF,
+    MAGIC,
+    META_END,
+    NO_PAGE,
+    NODE,
+    NUMBER,
+    PAGE,
+    Meta,
+    read_child,
+)
 
-# Page header: page number, padding, flags, end of the offset array, start of the nodes. The array of node
-# offsets follows the header. All numbers in the file are in native byte order.
-PAGE: Final = Struct("=QHHHH")
-BRANCH: Final = 1
-LEAF: Final = 2
-OVERFLOW: Final = 4
-# Meta page: magic, version, address, map size; the free-page tree and the main tree, each with padding,
-# flags, depth, four counts and root; last page, transaction id. The first padding field holds the page size.
-_META: Final = Struct("=IIQQ" + 2 * "IHHQQQQQ" + "QQ")
-_MAGIC: Final = Struct("=I").pack(0xBEEFC0DE)
-_VERSION_END: Final = PAGE.size + 8
-NO_PAGE: Final = (1 << 64) - 1
 _PAGE_BYTES_MIN: Final = 1 << 9
 _PAGE_BYTES_MAX: Final = 1 << 16
-# Node header: low and high half of the value size, flags, key size. In a branch page, the first three fields
-# form the child's page number.
-NODE: Final = Struct("=HHHH")
-IN_OVERFLOW: Final = 1
-_NUMBER: Final = Struct("=Q")
 
 
 class BadPages(Exception):
@@ -67,62 +62,60 @@ class PageFile:
         txn_id: the state of an open view, whose meta page must still exist. The default is the newest.
 
     Attributes:
-        own_pages: the number of pages in the main tree and in the tree of the free list.
-        page_count: the number of pages, including free pages after the end of the file.
+        meta: the meta page of that state.
         stored_pages: the number of pages up to the end of the file.
     """
 
     def __init__(self, descriptor: int, txn_id: int | None = None) -> None:
         self._descriptor = descriptor
-        head = self._read_at(0, PAGE.size + _META.size)
-        if head[PAGE.size : PAGE.size + len(_MAGIC)] != _MAGIC:
+        head = self._read_at(0, META_END)
+        first = Meta(head.ljust(META_END, b"\0"))
+        if first.magic != MAGIC:
             raise BadPages("it is not a database of etcdpy")
-        if len(head) < PAGE.size + _META.size:
+        if len(head) < META_END:
             raise MissingPages(f"it has only {len(head)} bytes")
-        self.page_bytes: int = _META.unpack_from(head, PAGE.size)[4]
+        self.page_bytes = first.page_bytes
         if not _PAGE_BYTES_MIN <= self.page_bytes <= _PAGE_BYTES_MAX:
             raise BadPages(f"a page cannot have {self.page_bytes} bytes")
         self.stored_pages = os.fstat(descriptor).st_size // self.page_bytes
-        self._metas = [self.read(0), self.read(1)]
-        metas = [_META.unpack_from(page, PAGE.size) for page in self._metas]
-        self._txn_ids = [int(meta[21]) for meta in metas]
-        meta = metas[self._txn_ids.index(max(self._txn_ids)) if txn_id is None else txn_id % 2]
-        if txn_id is not None and meta[21] != txn_id:
-            raise BadPages(f"its meta page has transaction {meta[21]} instead of {txn_id}")
-        self.free_rows = int(meta[10])
-        self.free_root = int(meta[11])
-        self.main_rows = int(meta[18])
-        self.main_root = int(meta[19])
-        self.own_pages = int(sum(meta[7:10]) + sum(meta[15:18]))
-        self.page_count = int(meta[20]) + 1
+        self._meta_pages = [self.read(0), self.read(1)]
+        self._metas = [Meta(page) for page in self._meta_pages]
+        even, odd = self._metas
+        newest = odd if odd.txn_id > even.txn_id else even
+        self.meta = newest if txn_id is None else self._metas[txn_id % 2]
+        if txn_id is not None and self.meta.txn_id != txn_id:
+            raise BadPages(f"its meta page has transaction {self.meta.txn_id} instead of {txn_id}")
 
     def check_metas(self) -> None:
         """Check that the two meta pages describe consecutive states of one file."""
-        for number, page in enumerate(self._metas):
-            fields = _META.unpack_from(page, PAGE.size)
-            is_valid = page[PAGE.size : _VERSION_END] == self._metas[0][PAGE.size : _VERSION_END]
-            if not is_valid or PAGE.unpack_from(page)[0] != number or fields[4] != self.page_bytes:
+        first = self._metas[0]
+        for number, meta in enumerate(self._metas):
+            is_valid = (meta.magic, meta.version, meta.page_bytes) == (MAGIC, first.version, self.page_bytes)
+            if not is_valid or PAGE.unpack_from(self._meta_pages[number])[0] != number:
                 raise BadPages(f"its meta page {number} cannot be read")
-        even, odd = self._txn_ids
+        even = first.txn_id
+        odd = self._metas[1].txn_id
         if (even or odd) and (even % 2 or abs(even - odd) != 1):
             raise BadPages(f"its meta pages have the transactions {even} and {odd}")
 
     def check_length(self) -> None:
         """Check that the file is long enough to contain every page that is in use."""
-        missing = self.page_count - self.stored_pages
+        missing = self.meta.page_count - self.stored_pages
         if missing <= 0:
             return
         # Every free page is listed once.
         for numbers in self.free_lists():
-            missing -= len([number for number in numbers if self.stored_pages <= number < self.page_count])
+            missing -= len(
+                [number for number in numbers if self.stored_pages <= number < self.meta.page_count]
+            )
         if missing > 0:
             raise self.truncated()
 
     def free_lists(self) -> Iterator[list[int]]:
         """Yield the free page numbers, in one list for each transaction that has freed some."""
-        for _, value in self.rows(self.free_root):
-            count = int.from_bytes(value[: _NUMBER.size], "little")
-            if (1 + count) * _NUMBER.size > len(value) or len(value) % _NUMBER.size:
+        for _, value in self.rows(self.meta.free_root):
+            count = int.from_bytes(value[: NUMBER.size], "little")
+            if (1 + count) * NUMBER.size > len(value) or len(value) % NUMBER.size:
                 raise BadPages("its list of free pages cannot be read")
             yield memoryview(value).cast("Q")[1 : 1 + count].tolist()
 
@@ -143,15 +136,15 @@ class PageFile:
                 node = int.from_bytes(page[place : place + 2], "little")
                 if node + NODE.size > self.page_bytes:
                     raise BadPages("a row is outside its page")
-                low, high, more, key_bytes = NODE.unpack_from(page, node)
                 if flags == BRANCH:
-                    waiting.append(low | high << 16 | more << 32)
+                    waiting.append(read_child(page, node)[0])
                     continue
+                low, high, more, key_bytes = NODE.unpack_from(page, node)
                 start = node + NODE.size + key_bytes
                 size = low | high << 16
                 value = page[start : start + size]
                 if more & IN_OVERFLOW:
-                    first = int.from_bytes(page[start : start + _NUMBER.size], "little")
+                    first = int.from_bytes(page[start : start + NUMBER.size], "little")
                     value = self.read(first, PAGE.size + size)[PAGE.size :]
                 yield more, value
 

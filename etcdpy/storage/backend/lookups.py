@@ -59,7 +59,7 @@ def fetch_free_list(database: Database, _view: Reader) -> Iterator[None]:
     # while it is open, because a fetch that ends early would not close it.
     with database.view() as view:
         file = PageFile(database.descriptor, view.txn_id)
-        for _ in file.rows(file.free_root):
+        for _ in file.rows(file.meta.free_root):
             pass
     yield None
 

@@ -16,8 +16,8 @@ from etcdpy.foundation.systems.files import posix_files
 from etcdpy.storage.backend.buckets import NAMES, Bucket
 from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.errors import DamagedRecord, damaged
-from etcdpy.storage.backend.file_check import BRANCH, LEAF, NO_PAGE, NODE, PAGE, BadPages
-from etcdpy.storage.backend.structure import TABLE
+from etcdpy.storage.backend.file_check import BadPages
+from etcdpy.storage.backend.page_format import BRANCH, LEAF, NO_PAGE, PAGE, TABLE, read_child
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -93,8 +93,7 @@ def _leaves(database: Database, number: int, start: bytes, depth: int) -> Iterat
     count = _node_count(page)
     # The key of a branch's first child is not valid.
     for place in range(bisect_right(range(1, count), start, key=partial(_key_at, page)), count):
-        low, middle, high, _ = NODE.unpack_from(page, _node_at(page, place))
-        yield from _leaves(database, low | middle << 16 | high << 32, start, depth + 1)
+        yield from _leaves(database, read_child(page, _node_at(page, place))[0], start, depth + 1)
         start = b""
 
 

@@ -10,35 +10,34 @@ error. `TableCheck` reads every page of a table, so that it finds such a block b
 
 import os
 import struct
-from struct import Struct
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.foundation.systems.files import posix_files
 from etcdpy.storage.backend.budget import StepBudget
 from etcdpy.storage.backend.errors import damaged
-from etcdpy.storage.backend.file_check import (
+from etcdpy.storage.backend.file_check import BadPages, PageFile
+from etcdpy.storage.backend.page_format import (
     BRANCH,
     IN_OVERFLOW,
+    IS_TABLE,
     LEAF,
     NO_PAGE,
     NODE,
+    NUMBER,
     OVERFLOW,
+    OVERFLOW_PAGE,
     PAGE,
-    BadPages,
-    PageFile,
+    TABLE,
+    node_offsets,
+    read_child,
 )
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-# Table descriptor: padding, flags, depth, three page counts, row count, root page.
-TABLE: Final = Struct("=IHHQQQQQ")
 # The name for the tree of the free list, which has none in the file.
 FREE_TREE: Final = b"(free list)"
-_IS_TABLE: Final = 2  # the flag of a row in the main tree that is a table descriptor
-_NUMBER: Final = Struct("=Q")
-_OVERFLOW_PAGE: Final = Struct("=QHHI")  # page number, padding, flags, number of pages
 _STEP_PAGES: Final = 8192
 # A limited part of a table ends after this many bytes, and a large value is read in pieces of this size.
 _PART_BYTES: Final = 1 << 20
@@ -70,14 +69,14 @@ def check_free_pages(file: PageFile, is_used: bytearray | None = None) -> Iterat
             passes none, so only `verify` and the check after a crash find a free page that is in use.
     """
     file.check_metas()
-    is_taken = bytearray(file.page_count) if is_used is None else is_used
-    pages = 2 + file.own_pages
-    for flags, value in file.rows(file.main_root):
-        if flags == _IS_TABLE and len(value) == TABLE.size:
+    is_taken = bytearray(file.meta.page_count) if is_used is None else is_used
+    pages = 2 + file.meta.own_pages
+    for flags, value in file.rows(file.meta.main_root):
+        if flags == IS_TABLE and len(value) == TABLE.size:
             fields = TABLE.unpack(value)
             pages += fields[3] + fields[4] + fields[5]
     for numbers in file.free_lists():
-        previous = file.page_count
+        previous = file.meta.page_count
         for number in numbers:
             if not 2 <= number < previous:
                 raise BadPages("its list of free pages is not in order")
@@ -89,8 +88,8 @@ def check_free_pages(file: PageFile, is_used: bytearray | None = None) -> Iterat
             if pages % _STEP_PAGES == 0:
                 yield None
         yield None
-    if pages != file.page_count:
-        raise BadPages(f"{pages} of its {file.page_count} pages are in use or free")
+    if pages != file.meta.page_count:
+        raise BadPages(f"{pages} of its {file.meta.page_count} pages are in use or free")
     if 0 in is_taken[file.stored_pages :]:  # `TableCheck` marks none of these as used
         raise file.truncated()
 
@@ -120,13 +119,13 @@ class TableCheck:
         self._is_part_over = False
         self._page_bytes = file.page_bytes
         self._on_read = on_read
-        self._pages = min(file.page_count, file.stored_pages)
-        self._is_visited = bytearray(file.page_count)
+        self._pages = min(file.meta.page_count, file.stored_pages)
+        self._is_visited = bytearray(file.meta.page_count)
         self._unreported_pages = 0
         self.tables: dict[bytes, bytes] = {}
 
     def __enter__(self) -> TableCheck:
-        self._check_tree(self._file.main_root, self._file.main_rows, self.tables)
+        self._check_tree(self._file.meta.main_root, self._file.meta.main_rows, self.tables)
         return self
 
     def __exit__(self, *_exception: object) -> None:
@@ -145,8 +144,8 @@ class TableCheck:
         self._budget = StepBudget(bytes_max=_PART_BYTES, may_wait=may_wait)
         try:
             if name == FREE_TREE:
-                root = self._file.free_root
-                rows = self._file.free_rows
+                root = self._file.meta.free_root
+                rows = self._file.meta.free_rows
                 return self._check_tree(
                     root, rows, None, is_numbered=True, start=start, leaves_max=leaves_max
                 )
@@ -194,7 +193,7 @@ class TableCheck:
             _, _, flags, lower, _ = PAGE.unpack_from(page)
             if flags not in (BRANCH, LEAF) or not PAGE.size < lower <= len(page) or lower % 2:
                 raise BadPages(f"page {number} is not a part of a table")
-            offsets: list[int] = memoryview(page)[PAGE.size : lower].cast("H").tolist()
+            offsets = node_offsets(page)
             try:
                 if flags == LEAF:
                     for key, first_page, size in _check_leaf(page, offsets, low, high, tables, is_numbered):
@@ -217,7 +216,7 @@ class TableCheck:
     def _check_value(self, number: int, value_bytes: int) -> None:
         """Check the pages of a value that is too large for its leaf."""
         pages = -(-(PAGE.size + value_bytes) // self._page_bytes)
-        _, _, kind, stored_pages = _OVERFLOW_PAGE.unpack_from(self._visit(number, pages))
+        _, _, kind, stored_pages = OVERFLOW_PAGE.unpack_from(self._visit(number, pages))
         if kind != OVERFLOW or stored_pages < pages:
             raise BadPages(f"page {number} is not a part of a value")
         self._mark(number + pages, stored_pages - pages)  # a value may shrink within a transaction
@@ -229,7 +228,7 @@ class TableCheck:
         """Mark `count` pages as visited, starting at page `number`. Return the first page's content."""
         self._mark(number, count)
         page = self._read(number, 1)
-        if _NUMBER.unpack_from(page)[0] != number:
+        if NUMBER.unpack_from(page)[0] != number:
             raise BadPages(f"page {number} has the wrong page number")
         return page
 
@@ -268,12 +267,12 @@ def _check_leaf(
         if is_numbered:
             key = _sortable(key)
         if key <= previous or key < low or (high is not None and key >= high):
-            raise BadPages(f"the keys of page {_NUMBER.unpack_from(page)[0]} are not in order")
+            raise BadPages(f"the keys of page {NUMBER.unpack_from(page)[0]} are not in order")
         previous = key
         if flags == IN_OVERFLOW:
-            large.append((key, _NUMBER.unpack_from(page, middle)[0], value_bytes))
-        elif middle + value_bytes > len(page) or (flags and (tables is None or flags != _IS_TABLE)):
-            raise BadPages(f"a row of page {_NUMBER.unpack_from(page)[0]} cannot be read")
+            large.append((key, NUMBER.unpack_from(page, middle)[0], value_bytes))
+        elif middle + value_bytes > len(page) or (flags and (tables is None or flags != IS_TABLE)):
+            raise BadPages(f"a row of page {NUMBER.unpack_from(page)[0]} cannot be read")
         elif flags and tables is not None:
             tables[key] = page[middle : middle + value_bytes]
     return large
@@ -285,20 +284,17 @@ def _children(
     """Return the page number and the key range of each child of a branch page, last child first."""
     children: list[tuple[int, bytes, bytes | None]] = []
     for offset in reversed(offsets):
-        first, second, third, key_bytes = NODE.unpack_from(page, offset)
-        start = offset + NODE.size
+        number, start, end = read_child(page, offset)
         key = low
         if offset != offsets[0]:
-            key = (
-                _sortable(page[start : start + key_bytes]) if is_numbered else page[start : start + key_bytes]
-            )
-        if start + key_bytes > len(page) or key < low or (high is not None and key >= high):
-            raise BadPages(f"the keys of page {_NUMBER.unpack_from(page)[0]} are not in order")
-        children.append((first | second << 16 | third << 32, key, high))
+            key = _sortable(page[start:end]) if is_numbered else page[start:end]
+        if end > len(page) or key < low or (high is not None and key >= high):
+            raise BadPages(f"the keys of page {NUMBER.unpack_from(page)[0]} are not in order")
+        children.append((number, key, high))
         high = key
     return children
 
 
 def _sortable(key: bytes) -> bytes:
-    number: int = _NUMBER.unpack(key)[0]
+    number: int = NUMBER.unpack(key)[0]
     return number.to_bytes(8, "big")

@@ -93,7 +93,7 @@ def test_damaged_small_bucket_is_only_a_warning_for_a_restore(utl: Utl, data: Pa
 def test_damaged_page_and_damaged_log_are_both_reported(utl: Utl, data: Path) -> None:
     with (data / "member/snap/db").open("r+b") as file:
         pages = PageFile(file.fileno())
-        file.seek(pages.main_root * pages.page_bytes)
+        file.seek(pages.meta.main_root * pages.page_bytes)
         file.write(bytes(pages.page_bytes))
     shutil.rmtree(data / "member/wal")
     result = utl.run("verify", data)

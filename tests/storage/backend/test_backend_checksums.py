@@ -129,7 +129,7 @@ def test_stale_meta_pages_are_neither_read_nor_written_on(path, reopen):
 def test_a_write_that_cannot_read_the_seal_ends_its_transaction(path, reopen):
     database = reopen().database
     with path.open("r+b") as file:
-        file.seek(PageFile(database.descriptor).main_root * database.page_bytes)
+        file.seek(PageFile(database.descriptor).meta.main_root * database.page_bytes)
         file.write(bytes(database.page_bytes))
     with pytest.raises(lmdb.CorruptedError) as kept:  # a backend keeps its failure, and so the traceback
         Transaction(database)
@@ -144,7 +144,7 @@ def test_a_stale_main_page_is_not_taken_for_the_work_of_an_earlier_release(path,
         backend.put(Bucket.LEASE, b"%d" % (number // 3), b"")
         backend.set_consistent(number, 1)
         backend.flush_sync()
-        states.append((PageFile(backend.database.descriptor).main_root * size, path.read_bytes()))
+        states.append((PageFile(backend.database.descriptor).meta.main_root * size, path.read_bytes()))
     backend.abandon()
     for (_, before), (root, data) in pairwise(states[5:]):
         path.write_bytes(data[:root] + before[root : root + size].ljust(size, b"\0") + data[root + size :])

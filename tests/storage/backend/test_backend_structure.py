@@ -8,7 +8,8 @@ from unittest.mock import Mock
 import pytest
 
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
-from etcdpy.storage.backend.file_check import NODE, PAGE, PageFile
+from etcdpy.storage.backend.file_check import PageFile
+from etcdpy.storage.backend.page_format import NODE, PAGE
 from etcdpy.storage.backend.structure import check_structure
 from etcdpy.storage.backend.transaction import Transaction
 from tests.support.bad_sector import bad_sector
@@ -46,8 +47,8 @@ def test_a_free_list_under_the_wrong_transaction_is_found_while_running(tmp_path
     path = tmp_path / "db"
     write_some(path, b"a")
     pages, _ = pages_of(path)
-    assert pages.free_rows > 1
-    start = pages.free_root * pages.page_bytes
+    assert pages.meta.free_rows > 1
+    start = pages.meta.free_root * pages.page_bytes
     (first_row,) = struct.unpack_from("=H", path.read_bytes(), start + PAGE.size)
     backend = Backend.open(path, map_bytes=1 << 28)
     assert list(backend.check_table_pages())
@@ -84,7 +85,7 @@ def test_steps_do_not_read_the_free_list_of_a_file_that_ends_in_unwritten_pages(
             transaction.write(Bucket.INDEX, {b"large": value}, [b"large"])
     assert path.stat().st_size < backend.database.size_bytes
     assert list(backend.check_free_pages())
-    free_root = PageFile(backend.database.descriptor).free_root * backend.database.page_bytes
+    free_root = PageFile(backend.database.descriptor).meta.free_root * backend.database.page_bytes
     monkeypatch.setattr(os, "pread", pread := Mock(wraps=os.pread))
     assert list(backend.check_table_pages())
     assert [call.args[2] for call in pread.call_args_list].count(free_root) == 1  # in its own step
@@ -121,7 +122,7 @@ def test_damage_to_lmdbs_own_pages_is_found_while_running(tmp_path: Path, damage
                     file.seek((view.txn_id + 1) % 2 * pages.page_bytes)
                 file.write(bytes(pages.page_bytes))
             else:
-                file.seek(data.index(listed, pages.free_root * pages.page_bytes))
+                file.seek(data.index(listed, pages.meta.free_root * pages.page_bytes))
                 file.write(struct.pack("=2Q", len(free) - (damage == "count"), free[damage == "order"]))
         with pytest.raises(BackendCorrupt, match="is damaged"):
             list(backend.check_free_pages())
@@ -136,11 +137,11 @@ def test_outdated_main_page_is_not_taken_for_the_work_of_an_earlier_release(tmp_
     write_some(path, b"a")
     pages, _ = pages_of(path)
     size = pages.page_bytes
-    old = path.read_bytes()[pages.main_root * size :][:size]
+    old = path.read_bytes()[pages.meta.main_root * size :][:size]
     backend = Backend.open(path, map_bytes=1 << 28, sync=False)
     backend.put(Bucket.INDEX, b"1", b"new")
     backend.close()
-    root = pages_of(path)[0].main_root
+    root = pages_of(path)[0].meta.main_root
     with path.open("r+b") as file:
         file.seek(root * size)
         file.write(struct.pack("=Q", root) + old[8:])
