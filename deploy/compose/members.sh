@@ -5,7 +5,7 @@ fail() {
     exit 1
 }
 
-# has_quorum MEMBER: asks the member itself. Docker's status can be 15 s old, and with 0.9.0 an alarm spoils it.
+# has_quorum MEMBER: asks the member itself. Docker's status can be 15 s old.
 has_quorum() {
     docker compose exec -T "$1" bash -c '
         [[ $ETCD_LISTEN_METRICS_URLS =~ http://(127.0.0.1|0.0.0.0):([0-9]+) ]]

@@ -5,7 +5,7 @@
 #   sh deploy/compose/update.sh [MEMBER...]
 #
 # It first starts the members that are down, and stops a working one only while all other voters work.
-# It also converts a cluster of 0.9.0. After an interruption, run it again.
+# It also converts a plain cluster of 0.9.0. After an interruption, run it again.
 set -eu
 . "$(dirname "$0")/members.sh"
 
@@ -47,13 +47,6 @@ for member in ${*:-$members}; do
 done
 # They start together, because each may need another for a quorum. Only a learner may stay down.
 [ -z "$down" ] || docker compose up --wait --no-deps $down || true
-
-case $config in *ETCDPY_UNCONVERTED*)
-    [ -z "${COMPOSE_FILE:-}" ] || fail "the variable COMPOSE_FILE hides the one in .env; unset it"
-    converted=$(run_beside "$first" $convert settings <.env)
-    (umask 077 && printf '%s\n' "$converted" >.env.new && sync .env.new && mv .env.new .env)
-    echo "The settings of secure.yml are now in .env, and secure/root.password is no longer read."
-esac
 
 for member in ${*:-$members}; do
     require_others "$member"

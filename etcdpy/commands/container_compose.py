@@ -53,8 +53,8 @@ class ComposeMember:
     """The member that a container's variables describe. The constructor raises ConfigError.
 
     Attributes:
-        peer_scheme: `http` in a plain cluster of 0.9.0, until its conversion.
-        is_unconverted: the member must start as it did with 0.9.0, because Compose has already stopped it.
+        peer_scheme: `http` in a plain cluster of 0.9.0, until its conversion. Such a member must start as
+            it did with 0.9.0, because Compose has already stopped it.
     """
 
     def __init__(self, environment: Mapping[str, str], *, is_check: bool = False) -> None:
@@ -74,7 +74,6 @@ class ComposeMember:
         if self._asks_for_certificates and has_plain_port:
             raise ConfigError(f"{CLIENT_CERT_AUTH} needs {TLS}=true, or anyone could connect without TLS")
         self.peer_scheme = container_legacy.find_peer_scheme(self.name, self.members, environment)
-        self.is_unconverted = self.peer_scheme == "http" or container_legacy.UNCONVERTED in environment
 
     def defaults(self) -> dict[str, str]:
         """Return the values of flags, by their names."""
@@ -136,7 +135,7 @@ class ComposeMember:
         if is_strict and not variables:  # with one of them, `judge_start` decides
             _check_protected(config, self._environment.get(PUBLISH_IP, ""))
         config.follows_root_password = True
-        if password and self.is_unconverted and not self._is_check:
+        if password and self.peer_scheme == "http" and not self._is_check:
             container_legacy.keep_stored_password(config, password)
         # A plain cluster of 0.9.0 ran as root, and its override file may mount files that only root can read.
         if is_strict and os.geteuid() == 0:

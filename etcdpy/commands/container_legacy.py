@@ -3,7 +3,7 @@
 - The plain one has `http` peer URLs, until `container_convert` has changed them.
 - The secure one has volumes with a prefix. The outdated volumes of a plain one may exist beside them.
 
-Compose recreates all containers before any of them can refuse, so both must start without a conversion.
+Compose recreates all containers before any of them can refuse, so the plain one must start unconverted.
 """
 
 import asyncio
@@ -29,8 +29,6 @@ lazy from etcdpy.operations.recover.member_log import read_own_record
 lazy from etcdpy.server.startup.bootstrap import Layout, layout
 lazy from etcdpy.state.cluster.member import MemberRecord
 
-# Set by deploy/compose/secure.yml.
-UNCONVERTED: Final = "ETCDPY_UNCONVERTED"
 VOLUME_PREFIX: Final = "ETCDPY_VOLUME_PREFIX"
 SECURE_PREFIX: Final = "secure-"
 # Only a secure cluster of 0.9.0 has this file beside its CA.

@@ -90,20 +90,15 @@ def test_open_and_full_cluster_serves_until_its_address_is_allowed(old):
     old.check_members(keys + 1)
 
 
-@pytest.mark.parametrize("runs_up_first", [False, True])
-def test_secure_cluster_keeps_its_volumes_and_its_protection(old, runs_up_first):
+def test_secure_cluster_keeps_its_volumes_and_its_protection(old):
     start_secure_beside_plain_volumes(old)
-    # The file is outdated now, and must not become root's password again.
-    old.run(f"{old.login}\necho 'new$\"pass' | {ETCDPYCTL} user passwd root --interactive=false")
-    old.login = f"{WITH_CA} ETCDCTL_USER=root ETCDCTL_PASSWORD='new$\"pass'"
     with old.under_load():
         old.check_out()
-        if runs_up_first:
-            old.run(START)
-        assert "Put the current password of root into secure/root.password" in old.attempt(UPGRADE).stderr
-        old.run("echo 'new$\"pass' >secure/root.password")
+        assert "secure.yml" in old.attempt(UPGRADE).stderr
+        old.run("sed -i -e /COMPOSE_FILE/d -e /ETCD_ROOT_PASSWORD/d .env")
+        password = old.run("cat secure/root.password").strip()
+        old.set("ETCDPY_VOLUME_PREFIX=secure-", "ETCDPY_TLS=true", f"ETCD_ROOT_PASSWORD={password}")
         assert old.roll(UPGRADE) == ALL
-        old.run("rm deploy/compose/secure.yml secure/root.password")
         old.lose_volume("m1")
     old.check_members()
     assert old.ctl("get kept")["count"] == 1

@@ -1,17 +1,15 @@
 """A member of `docker-compose.yml`, without a container. tests/docker runs it on a real engine."""
 
 import asyncio
-import io
 import os
 from dataclasses import replace
 
 import pytest
-from dotenv import dotenv_values
 
 from etcdpy import embed
 from etcdpy.commands import container, container_certificates, container_compose, container_legacy
 from etcdpy.commands.container_compose import ComposeMember
-from etcdpy.commands.container_convert import check_password, convert_settings, store_peer_url
+from etcdpy.commands.container_convert import store_peer_url
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.sources import load
 from etcdpy.config.validation import check
@@ -27,7 +25,6 @@ pytestmark = pytest.mark.land
 
 PUBLIC = {"ETCDPY_PUBLISH_IP": "0.0.0.0"}
 CERTIFICATES = {"ETCD_CLIENT_CERT_AUTH": "true"}
-SECURE_FILES = "COMPOSE_FILE=docker-compose.yml:deploy/compose/secure.yml:docker-compose.override.yml"
 
 
 @pytest.fixture
@@ -233,27 +230,6 @@ def test_files_that_are_handed_over_are_only_the_data_and_the_archive(config, tm
     assert archive in found
 
 
-@pytest.mark.parametrize("password", ["0a1b", "a b#c", "it's", 'a"b\\c', "Zürich"])
-def test_settings_of_the_secure_cluster_move_into_dotenv(password):
-    old = f"# mine\r\nETCD_ROOT_PASSWORD=plain\nETCD_JOIN_PASSWORD=old\n\n{SECURE_FILES}\nETCD_CORS='*'"
-    new = convert_settings(old, password)
-    assert new.startswith("# mine")
-    assert dotenv_values(stream=io.StringIO(new)) == {
-        "ETCD_CORS": "*",
-        "ETCDPY_TLS": "true",
-        "ETCD_ROOT_PASSWORD": password,
-        "ETCDPY_VOLUME_PREFIX": "secure-",
-    }
-
-
-def test_conversion_keeps_further_files_and_escapes_a_dollar():
-    new = convert_settings(f"{SECURE_FILES}:mine.yml\n", "a$b").splitlines()
-    assert "COMPOSE_FILE=docker-compose.yml:docker-compose.override.yml:mine.yml" in new
-    assert 'ETCD_ROOT_PASSWORD="a\\$b"' in new
-    with pytest.raises(ConfigError, match="does not name"):
-        convert_settings("", "secret")
-
-
 def test_conversion_needs_the_right_password_and_all_members(config, monkeypatch):
     monkeypatch.setattr(container_legacy, "PEER_PORT", config.listen_peer_urls[0].port)
 
@@ -261,9 +237,8 @@ def test_conversion_needs_the_right_password_and_all_members(config, monkeypatch
         server = await embed.start(config, Logger.silent(), root_password="secret")
         try:
             joining = replace(config, join=config.advertise_client_urls)
-            await check_password(joining, "secret")
             with pytest.raises(ConfigError, match="current password of root"):
-                await check_password(joining, "outdated")
+                await store_peer_url(joining, "outdated", ["m0"])
             with pytest.raises(ConfigError, match="m0 would be cut off"):
                 await store_peer_url(joining, "secret", ["m1"])
             for _ in range(2):
