@@ -17,7 +17,6 @@ from functools import partial
 from etcdpy.commands import failed_start, quiet_log
 from etcdpy.commands.commandline.programs import find_program
 from etcdpy.commands.commandline.slips import server_advice
-from etcdpy.commands.commandline.utf8_mode import restart_in_utf8_mode
 from etcdpy.config import help as config_help
 from etcdpy.config import image_variables
 from etcdpy.config import validation as config_rules
@@ -37,6 +36,7 @@ from etcdpy.config.sources import (
     parse_arguments,
 )
 from etcdpy.config.value_types import ConfigError
+from etcdpy.foundation.standard_streams import require_utf8
 from etcdpy.foundation.systems.signals import hangups_ignored
 from etcdpy.foundation.text_input import find_wrapping
 lazy from etcdpy import embed
@@ -62,7 +62,7 @@ def main(argv: Sequence[str] | None = None, *, check: Callable[[Config], None] |
         check: a further check of the member's settings, which raises ConfigError.
     """
     if argv is None:
-        restart_in_utf8_mode()
+        require_utf8()
         # OpenTelemetry's messages need eager imports, and an import on the event loop would stall a member.
         if hasattr(sys, "set_lazy_imports"):
             sys.set_lazy_imports("normal")

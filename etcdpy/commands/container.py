@@ -16,10 +16,10 @@ from functools import partial
 from pathlib import Path
 
 from etcdpy.commands import cli, container_volume
-from etcdpy.commands.commandline.utf8_mode import restart_in_utf8_mode
 from etcdpy.commands.container_compose import MEMBERS, ComposeMember, take_shell_password
 from etcdpy.config.flags import variable_of
 from etcdpy.config.value_types import ConfigError
+from etcdpy.foundation.standard_streams import require_utf8
 lazy from etcdpy.config.settings import Config
 
 # These defaults are not set with ENV in the image, because setting both a variable and its flag is an error.
@@ -36,7 +36,7 @@ EXIT_NOT_FOUND = 127
 def main(argv: Sequence[str] | None = None) -> int:
     """Run the server, or the program named by the first argument."""
     if argv is None:
-        restart_in_utf8_mode()
+        require_utf8()
     take_shell_password(os.environ)
     arguments = list(sys.argv[1:] if argv is None else argv)
     if arguments and not arguments[0].startswith("-"):

@@ -5,6 +5,15 @@ import os
 import sys
 
 
+def require_utf8() -> None:
+    """Exit if Python was told to convert arguments, variables and file names with a legacy encoding.
+
+    Go passes them on as bytes. A key, a cluster token or a path would get other bytes than with etcd.
+    """
+    if (encoding := sys.getfilesystemencoding()) != "utf-8":
+        sys.exit(f"Error: this program needs Python's UTF-8 mode instead of {encoding}: set PYTHONUTF8=1")
+
+
 def write_utf8() -> None:
     """Write UTF-8 and LF. Windows would give a pipe its legacy encoding, which lacks most letters."""
     for stream in (sys.stdout, sys.stderr):

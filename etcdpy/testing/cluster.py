@@ -334,7 +334,7 @@ def _environment() -> dict[str, str]:
     return {
         name: value
         for name, value in os.environ.items()
-        if not name.startswith("ETCD_") and name not in (ALLOW_NONE, DEBUG, "NOTIFY_SOCKET")
+        if not name.startswith("ETCD_") and name not in (ALLOW_NONE, DEBUG, "NOTIFY_SOCKET", "PYTHONUTF8")
     }
 
 

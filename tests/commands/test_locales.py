@@ -9,7 +9,6 @@ import subprocess
 import sys
 import termios
 from contextlib import contextmanager
-from pathlib import Path
 
 import pytest
 
@@ -40,11 +39,17 @@ def latin1(tmp_path_factory):
 
 
 @pytest.fixture(params=["ascii", pytest.param("iso8859-1", marks=pytest.mark.land)])
-def environment(request):
+def legacy(request):
+    """Such an environment, in which Python's UTF-8 mode is turned off."""
     is_ascii = request.param == "ascii"
     variables = clean_environment(LC_ALL="C", **STRICT) if is_ascii else request.getfixturevalue("latin1")
     assert python(variables, "import sys; print(sys.getfilesystemencoding())") == request.param
     return variables
+
+
+@pytest.fixture
+def environment(legacy):
+    return {name: value for name, value in legacy.items() if name != "PYTHONUTF8"}
 
 
 @pytest.fixture
@@ -103,15 +108,14 @@ def member(environment, directory, **settings):
     return running(environment, flags["listen-client-urls"], *arguments, **settings)
 
 
-def test_a_member_reads_its_file_and_variables_as_utf8(environment, directory):
+def test_a_member_reads_its_file_and_variables_as_utf8(environment, legacy, directory):
     settings = member_settings(directory)
     file = directory / "etcd.json"
     file.write_text(json.dumps(settings, ensure_ascii=False), "utf-8")
     variables = environment | {"ETCD_ROOT_PASSWORD": WORD}
     url = settings["listen-client-urls"]
-    with running(variables, url, f"--config-file={file}", user="root", password=WORD) as (process, client):
-        assert Path(f"/proc/{process.pid}/comm").read_text() == Path(etcdpy_command()[0]).name + "\n"
-        variables = environment | {"ETCDCTL_ENDPOINTS": url, "ETCDCTL_USER": f"root:{WORD}"}
+    with running(variables, url, f"--config-file={file}", user="root", password=WORD) as (_, client):
+        variables = legacy | {"ETCDCTL_ENDPOINTS": url, "ETCDCTL_USER": f"root:{WORD}"}
         python(variables, f"from etcdpy.client import Client; Client.from_env().put({WORD!r}, 'library')")
         assert client.get(WORD).value == b"library"
         members = run(
@@ -137,8 +141,7 @@ def test_the_tools_pass_bytes_on(environment, tmp_path, folder):
         variables = environment | {"ETCDCTL_ENDPOINTS": client.endpoints[0]}
         run(variables, *CTL, "put", f"/{WORD}/{WORD}", WORD)
         assert client.get(f"/{WORD}/{WORD}").value == WORD.encode()
-        key, mode = run(variables, *CTL, "lock", WORD, "printenv", "ETCD_LOCK_KEY", "PYTHONUTF8").split()
-        assert (key.partition("/")[0], mode) == (WORD, "0")
+        assert run(variables, *CTL, "lock", WORD, "printenv", "ETCD_LOCK_KEY").partition("/")[0] == WORD
         (directory / "keys.yaml").write_text(run(variables, *CTL, "dump", f"/{WORD}/"), "utf-8")
         client.delete(f"/{WORD}/{WORD}")
         run(variables, *CTL, "apply", "--yes", directory / "keys.yaml")
@@ -193,12 +196,12 @@ with Cluster(pathlib.Path(sys.argv[1]), 1, flags=[flag]) as cluster:
 """
 
 
-def test_the_libraries_work_in_the_locale_of_their_program(environment, directory):
-    python(environment | {"TMPDIR": str(directory)}, LIBRARIES, directory)
+def test_the_libraries_work_in_the_locale_of_their_program(legacy, directory):
+    python(legacy | {"TMPDIR": str(directory)}, LIBRARIES, directory)
 
 
 @pytest.mark.release
-def test_a_client_finds_certificates_and_sockets(environment, directory):
+def test_a_client_finds_certificates_and_sockets(environment, legacy, directory):
     authority = Authority(directory)
     settings = member_settings(directory)
     url = settings["listen-client-urls"].replace("http", "https")
@@ -206,8 +209,8 @@ def test_a_client_finds_certificates_and_sockets(environment, directory):
     flags = [*(f"--{name}={value}" for name, value in settings.items()), *authority.server().server_flags]
     source = "from etcdpy.client import Client; Client.from_env().put('key', 'value')"
     with running(environment, f"unix://{directory}/s", *flags):
-        python(environment | {"ETCDCTL_ENDPOINTS": url, "ETCDCTL_CACERT": str(authority.ca)}, source)
-        python(environment | {"ETCDCTL_ENDPOINTS": f"unix://{directory}/s"}, source)
+        python(legacy | {"ETCDCTL_ENDPOINTS": url, "ETCDCTL_CACERT": str(authority.ca)}, source)
+        python(legacy | {"ETCDCTL_ENDPOINTS": f"unix://{directory}/s"}, source)
 
 
 def test_a_name_must_be_utf8_but_a_token_need_not(directory):
@@ -219,14 +222,15 @@ def test_a_name_must_be_utf8_but_a_token_need_not(directory):
     assert member_id(["http://a:1"], os.fsdecode(LATIN_WORD)) == int.from_bytes(digest[:8])
 
 
-def test_another_program_that_calls_ours_runs_once(environment, tmp_path):
-    script = tmp_path / "wrapper.py"
-    script.write_text("from etcdpy.commands.ctl.main import run\nprint('began', flush=True)\nrun()\n")
-    assert run(environment, sys.executable, script, "version").count("began") == 1
+def test_the_programs_refuse_a_legacy_encoding(legacy):
+    for command in ((*etcdpy_command(), "--version"), (*CTL, "version"), (*UTL, "version")):
+        done = subprocess.run(command, env=legacy, capture_output=True, check=False)
+        assert (done.returncode, done.stdout) == (1, b"")
+        assert b"set PYTHONUTF8=1" in done.stderr
 
 
 def test_a_password_from_a_latin1_terminal_is_refused(latin1):
-    variables = latin1 | {"ETCDCTL_ENDPOINTS": f"127.0.0.1:{free_ports(1)[0]}"}
+    variables = latin1 | {"PYTHONUTF8": "1", "ETCDCTL_ENDPOINTS": f"127.0.0.1:{free_ports(1)[0]}"}
     assert b"must be UTF-8" in type_password(variables, "get", "a", "--user=root")
 
 

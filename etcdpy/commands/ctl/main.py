@@ -19,12 +19,11 @@ from etcdpy.commands.commandline.help import (
     report_usage_error,
 )
 from etcdpy.commands.commandline.parser import HelpRequested, Invocation, UsageError, parse
-from etcdpy.commands.commandline.utf8_mode import restart_in_utf8_mode
 from etcdpy.commands.ctl.commands import ROOT
 from etcdpy.commands.ctl.connection_log import forget_failures, write_causes
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
-from etcdpy.foundation.standard_streams import write_utf8
+from etcdpy.foundation.standard_streams import require_utf8, write_utf8
 from etcdpy.operations.invocation.errors import EXIT_ERROR, CommandError, NothingFound
 lazy from etcdpy.commands.commandline.completion import completion_script, parse_shell
 lazy from etcdpy.commands.commandline.version import version_text
@@ -84,7 +83,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 def run() -> None:
     """Run the console script. Exit at once instead of waiting for threads and open connections."""
-    restart_in_utf8_mode()
+    require_utf8()
     write_utf8()
     if isinstance(sys.stderr, io.TextIOWrapper) and hasattr(signal, "SIGPIPE"):
         messages = io.BufferedWriter(_MessageFile(sys.stderr.fileno(), "w", closefd=False))

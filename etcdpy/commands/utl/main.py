@@ -14,11 +14,10 @@ from google.protobuf.message import DecodeError
 
 from etcdpy.commands.commandline.help import report_unknown_subcommand, report_usage_error, usage_text
 from etcdpy.commands.commandline.parser import HelpRequested, UsageError, parse
-from etcdpy.commands.commandline.utf8_mode import restart_in_utf8_mode
 from etcdpy.commands.utl.commands import ROOT
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
-from etcdpy.foundation.standard_streams import write_utf8
+from etcdpy.foundation.standard_streams import require_utf8, write_utf8
 from etcdpy.foundation.systems.features import HAS_UNIX_FEATURES, needs_unix
 from etcdpy.operations.invocation.errors import EXIT_ERROR, CommandError
 from etcdpy.operations.invocation.progress import set_output_format
@@ -88,6 +87,6 @@ def _report_error(text: str, code: int) -> int:
 
 
 if __name__ == "__main__":
-    restart_in_utf8_mode()
+    require_utf8()
     write_utf8()
     raise SystemExit(main())

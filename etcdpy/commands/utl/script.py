@@ -3,8 +3,7 @@
 import gc
 from typing import Final
 
-from etcdpy.commands.commandline.utf8_mode import restart_in_utf8_mode
-from etcdpy.foundation.standard_streams import write_utf8
+from etcdpy.foundation.standard_streams import require_utf8, write_utf8
 lazy from etcdpy.commands.utl import main
 
 # More than the rows of an import's batch, which are freed without the collector.
@@ -13,7 +12,7 @@ GC_THRESHOLD: Final = 10_000
 
 def run() -> int:
     """Run `main`. The collector never visits the loaded modules, not even at the exit."""
-    restart_in_utf8_mode()
+    require_utf8()
     write_utf8()
     gc.disable()
     run_command = main.main  # imports the commands

@@ -67,7 +67,7 @@ def test_txn_is_read_in_each_encoding(ctl, encoding):
 def test_txn_does_not_depend_on_the_locale(ctl, server):
     assert ctl("put", "é", "à")[0] == 0
     text = '\ufeffval("é") = "\\u00e0"\n\nput è "grün \\xc3\\xa9"\n\n\n'
-    environment = clean_environment(LC_ALL="C", PYTHONUTF8="0", ETCDCTL_ENDPOINTS=server.endpoint)
+    environment = clean_environment(LC_ALL="C", ETCDCTL_ENDPOINTS=server.endpoint)
     command = [sys.executable, "-m", "etcdpy.commands.ctl.main", "txn"]
     done = subprocess.run(command, input=text.encode(), env=environment, capture_output=True, check=False)
     assert (done.stdout, done.stderr) == (b"SUCCESS\n\nOK\n", b"")
