@@ -15,8 +15,8 @@ from etcdpy.client.errors import DeadlineExceeded, LeaseNotFound, error_from_rpc
 from etcdpy.client.lease_stream import LeaseStream, clock
 from etcdpy.client.sync_async import iterate_sync, run_sync
 from etcdpy.client.watch.stream import ReceivedBatch, Stage, WatchState, WatchStream
-from etcdpy.commands.commandline.errors import EXIT_BAD_CONNECTION, CommandError
 from etcdpy.commands.ctl.client import command_errors, go_error_text
+from etcdpy.operations.invocation.errors import EXIT_BAD_CONNECTION, CommandError
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.client.rpcs import BidirectionalRpc
 lazy from etcdpy.commands.ctl.client import CommandClient

@@ -11,14 +11,13 @@ from collections import deque
 from functools import partial
 from typing import Final
 
-from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.history.changes import Change, Findings, Gap, NewestChanges
 from etcdpy.commands.ctl.rollback import archive as rollback_archive
 from etcdpy.commands.ctl.rollback.evidence import SAMPLE_KEYS, check_keys
 from etcdpy.operations.backup.catalog import Catalog, time_text
 from etcdpy.operations.backup.errors import DamagedError, MissingError, NotRestorableError, WrongKeyError
+from etcdpy.operations.invocation.progress import Progress
 from etcdpy.proto.kv_pb2 import KeyValue
-lazy from etcdpy.commands.commandline.parser import Options
 lazy from etcdpy.commands.ctl.changes.history import History
 lazy from etcdpy.commands.ctl.history.cluster import ClusterChanges
 lazy from etcdpy.commands.ctl.range_pages import Read
@@ -30,6 +29,7 @@ lazy from etcdpy.operations.backup.change_replay import (
 )
 lazy from etcdpy.operations.backup.format import BaseManifest, Mark, SegmentHeader
 lazy from etcdpy.operations.backup.lineage import Lineage
+lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.raft.messages import Entry
 lazy from etcdpy.state.mvcc import Store
 lazy from etcdpy.state.mvcc.records import Event

@@ -12,11 +12,11 @@ from etcdpy.commands.ctl.history.cluster import ClusterChanges
 from etcdpy.commands.ctl.history.report import check_complete, show_history
 from etcdpy.commands.ctl.kube.in_history import add_advice
 from etcdpy.commands.ctl.rollback.request import Target, check_selection, continuing_command
-lazy from etcdpy.commands.commandline.parser import Options
 lazy from etcdpy.commands.ctl.history.archive import search_archive
 lazy from etcdpy.commands.ctl.history.changes import Findings
 lazy from etcdpy.commands.ctl.rollback.archive import archive_errors
-lazy from etcdpy.commands.time_flags import read_time
+lazy from etcdpy.operations.invocation.options import Options
+lazy from etcdpy.operations.invocation.time_flags import read_time
 
 
 def history(arguments: Sequence[str], options: Options) -> None:

@@ -11,12 +11,9 @@ from pathlib import Path
 from typing import Final
 lazy from contextlib import AbstractContextManager
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CommandError
-from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.changes.history import net_events
 from etcdpy.commands.ctl.rollback.evidence import SAMPLE_KEYS, OtherHistory, check_keys, check_position
 from etcdpy.commands.ctl.rollback.request import Target
-from etcdpy.commands.time_flags import certain_revision, read_time
 from etcdpy.foundation.systems.features import HAS_UNIX_FEATURES, needs_unix
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog, time_text
@@ -32,9 +29,11 @@ from etcdpy.operations.backup.lineage import Lineage
 from etcdpy.operations.backup.moments import Moment, choose_files
 from etcdpy.operations.backup.retrying_store import RetryingStore
 from etcdpy.operations.backup.store import open_store
+from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CommandError
+from etcdpy.operations.invocation.progress import Progress
+from etcdpy.operations.invocation.time_flags import certain_revision, read_time
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import Event, KeyValue
-lazy from etcdpy.commands.commandline.parser import Options
 lazy from etcdpy.commands.ctl.changes.history import History
 lazy from etcdpy.operations.backup.catalog import TimelineCatalog
 lazy from etcdpy.operations.backup.change_replay import replay_rest  # requires Unix
@@ -44,6 +43,7 @@ lazy from etcdpy.operations.backup.replay import (
     continue_replay,  # requires Unix
     replayed,  # requires Unix
 )
+lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.state.mvcc import Store, records
 
 # How long to wait for the target to reach the archive: three upload intervals.

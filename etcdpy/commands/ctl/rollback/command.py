@@ -6,7 +6,6 @@ from contextlib import closing
 from itertools import chain
 
 from etcdpy.client.errors import EtcdError
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.changes.foreign_keys import check_prefix_end
 from etcdpy.commands.ctl.changes.history import History
 from etcdpy.commands.ctl.changes.plan import KeyState, Plan, WriteKind
@@ -29,7 +28,8 @@ from etcdpy.commands.ctl.rollback.comparison import plan_revert, plan_rollback
 from etcdpy.commands.ctl.rollback.moves import check_moves
 from etcdpy.commands.ctl.rollback.report import RevertReport, RollbackReport
 from etcdpy.commands.ctl.rollback.request import continuing_command, parse_selection
-lazy from etcdpy.commands.commandline.parser import Options
+from etcdpy.operations.invocation.errors import CommandError
+lazy from etcdpy.operations.invocation.options import Options
 
 
 def rollback(arguments: Sequence[str], options: Options) -> None:
