@@ -5,11 +5,9 @@ import re
 import subprocess
 import sys
 import tomllib
-import warnings
 from pathlib import Path
 
 import pytest
-from cryptography.utils import CryptographyDeprecationWarning
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
@@ -74,31 +72,6 @@ def test_the_pins_satisfy_all_requirements() -> None:
         version = pins.get(canonicalize_name(wanted.name))
         assert version is not None, f"{wanted} is not pinned: run `bash .ci/pins`"
         assert wanted.specifier.contains(version, prereleases=True), f"{wanted}: run `bash .ci/pins`"
-
-
-@pytest.mark.parametrize(
-    "warning",
-    [
-        DeprecationWarning("use a key object"),
-        PendingDeprecationWarning("use a key object"),
-        FutureWarning("use a key object"),
-        CryptographyDeprecationWarning("this cipher has moved"),
-        UserWarning("raw keys are deprecated"),
-    ],
-    ids=lambda warning: type(warning).__name__,
-)
-def test_the_deprecation_of_a_dependency_is_an_error_only_for_the_newest_versions(
-    warning: Warning, pytestconfig: pytest.Config
-) -> None:
-    is_newest = "error::DeprecationWarning" in (pytestconfig.getoption("pythonwarnings") or ())
-    with pytest.raises(type(warning)) if is_newest else warnings.catch_warnings(record=True):
-        warnings.warn_explicit(warning, None, "caller.py", 1, module="etcdpy.caller")
-
-
-def test_other_warnings_are_errors() -> None:
-    for category in (UserWarning, RuntimeWarning, ResourceWarning):
-        with pytest.raises(category):
-            warnings.warn("something is wrong", category, stacklevel=1)
 
 
 def test_protobuf_6_is_accepted():

@@ -34,7 +34,7 @@ def test_chosen_case_finds_the_store_as_in_a_whole_run():
     assert made == ["put", "txn"]
 
 
-@pytest.mark.release
+@pytest.mark.explore
 @pytest.mark.timeout(1200)
 @pytest.mark.skipif(shutil.which("valgrind") is None, reason="needs valgrind")
 def test_command_passes_unchanged_and_fails_with_a_slower_allocator(tmp_path, monkeypatch):

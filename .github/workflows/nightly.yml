@@ -6,18 +6,6 @@ on:
 permissions:
   contents: read
 jobs:
-  # The job `slow` has this part too, but reaches it only after hours.
-  newest:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    steps:
-      - uses: actions/checkout@v6
-        with:
-          persist-credentials: false
-      - uses: actions/setup-python@v6
-        with:
-          python-version-file: .python-version
-      - run: bash .ci/newest
   windows:
     runs-on: windows-2025
     timeout-minutes: 60
@@ -30,8 +18,12 @@ jobs:
           python-version-file: .python-version
       - run: python -m pip install -c pins.txt '.[test]'
       - run: pytest -n auto --dist loadfile
-      - run: pytest -m "not external" -n auto --dist loadfile tests/windows
-  slow:
+      - run: pytest -m "not needs" -n auto --dist loadfile tests/windows
+  tiers:
+    strategy:
+      fail-fast: false
+      matrix:
+        tier: [release, explore]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     steps:
@@ -42,4 +34,6 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version-file: .python-version
-      - run: sudo env "PATH=$PATH" bash .ci/slow
+      - run: sudo env "PATH=$PATH" bash ".ci/$TIER"
+        env:
+          TIER: ${{ matrix.tier }}

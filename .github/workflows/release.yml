@@ -23,7 +23,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version-file: .python-version
-      - run: bash .ci/release ${OPTION:+"$OPTION"}
+      - run: bash .ci/wheels ${OPTION:+"$OPTION"}
         env:
           OPTION: ${{ matrix.option }}
       - uses: actions/upload-artifact@v6

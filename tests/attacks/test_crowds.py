@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from tests.attacks.harness import AttackedServer
     from tests.support.programs import Kind
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.explore, pytest.mark.timeout(900)]
 
 LOG = logging.getLogger(__name__)
 MEMORY_MIB = 1024

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from tests.api.rpc.listening import GrpcPeer
     from tests.attacks.harness import AttackedServer
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.explore
 
 
 RANGE = "/etcdserverpb.KV/Range"

@@ -17,7 +17,7 @@ from tests.support.waiting import wait_until
 if TYPE_CHECKING:
     from tests.attacks.harness import AttackedServer
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.explore
 
 
 PORTS = ("client", "peer")

@@ -1,6 +1,6 @@
 """Runs all attacks on one server in random order and for a given time, to find small leaks.
 
-pytest -m slow tests/attacks/test_long.py --seconds 1800
+pytest -m explore tests/attacks/test_long.py --seconds 1800
 """
 
 import inspect
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from tests.attacks.harness import AttackedServer
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.explore
 
 MODULES = (test_floods, test_http1, test_memory, test_readers, test_transactions)
 LOG = logging.getLogger(__name__)

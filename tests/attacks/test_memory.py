@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from tests.attacks.harness import AttackedServer
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.explore
 
 
 PUT = "/etcdserverpb.KV/Put"

@@ -12,7 +12,7 @@ from tests.support.tiers import sized
 if TYPE_CHECKING:
     from tests.attacks.harness import AttackedServer
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.explore
 
 
 TXN = "/etcdserverpb.KV/Txn"

@@ -146,6 +146,7 @@ def test_tls(one_round, tmp_path):
         asyncio.run(put(stranger.ca))
 
 
+@pytest.mark.release
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")  # grpcio's own
 def test_client_whose_event_loop_is_closed_sends_nothing(shared_server):
     client = shared_server.async_client()

@@ -81,6 +81,7 @@ def test_error_survives_pickling_and_copying(kind):
         assert (type(clone), clone.args, vars(clone)) == (kind, error.args, vars(error))
 
 
+@pytest.mark.release
 def test_only_a_write_whose_response_is_too_large_may_have_been_applied(shared_server, connect):
     client = connect(shared_server.endpoint, settings=Settings(max_message_bytes=500, max_request_bytes=2000))
     client.put("k", bytes(1000))

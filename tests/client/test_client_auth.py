@@ -151,6 +151,7 @@ def test_credentials_are_used_after_auth_is_enabled(
         client.put("c", "x")
 
 
+@pytest.mark.release
 def test_expired_token_is_renewed_and_the_call_is_applied_once(auth_server: Etcd) -> None:
     alice = {"user": "alice", "password": "wonder"}
 
@@ -173,6 +174,7 @@ def test_expired_token_is_renewed_and_the_call_is_applied_once(auth_server: Etcd
     asyncio.run(scenario())
 
 
+@pytest.mark.release
 def test_token_lost_in_a_restart_is_renewed_unless_the_password_changed(
     auth_server: Etcd, connect: Connect
 ) -> None:

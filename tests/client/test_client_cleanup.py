@@ -26,6 +26,7 @@ TIMEOUT_S = 30.0
 INTERRUPTIONS = 2
 
 
+@pytest.mark.release
 def test_closed_client_leaves_no_thread(server: Etcd) -> None:
     before = threading.active_count()
     with Client(server.endpoint) as client, client.watch("k") as watch, client.lease(60):
@@ -54,6 +55,7 @@ def test_retired_channel_is_closed_after_its_last_call(shared_server: Etcd, monk
             channel.unary_unary("/etcdserverpb.KV/Range")(b"")
 
 
+@pytest.mark.release
 def test_closed_client_leaves_no_task(server: Etcd) -> None:
     reported: list[str] = []
 

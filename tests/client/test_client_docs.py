@@ -24,6 +24,7 @@ PAGES = Path(__file__).resolve().parents[2] / "docs" / "program"
 USUAL_ENDPOINT = "127.0.0.1:2379"
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", ["client.md", "recipes.md"])
 def test_examples_of_the_page_run(either_server: Etcd, name: str) -> None:
     page = PAGES / name
@@ -44,6 +45,7 @@ def run_asyncio_program(endpoint, timeout_s):
     return subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
 
 
+@pytest.mark.release
 def test_the_asyncio_program_counts_its_runs(either_server: Etcd) -> None:
     for runs in (1, 2):
         assert run_asyncio_program(either_server.endpoint, 60).stdout == f"This is run {runs}.\n"

@@ -50,6 +50,7 @@ def test_unknown_name_raises_attribute_error() -> None:
         from etcdpy.client import Cleint  # noqa: F401
 
 
+@pytest.mark.release
 def test_importing_the_package_loads_no_heavy_modules() -> None:
     heavy = {"grpc", "google.protobuf", "etcdpy.proto.rpc_pb2", "etcdpy.client.client"}
     assert not loaded_by("import etcdpy.client") & heavy
@@ -62,6 +63,7 @@ def test_importing_an_exception_does_not_load_the_client() -> None:
     assert not loaded & {"etcdpy.client.client", "etcdpy.proto.rpc_pb2"}
 
 
+@pytest.mark.release
 def test_etcdpyctl_loads_only_the_modules_it_needs() -> None:
     arguments = ["get", "k", "--endpoints=127.0.0.1:1", "--command-timeout=0.1s"]
     code = f"from etcdpy.commands.ctl.main import main; main({arguments})"

@@ -118,6 +118,7 @@ def observe(client, operations, keys):
     ]
 
 
+@pytest.mark.release
 def test_namespace_behaves_like_a_cluster_of_its_own(servers):
     @settings(max_examples=sized(15, 150), deadline=None, suppress_health_check=list(HealthCheck))
     @given(PREFIXES, st.lists(OPERATIONS, max_size=4), RANGES)

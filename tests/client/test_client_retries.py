@@ -134,6 +134,7 @@ def test_write_that_is_interrupted_by_closing_may_have_been_applied(
     asyncio.run(scenario())
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", WRITES)
 def test_write_with_an_unknown_outcome_is_not_retried(
     name: str, connect: Connect, start_server: Callable[..., ScriptedServer]

@@ -65,6 +65,7 @@ def test_server_with_a_certificate_of_the_ca_is_trusted(tls_server: TlsServer, c
     assert sum(map(len, streaming.snapshot())) > 0
 
 
+@pytest.mark.release
 def test_server_with_a_certificate_of_another_ca_is_refused(
     tls_server: TlsServer, connect: Connect, tmp_path: Path
 ) -> None:

@@ -51,6 +51,7 @@ def client(connect_running, shared_server, other):
     return connect_running(shared_server.endpoint, timeout=WAIT_S)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("loss", LOSSES)
 @pytest.mark.parametrize("kind", HOLDERS)
 def test_the_block_of_what_was_lost_raises(client, other, clock, kind, loss):
@@ -160,6 +161,7 @@ def test_a_failing_item_does_not_block_the_next(client, monkeypatch):
         assert item.value == b"next"
 
 
+@pytest.mark.release
 def test_a_watch_raises_after_the_revision_has_gone_back(candidate_servers, connect_running, tmp_path):
     with candidate_servers.cluster(1) as cluster, cluster.client(timeout=WAIT_S) as admin:
         admin.put("key", "kept")

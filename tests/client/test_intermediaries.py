@@ -1,4 +1,4 @@
-"""The client behind etcd's proxies, with latency and under tracing: a few tests, or with `-m slow` all."""
+"""The client behind etcd's proxies, with latency and under tracing: a few tests, or in the third tier all."""
 
 import contextlib
 import importlib.util
@@ -44,7 +44,7 @@ def run_tests(via, *arguments):
         "-p",
         "no:cacheprovider",
         "-m",
-        "not slow",
+        "not explore",
         *arguments,
     ]
     environment = os.environ | {"ETCDPY_TEST_VIA": via}
@@ -59,6 +59,7 @@ def test_examples_of_the_manual(via):
     run_tests(via, "test_client_docs.py", "-k", "candidate and (client.md or table)")
 
 
+@pytest.mark.explore
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("via", ["grpc-proxy", "gateway", traced])
 def test_whole_suite(via):
@@ -73,6 +74,7 @@ def test_telling_tests_with_latency():
     run_tests("latency", *files, "-k", names)
 
 
+@pytest.mark.explore
 @pytest.mark.timeout(1800)
 def test_whole_suite_with_latency():
     """On etcdpy and on etcd."""

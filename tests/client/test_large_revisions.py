@@ -29,6 +29,7 @@ def delete_three_megabytes(client):
     client.delete(prefix("a/"))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("limit", ["grpc", "protobuf"])
 def test_revision_above_a_limit_arrives(connect_running, either_server, monkeypatch, limit):
     if limit == "protobuf":
@@ -44,6 +45,7 @@ def test_revision_above_a_limit_arrives(connect_running, either_server, monkeypa
             watch.next_batch(WAIT_S)
 
 
+@pytest.mark.release
 def test_limit_does_not_interrupt_other_watches(connect_running, shared_server):
     """An idle watch could not resume after the compaction."""
     client = connect_running(shared_server.endpoint, settings=Settings(max_message_bytes=LIMIT_BYTES))
@@ -56,6 +58,7 @@ def test_limit_does_not_interrupt_other_watches(connect_running, shared_server):
         assert len(idle.next_batch(WAIT_S).events) == 1
 
 
+@pytest.mark.release
 def test_previous_values_do_not_interrupt_other_watches(connect_running, either_server, monkeypatch):
     """A deletion's previous values can reach protobuf's limit within the default quota."""
     monkeypatch.setattr(rpcs, "WATCH", replace(rpcs.WATCH, response=LimitedResponse))

@@ -43,6 +43,7 @@ def hold_back(client, monkeypatch, *more_rpcs):
     return held
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("connect", "proxy_kind"),
     [("sync", None), ("asyncio", None), ("sync", Gateway), ("sync", GrpcProxy)],

@@ -28,6 +28,7 @@ def leave_in_outage(server, kind, error):
             raise error
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("kind", RESOURCES)
 def test_an_exit_is_not_replaced(server, kind, caplog):
     with pytest.raises(SystemExit):
@@ -45,6 +46,7 @@ def test_a_block_without_an_error_reports_the_failure(server):
         leave_in_outage(server, "lock", None)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("kind", RESOURCES)
 def test_a_cancelled_task_ends_as_cancelled(server, kind):
     async def hold(client, is_held):

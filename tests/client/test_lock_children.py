@@ -15,7 +15,7 @@ from etcdpy.client import prefix
 from tests.support.programs import clean_environment
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 TIMEOUT_S = 30.0
 # The child keeps the pipe open, so the output ends only when the child has ended.

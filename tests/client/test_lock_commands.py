@@ -12,7 +12,7 @@ from etcdpy.client import prefix
 from tests.support.programs import clean_environment
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 TIMEOUT_S = 30.0
 # `elect` has no flag for its TTL.

@@ -85,6 +85,7 @@ def put_all(client, pairs):
 # Watches.
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "status",
     [(grpc.StatusCode.UNAVAILABLE, "stopping"), (grpc.StatusCode.UNAUTHENTICATED, TEXT_INVALID_TOKEN)],

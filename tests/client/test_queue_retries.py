@@ -111,6 +111,7 @@ def test_item_that_kills_its_workers_becomes_a_dead_letter(client):
     assert (drain(queue), queue.dead_letters()) == ([b"good"], [DeadLetter(item.id, b"poison", 2, "")])
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("end", ["exception", "crash"])
 def test_largest_items_become_dead_letters_that_can_be_retried(either_servers, end):
     with either_servers.single("--max-request-bytes=4000") as server, server.client() as client:

@@ -105,6 +105,7 @@ def test_recipes_under_all_faults(either_servers, seed, request):
     run_recipes(either_servers, FAULTS * (request.config.getoption("--rounds") or 3), seed)
 
 
+@pytest.mark.explore
 @pytest.mark.parametrize(
     ("defect", "complaint"),
     [

@@ -328,6 +328,7 @@ def test_text_keys(client):
         assert [one.key for one in changes.next(WAIT_S)] == ["a/é", "a/new"]
 
 
+@pytest.mark.release
 def test_revision_above_the_limit_appears_at_once(client, connect_running, caplog):
     client = connect_running(client.endpoints, settings=Settings(max_message_bytes=2_500_000))
     # A deletion has only its key.

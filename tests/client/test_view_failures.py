@@ -330,6 +330,7 @@ def test_missing_certificate_fails_at_the_call(tmp_path):
         client.view("k")
 
 
+@pytest.mark.explore
 def test_progress_of_old_etcd_is_not_trusted(monkeypatch):
     monkeypatch.setattr(view_follower, "STALL_S", 0.01)
     monkeypatch.delattr(view_session.WatchStream, "request_progress")

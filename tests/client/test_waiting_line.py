@@ -49,6 +49,7 @@ def leased_keys(client):
     return {kv.key for kv in client.get(prefix("")) if kv.lease and b"/added/" not in kv.key}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("is_lease_given", [False, True])
 def test_close_frees_the_places_of_waiters_and_nothing_else(
     shared_server, other, connect_running, is_lease_given
@@ -161,6 +162,7 @@ def delete_leased(client, key, *, is_written_again):
         client.put(key, old.value, lease=old.lease)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("is_written_again", [False, True])
 @pytest.mark.parametrize("kind", KINDS)
 def test_waiter_whose_key_was_deleted_does_not_get_its_turn(shared_server, other, kind, is_written_again):

@@ -265,6 +265,7 @@ def test_done_says_when_its_outcome_is_unknown(client, queue, clock):
     assert caught.value.maybe_applied
 
 
+@pytest.mark.release
 @both_leases
 def test_task_that_is_cancelled_at_any_call_keeps_no_item(client, either_server, monkeypatch, is_lease_given):
     monkeypatch.setattr(async_transport, "SHIELDED_WAIT_S", TIMEOUT_S)

@@ -54,7 +54,7 @@ def test_acknowledged_writes_survive_killed_members(candidate: Kind, tmp_path: P
         assert len(kill_in_turn(cluster, 4, seed)) == 4
 
 
-@pytest.mark.release
+@pytest.mark.explore
 def test_acknowledged_writes_survive_fifty_kills(
     candidate: Kind, tmp_path: Path, seed: int, request: pytest.FixtureRequest
 ) -> None:

@@ -20,6 +20,7 @@ LAZY = (sys.executable, "-X", "lazy_imports=all")
 CLIENT = "import sys; from etcdpy.client import Client; print(Client(sys.argv[1]).get('key').value)"
 
 
+@pytest.mark.release
 def test_the_programs_and_the_client_work_with_lazy_imports(tmp_path):
     def run(*arguments):
         done = subprocess.run(

@@ -4,7 +4,7 @@ Each round starts writers, kills the server, starts it again and reads the histo
 revision must be the result of exactly one request: the one that was acknowledged at that revision, or else
 one that was in flight. Applying these requests to the model must give the same events, keys and HashKV.
 
-By hand: `pytest tests/crash -m slow --seed=7 --rounds=100`.
+By hand: `pytest tests/crash -m explore --seed=7 --rounds=100`.
 """
 
 import random
@@ -157,7 +157,7 @@ def test_nothing_acknowledged_is_lost(
         run_rounds(server, seed, int(pytestconfig.getoption("--rounds")) or 4)
 
 
-@pytest.mark.release
+@pytest.mark.explore
 @pytest.mark.timeout(3_600)
 def test_nothing_acknowledged_is_lost_twenty_times(
     candidate: Kind, seed: int, pytestconfig: pytest.Config, tmp_path: Path

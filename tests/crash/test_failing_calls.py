@@ -66,6 +66,7 @@ def test_a_sample_of_failed_calls_loses_nothing(library: Path) -> None:
     assert set(" ".join(re.findall("kinds: (.*)", done.stdout)).split()) >= set(KINDS.split())
 
 
+@pytest.mark.release
 @pytest.mark.timeout(SECONDS_MAX)
 def test_the_sweep_notices_an_error_that_is_taken_for_a_missing_file(library: Path) -> None:
     calls = r"EIO once at stat \S+/snap/db in \S+ < \S+:(__init__|open_database|_check_is_in_place) "

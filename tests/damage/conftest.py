@@ -3,8 +3,6 @@
 from collections import Counter, defaultdict
 from typing import TYPE_CHECKING
 
-from tests.support.tiers import is_short_run
-
 if TYPE_CHECKING:
     import pytest
 
@@ -23,7 +21,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
         for properties in (dict(report.user_properties) for report in terminalreporter.stats.get(result, ())):
             for row in enumerate((*properties["damage"], "all") if "damage" in properties else ()):
                 rows[row][properties.get("outcome", "failed")] += 1
-    if rows and not is_short_run():
+    if rows:
         terminalreporter.write_line(f"{'damage':16}" + "".join(f"{one:>10}" for one in OUTCOMES))
         for (_, name), counts in sorted(rows.items()):
             terminalreporter.write_line(f"{name:16}" + "".join(f"{counts[one]:10}" for one in OUTCOMES))

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 
 KEY = b"the key"

@@ -129,7 +129,7 @@ def stage(stages: list[Stage], tmp_path_factory: pytest.TempPathFactory) -> Iter
 @pytest.mark.parametrize(
     "case",
     [
-        pytest.param(one, id=str(one), marks=[] if str(one) in SHORT_FORM else pytest.mark.release)
+        pytest.param(one, id=str(one), marks=[] if str(one) in SHORT_FORM else pytest.mark.explore)
         for one in all_cases()
     ],
 )

@@ -71,6 +71,7 @@ def test_image_is_named(image, expected):
     assert container_of(render(image=image))["image"] == expected
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("values", "message"),
     [
@@ -109,6 +110,7 @@ def test_no_variable_of_the_chart_can_be_set_again():
         assert not name.startswith("ETCD_") or re.fullmatch(f"ETCD_({'|'.join(reserved)})", name)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("cors", [None, "https://console.example:443", "*"])
 @pytest.mark.parametrize("has_tls", [False, True])
 def test_websocket_clients_may_send_the_names_of_the_services_as_their_origin(has_tls, cors):
@@ -153,6 +155,7 @@ def test_names_are_valid_and_never_change(release, name):
         assert one["metadata"]["namespace"] == "007"
 
 
+@pytest.mark.release
 def test_rendering_is_repeatable_unless_its_secrets_are_immutable():
     assert render(ALL_VALUES) == render(ALL_VALUES)
     first, second = render(), render()

@@ -34,6 +34,7 @@ def test_check_prefers_a_plain_metrics_port(tmp_path):
         assert not is_healthy(closed, f"https://127.0.0.1:{port}")
 
 
+@pytest.mark.release
 def test_check_ends_if_the_member_waits_for_a_quorum():
     """The engine kills only the shell of a check that takes too long, so its children would pile up."""
     with socket.create_server(("127.0.0.1", 0)) as silent:

@@ -91,6 +91,7 @@ def test_blocks_stop_at_a_failure():
     assert [fault for block in BLOCKS if (fault := find_fault(block))] == []
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("trouble", "code"), [("false", 1), ("kill -9 $$", -signal.SIGKILL)])
 def test_conversion_can_be_repeated_after_trouble_at_any_step(tmp_path, trouble, code):
     for at in itertools.count(1):
@@ -186,6 +187,7 @@ def test_check_fails_while_etcd_runs(tmp_path, build, code):
     assert Node(tmp_path).paste(healthy + check) == code
 
 
+@pytest.mark.release
 def test_real_member_is_converted_and_goes_back(tmp_path, reference, candidate):
     node = Node(tmp_path)
     tool = f'etcdutl() {{ {sys.executable} -m etcdpy.commands.utl.main "$@"; }}\n'

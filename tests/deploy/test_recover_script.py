@@ -60,6 +60,7 @@ SOME_REQUESTS = ("logs", "replace", "scale")
 ALL_REQUESTS = (*SOME_REQUESTS, "create", "delete", "exec", "patch")
 
 
+@pytest.mark.release
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(
     ("source", "kinds"),
@@ -97,6 +98,7 @@ def test_repetition_after_any_request_builds_one_cluster_and_keeps_the_old_data(
     assert number > 8
 
 
+@pytest.mark.release
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("kinds", [("replace",), pytest.param(ALL_REQUESTS, marks=pytest.mark.release)])
 def test_going_back_can_be_repeated_after_any_request(tmp_path, lost, kinds):
@@ -114,6 +116,7 @@ def test_going_back_can_be_repeated_after_any_request(tmp_path, lost, kinds):
     assert number > 2
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("survivor", [0, 2])
 def test_the_only_volume_or_the_backup_is_taken_whichever_has_more(tmp_path, lost, capsys, survivor):
     volumes = [data if number == survivor else None for number, data in enumerate(lost.volumes)]
@@ -151,6 +154,7 @@ def test_volumes_that_disagree_need_a_choice(tmp_path, lost, capsys):
     assert recovered_keys(space) == lost.keys
 
 
+@pytest.mark.release
 def test_pod_beyond_the_initial_members_needs_the_config_map(tmp_path, lost):
     space = FakeNamespace(tmp_path, lost.volumes[0], None, None, lost.volumes[1])
     with pytest.raises(Stop, match="etcd-existing"):
@@ -172,6 +176,7 @@ def test_mistakes_are_found_while_the_pods_still_run(tmp_path, lost, mistake):
     assert len(space.objects["pods"]) == 3
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("status", "reason"),
     [
@@ -237,6 +242,7 @@ def recover_and_write(tmp_path, *volumes, **settings):
     return space, data
 
 
+@pytest.mark.release
 def test_way_back_from_a_failed_recovery_is_to_the_cluster_that_it_found(tmp_path, lost):
     space, data = recover_and_write(tmp_path, lost.volumes[1], None)
     in_use = cluster_of(data)
@@ -245,6 +251,7 @@ def test_way_back_from_a_failed_recovery_is_to_the_cluster_that_it_found(tmp_pat
     assert cluster_of(data) == in_use
 
 
+@pytest.mark.release
 def test_way_back_asks_if_two_earlier_clusters_have_writes(tmp_path, lost, capsys):
     space, _ = recover_and_write(tmp_path, *lost.volumes)
     space.recover(f"--snapshot={lost.snapshot}")
@@ -262,6 +269,7 @@ def test_snapshot_is_not_restored_again_after_the_pods_have_run(tmp_path, lost):
         space.recover(f"--snapshot={lost.snapshot}")
 
 
+@pytest.mark.release
 def test_unknown_revision_of_a_recovered_volume_needs_a_bump(tmp_path, lost, capsys):
     space, data = recover_and_write(tmp_path, lost.volumes[1])
     overwrite(data / DATABASE, 0, bytes(8192))
@@ -271,6 +279,7 @@ def test_unknown_revision_of_a_recovered_volume_needs_a_bump(tmp_path, lost, cap
     space.recover(f"--snapshot={lost.snapshot}", "--bump-revision=5000000000")
 
 
+@pytest.mark.release
 def test_revisions_of_a_recovered_cluster_are_not_reused_after_its_only_volume_is_lost(
     tmp_path, lost, capsys
 ):
@@ -281,6 +290,7 @@ def test_revisions_of_a_recovered_cluster_are_not_reused_after_its_only_volume_i
     assert second > first + 1
 
 
+@pytest.mark.release
 def test_no_pod_starts_without_the_recovered_data(tmp_path, lost):
     space = FakeNamespace(tmp_path, lost.volumes[1], backup_url=lost.archive)
     assert interrupt(space, lambda words: '"phase": "start"' in words[-1])
@@ -289,6 +299,7 @@ def test_no_pod_starts_without_the_recovered_data(tmp_path, lost):
     assert recovered_keys(space) == lost.archived_keys
 
 
+@pytest.mark.release
 def test_damaged_volume_is_not_taken_unless_it_is_named(tmp_path, lost):
     space = FakeNamespace(tmp_path, *lost.volumes[:2])
     overwrite(space.data_of(1) / DATABASE, 0, bytes(8192))
@@ -296,6 +307,7 @@ def test_damaged_volume_is_not_taken_unless_it_is_named(tmp_path, lost):
         space.recover("--choose=volume")
 
 
+@pytest.mark.release
 def test_a_salvage_with_losses_moves_nothing_until_it_is_chosen(tmp_path, lost, capsys):
     space = FakeNamespace(tmp_path, *lost.volumes[:2])
     append(space.data_of(1), [put(b"damaged", b"damaged value"), put(b"last", b"last")])
@@ -308,6 +320,7 @@ def test_a_salvage_with_losses_moves_nothing_until_it_is_chosen(tmp_path, lost, 
     assert recovered_keys(space) == lost.keys | {b"last"}
 
 
+@pytest.mark.release
 def test_later_term_does_not_win_over_a_write_that_may_be_acknowledged(tmp_path, lost, capsys):
     """This is figure 8 of the Raft paper."""
     with_write = copy(lost.volumes[1], tmp_path / "with-write")

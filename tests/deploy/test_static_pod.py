@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
     from pathlib import Path
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 ADDRESS = "127.0.0.2"  # stands for the node's address, beside 127.0.0.1
 

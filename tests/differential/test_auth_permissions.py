@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 
 SERVICES: Any = pb.DESCRIPTOR.services_by_name

@@ -41,6 +41,7 @@ def v2_servers(candidate: Kind, tmp_path_factory: pytest.TempPathFactory) -> Ite
         yield both
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", PROFILES)
 def test_profiles(servers: Servers, name: str) -> None:
     """Both servers have the same paths.
@@ -104,6 +105,7 @@ def test_cors_headers_of_streams(
     check_cors(servers, method, path, body, origin)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("method", "path", "body"), V2_STREAMS)
 @pytest.mark.parametrize("origin", [ORIGIN, OTHER_ORIGIN])
 def test_cors_headers_of_v2_waits(

@@ -110,6 +110,7 @@ SCRIPT = [
 ]
 
 
+@pytest.mark.release
 def test_requests_have_equal_responses(both_servers: tuple[Server, Server]) -> None:
     for path, body, status in SCRIPT:
         response = check_same(both_servers, "/v3/" + path, body)
@@ -167,6 +168,7 @@ def check_same_results(servers: tuple[Server, Server], path: str, body: str, tim
     return result_lines(candidate)
 
 
+@pytest.mark.release
 def test_streams_end_at_their_deadline(both_servers: tuple[Server, Server]) -> None:
     watch = f'{{"create_request":{{"key":"{base64_text(b"nothing")}"}}}}'
     assert len(check_same_results(both_servers, "/v3/watch", watch, "500m")) == 1
@@ -190,6 +192,7 @@ def test_streams_without_permission_fail(reference: Kind, candidate: Kind, tmp_p
             assert check_same(servers, "/v3/" + path, body, Authorization="wrong").status == 401
 
 
+@pytest.mark.release
 def test_watch_of_the_past(both_servers: tuple[Server, Server]) -> None:
     key = base64_text(b"watched")
     revisions = []
@@ -286,6 +289,7 @@ def read_token(server: Server) -> str:
     return found[1]
 
 
+@pytest.mark.release
 def test_users_and_roles(reference: Kind, candidate: Kind, tmp_path: Path) -> None:
     with pair(reference, candidate, tmp_path, ("--bcrypt-cost=4",)) as servers:
         for path, body in AUTH_SCRIPT:
@@ -305,6 +309,7 @@ def test_users_and_roles(reference: Kind, candidate: Kind, tmp_path: Path) -> No
         assert check_same(servers, "/v3/kv/range", RANGE).status == 200
 
 
+@pytest.mark.release
 def test_bearer_token_is_accepted(candidate: Kind, tmp_path: Path) -> None:
     """Since etcd 3.6, `Authorization: Bearer <token>` is accepted."""
     with Server(candidate, tmp_path, ("--bcrypt-cost=4",)) as server:

@@ -77,6 +77,7 @@ REQUESTS: dict[str, bytes] = {
 }
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", REQUESTS)
 def test_malformed_requests_have_equal_responses(servers: tuple[Server, Server], name: str) -> None:
     (their_head, their_body), (our_head, our_body) = (
@@ -88,6 +89,7 @@ def test_malformed_requests_have_equal_responses(servers: tuple[Server, Server],
         assert our_head.split(b" ", 2)[2].split(b"\r\n")[0] == their_head.split(b" ", 2)[2].split(b"\r\n")[0]
 
 
+@pytest.mark.release
 def test_every_byte_in_the_host_header(servers: tuple[Server, Server]) -> None:
     """The host is either unknown (421) or malformed (400). CR and LF would end the header."""
     requests = [health(b"Host: a%cb" % byte) for byte in range(256) if byte not in b"\r\n"]

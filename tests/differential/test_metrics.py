@@ -159,6 +159,7 @@ def pages(
         yield found[0], found[1]
 
 
+@pytest.mark.release
 def test_metric_names_types_and_help_are_equal(pages: tuple[Scrape, Scrape]) -> None:
     theirs, ours = pages
     assert metric_types(theirs, ETCD_ONLY) == metric_types(ours, ETCDPY_ONLY)

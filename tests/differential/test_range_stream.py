@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 
 KEYS = 40

@@ -38,6 +38,7 @@ def put_large_values(client: Client) -> None:
         client.call(pb.TxnRequest(success=operations[first : first + 10]))
 
 
+@pytest.mark.release
 def test_large_response_is_fragmented_only_on_request(either_client: Client) -> None:
     put_large_values(either_client)
     with closing(either_client.watch_stream()) as stream:
@@ -75,6 +76,7 @@ def check_fragments(stream: WatchStream) -> None:
     assert events[0] == events[1]
 
 
+@pytest.mark.release
 def test_every_watch_receives_every_revision_once(either_client: Client) -> None:
     """Half of the watches start at an old revision, while new writes arrive."""
     start = either_client.put(b"shared/0").header.revision

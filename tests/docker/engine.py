@@ -83,7 +83,7 @@ def running_engine() -> Iterator[tuple[str, ...]]:
         directory = Path(name)
         socket = f"unix://{directory}/socket"
         environment.setenv("DOCKER_HOST", socket)
-        if not sized(False, True):  # compiling takes minutes, so only `-m slow` does it
+        if not sized(False, True):  # compiling takes minutes, so only `--long` does it
             environment.setenv("ETCDPY_PURE", "1")
         command = [*WITH_OWN_NAMESPACES, "dockerd", f"--host={socket}"]
         command += [f"--{name}={directory}/{name}" for name in ("data-root", "exec-root", "pidfile")]

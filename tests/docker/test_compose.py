@@ -120,6 +120,7 @@ def test_other_address_needs_a_protection_and_the_refusal_stops_nothing(project)
     project.lose_volume("m3")
 
 
+@pytest.mark.explore
 def test_ten_quotas_of_writes_to_a_few_keys_cause_no_outage(project):
     project.set(f"ETCD_QUOTA_BACKEND_BYTES={QUOTA_BYTES}")
     project.run(START)
@@ -128,6 +129,7 @@ def test_ten_quotas_of_writes_to_a_few_keys_cause_no_outage(project):
     assert "alarms" not in project.ctl("alarm list")
 
 
+@pytest.mark.explore
 @pytest.mark.timeout(3600)
 def test_each_change_keeps_the_cluster_and_lets_a_member_replace_itself(project):
     project.set(f"ETCD_QUOTA_BACKEND_BYTES={QUOTA_BYTES}")
@@ -170,6 +172,7 @@ def test_each_change_keeps_the_cluster_and_lets_a_member_replace_itself(project)
     project.check_members()
 
 
+@pytest.mark.explore
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("state", ["running", "stop", "down"])
 def test_each_procedure_works_from_a_running_and_a_stopped_cluster(state, project):
@@ -204,6 +207,7 @@ def test_each_procedure_works_from_a_running_and_a_stopped_cluster(state, projec
     assert [one.get("isLearner") for one in project.ctl("member list", 42379)["members"]] == [None] * 4
 
 
+@pytest.mark.explore
 def test_cluster_gets_a_new_ca_after_its_directory_is_lost(project):
     project.set("ETCDPY_TLS=true")
     project.login = WITH_CA
@@ -213,6 +217,7 @@ def test_cluster_gets_a_new_ca_after_its_directory_is_lost(project):
     project.check_members()
 
 
+@pytest.mark.explore
 def test_scripts_work_from_the_example_and_never_stop_its_service(project):
     def run(commands):
         return project.run(f"cd examples/compose\n{commands.replace('deploy/', '../../deploy/')}")

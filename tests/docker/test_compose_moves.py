@@ -62,6 +62,7 @@ def test_included_cluster_names_the_line_that_keeps_its_data(cluster):
     cluster.check_members()
 
 
+@pytest.mark.explore
 def test_clone_with_the_same_name_gets_the_volumes_only_if_it_takes_them_over(cluster, tmp_path_factory):
     cluster.run(START)
     cluster.put("kept")
@@ -87,6 +88,7 @@ def test_previous_release_is_upgraded_under_load(cluster):
     assert "ETCDPY_VOLUMES_OF=cluster" in refusal(cluster, include(cluster))
 
 
+@pytest.mark.explore
 def test_previous_release_is_upgraded_and_included_at_once(cluster):
     cluster.check_out_release(PREVIOUS_RELEASE)
     cluster.run(START)

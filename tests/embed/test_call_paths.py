@@ -8,7 +8,7 @@ import pytest
 
 from tests.support import call_path
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 ROOT = Path(__file__).resolve().parents[2]
 # Lower a number when a path gets shorter; do not raise one. The coding of numbers in `wire` does not count.

@@ -30,6 +30,7 @@ def test_doctor_finds_an_expiring_peer_client_certificate(own_stage):  # noqa: F
     assert text.endswith("It is used by --peer-client-cert-file of default.")
 
 
+@pytest.mark.release
 def test_generated_certificates_are_reported_and_can_be_renewed(own_stage):  # noqa: F811
     peer, client = (f"https://127.0.0.1:{port}" for port in free_ports(2))
     names = ("--listen-peer-urls", "--initial-advertise-peer-urls", "--initial-cluster=default")

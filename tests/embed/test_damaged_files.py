@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.land
 
 
+@pytest.mark.release
 def test_a_discarded_tail_is_logged(candidate: Kind, tmp_path: Path) -> None:
     with Server(candidate, tmp_path) as server:
         server.stop()

@@ -41,6 +41,7 @@ async def get(channel: grpc.aio.Channel, key: bytes) -> pb.RangeResponse:
     return await call(channel, "/etcdserverpb.KV/Range", pb.RangeRequest(key=key), pb.RangeResponse)
 
 
+@pytest.mark.land
 def test_embedded_member_serves_clients_and_cleans_up() -> None:
     async def scenario() -> Path:
         async with embed.member() as etcd:
@@ -61,6 +62,7 @@ def test_embedded_member_serves_clients_and_cleans_up() -> None:
     gc.collect()
 
 
+@pytest.mark.land
 def test_start_does_not_wait_for_a_heartbeat_or_election_timeout(tmp_path: Path) -> None:
     async def scenario() -> None:
         config = Config.for_test(tmp_path)
@@ -71,6 +73,7 @@ def test_start_does_not_wait_for_a_heartbeat_or_election_timeout(tmp_path: Path)
     asyncio.run(scenario())
 
 
+@pytest.mark.land
 def test_two_members_in_one_process_are_independent() -> None:
     async def scenario() -> None:
         async with (
@@ -85,6 +88,7 @@ def test_two_members_in_one_process_are_independent() -> None:
     asyncio.run(scenario())
 
 
+@pytest.mark.release
 def test_members_reach_each_other_over_unix_sockets(tmp_path: Path, socket_dir: Path) -> None:
     names = ("a", "b", "c")
     urls = {name: Url(f"unix://{socket_dir}/{name}.sock") for name in names}
@@ -117,6 +121,7 @@ def test_members_reach_each_other_over_unix_sockets(tmp_path: Path, socket_dir: 
     asyncio.run(scenario())
 
 
+@pytest.mark.land
 def test_written_keys_survive_a_restart(tmp_path: Path) -> None:
     async def run(check: bool) -> None:
         server = await embed.start(Config.for_test(tmp_path), Logger.silent())
@@ -133,6 +138,7 @@ def test_written_keys_survive_a_restart(tmp_path: Path) -> None:
     asyncio.run(run(True))
 
 
+@pytest.mark.land
 def test_defragmentation_includes_changes_that_are_not_flushed(tmp_path: Path) -> None:
     """As in etcd, defragmentation directly after a compaction frees the space of the deleted keys."""
 
@@ -164,6 +170,7 @@ def test_directory_in_use_is_refused(tmp_path: Path) -> None:
     asyncio.run(scenario())
 
 
+@pytest.mark.land
 @pytest.mark.patches
 def test_failed_backend_write_stops_the_member_and_loses_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -200,6 +207,7 @@ def test_failed_backend_write_stops_the_member_and_loses_nothing(
     asyncio.run(check_key())
 
 
+@pytest.mark.land
 @pytest.mark.patches
 def test_internal_error_while_applying_stops_the_member(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -235,6 +243,7 @@ def test_client_library_with_the_same_messages_can_be_imported() -> None:
     assert other_class is not pb.PutRequest
 
 
+@pytest.mark.land
 def test_a_stopping_member_sends_its_queued_events() -> None:
     sink = RecordingSink()
 

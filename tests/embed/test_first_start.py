@@ -46,6 +46,7 @@ def start(tmp_path, monkeypatch):
         yield start
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("join", ["", "--join=http://127.0.0.1:{taken}"])
 @pytest.mark.parametrize(
     ("flags", "error"),

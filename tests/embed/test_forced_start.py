@@ -14,7 +14,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.base.scheduler import ROWS_MAX
 from etcdpy.server.startup.bootstrap import layout
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 
 async def call(start):

@@ -61,6 +61,7 @@ async def test_connections_to_peers_have_keepalive():
     await client.close()
 
 
+@pytest.mark.release
 def test_spans_for_a_loopback_collector_avoid_the_proxy(candidate, tmp_path):
     with SpanReceiver() as receiver, socket.socket() as proxy:
         proxy.bind(("127.0.0.1", 0))  # it refuses connections

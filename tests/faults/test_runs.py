@@ -1,10 +1,10 @@
-"""Runs of `tests.faults.run`: a short one for CI, and long ones with `-m slow`."""
+"""Runs of `tests.faults.run`: a short one for CI, and long ones for the third tier."""
 
 import pytest
 
 from tests.faults.run import main, parse_options
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.land
 
 
 @pytest.mark.timeout(600)
@@ -15,12 +15,14 @@ def test_short_run(tmp_path, seed):
     )
 
 
+@pytest.mark.explore
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("members", ["--members=3", "--members=5", "--members=5 --etcd=3.5,3.6,3.7"])
 def test_long_run(tmp_path, seed, members):
     assert main([f"--seed={seed}", "--seconds=600", *members.split(), f"--directory={tmp_path}"]) == 0
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("argument", "message"),
     [

@@ -98,7 +98,7 @@ def test_member_on_macos_serves_etcdctl(server):
         assert subprocess.check_output([*etcdctl, *command.split()], env=clean_environment()) == output
 
 
-@pytest.mark.release
+@pytest.mark.explore
 @pytest.mark.timeout(1200)
 def test_tests_of_the_readme_pass_on_macos():
     with tempfile.TemporaryDirectory() as short:

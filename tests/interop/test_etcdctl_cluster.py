@@ -244,6 +244,7 @@ def test_move_leader_changes_the_leader(etcdctl: Etcdctl, cluster: MixedCluster)
             eventually(lambda member=target: cluster.leader() is member)
 
 
+@pytest.mark.explore
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize("members", [1, 3])
 @pytest.mark.parametrize("version", ["3.5", "3.4"])
@@ -263,6 +264,7 @@ def test_check_datascale_passes(candidate: Kind, tmp_path: Path, version: str, m
             assert "PASS: " in printed
 
 
+@pytest.mark.explore
 @pytest.mark.timeout(200)
 @pytest.mark.parametrize("members", [1, 3])
 @pytest.mark.parametrize("program", ["etcdctl 3.5", "etcdctl 3.4", "etcdpyctl"])

@@ -21,7 +21,7 @@ from tests.support.relay import Relay
 from tests.support.scrape import scrape
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.explore
 
 # With these flags, a member neither campaigns nor steps down by itself during the test.
 LONG_TIMEOUT = ("--election-timeout=20000", "--heartbeat-interval=250")

@@ -112,7 +112,7 @@ def test_members_are_downgraded_to_3_6_and_upgraded_again(tmp_path: Path, releas
         cluster.check_equal_data()
 
 
-@pytest.mark.parametrize("releases", [mix("3.5.1 3.5 3.6")])
+@pytest.mark.parametrize("releases", [mix("3.5 3.5 3.6"), mix("3.5.1 3.5 3.6")])
 def test_accounts_and_leases_that_each_member_has_imported_raise_no_alarm(
     tmp_path: Path, releases: str
 ) -> None:

@@ -30,7 +30,7 @@ pytestmark = pytest.mark.land
 CATCH_UP_ENTRIES = 5000
 FREQUENT_SNAPSHOTS = ("--snapshot-count=100", "--strict-reconfig-check=false")
 LARGE_VALUE = 1_400_000
-ALL_RELEASES = "3.7 3.6 3.5.1 ours ours"
+ALL_RELEASES = "3.7 3.6 3.5 ours ours"
 
 
 def write_history(client: Client, entries: int) -> int:

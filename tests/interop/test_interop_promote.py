@@ -99,6 +99,7 @@ def test_promotion_without_a_token_is_refused(reference: Kind, candidate: Kind, 
             eventually(lambda: is_promoted(promote_at(cluster.members[0], identity, root)))
 
 
+@pytest.mark.explore
 def test_leader_of_3_5_1_refuses_forwarded_promotions(candidate: Kind, tmp_path: Path) -> None:
     """It ignores the token of forwarded calls, so the calls time out at followers of both kinds."""
     kinds = [old_kind(), old_kind(), candidate]

@@ -84,6 +84,7 @@ def test_token_of_any_member_is_valid_at_all_members(tmp_path: Path, releases: s
             check_tokens(cluster, cluster.members[int(leader)], cluster.members)
 
 
+@pytest.mark.explore
 def test_tokens_of_etcdpy_are_valid_under_every_leader(tmp_path: Path) -> None:
     with MixedCluster(tmp_path, kinds_of("3.5.1 3.7 ours"), (QUICK_PASSWORDS,)) as cluster:
         for leader in cluster.members[:2]:

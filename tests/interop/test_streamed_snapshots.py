@@ -12,7 +12,7 @@ from etcdpy import embed
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.storage.bolt import BoltFile
 from tests.support.client import Client
-from tests.support.programs import built_kind, built_programs
+from tests.support.programs import OLD_CASE, built_kind, built_programs
 from tests.support.server import Server
 from tests.support.small_disk import on_small_disk
 from tests.support.waiting import eventually
@@ -54,9 +54,7 @@ async def snapshot_during_a_compaction(release):
             )
 
 
-@pytest.mark.parametrize(
-    "release", ["3.7", *(pytest.param(old, marks=pytest.mark.release) for old in ("3.6", "3.5", "3.5.1"))]
-)
+@pytest.mark.parametrize("release", ["3.7", "3.6", "3.5", OLD_CASE])
 def test_etcd_finishes_the_compaction_that_a_snapshot_has_interrupted(tmp_path, release):
     data, expected, digest = asyncio.run(snapshot_during_a_compaction(release))
     assert b"finishedCompactRev" not in dict(BoltFile(data).items(b"meta"))

@@ -19,7 +19,7 @@ from tests.support.programs import clean_environment
 from tests.support.quorum import MixedCluster
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.explore, pytest.mark.timeout(900)]
 SECONDS_MAX = 120
 CONTROLLERS = "deployment,replicaset,garbagecollector"
 

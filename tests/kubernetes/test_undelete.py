@@ -54,6 +54,7 @@ class Plane:
             assert "Nothing to create" in output
 
 
+@pytest.mark.explore
 def test_a_namespace_comes_back_five_times_in_five(candidate, tmp_path):
     with Node(tmp_path / "node1", candidate) as node, node.kubernetes() as api:
         plane = Plane(node, api)
@@ -96,6 +97,7 @@ def test_encrypted_secrets_come_back_after_a_compaction_and_an_interruption(cand
             plane.judge()
 
 
+@pytest.mark.explore
 def test_a_namespace_comes_back_on_etcd(reference, tmp_path):
     with Node(tmp_path / "node1", reference) as node, node.kubernetes(steps.NO_COMPACTION) as api:
         plane = Plane(node, api)
@@ -116,6 +118,7 @@ def test_a_namespace_comes_back_on_etcd(reference, tmp_path):
         plane.judge()
 
 
+@pytest.mark.explore
 def test_a_crd_and_a_deployment_come_back_with_their_dependents(candidate, tmp_path):
     with Node(tmp_path / "node1", candidate) as node, node.kubernetes(steps.NO_COMPACTION) as api:
         plane = Plane(node, api)
@@ -137,6 +140,7 @@ def test_a_crd_and_a_deployment_come_back_with_their_dependents(candidate, tmp_p
         plane.judge()
 
 
+@pytest.mark.explore
 def test_the_check_fails_after_writes_beside_the_controller_manager(candidate, tmp_path):
     with Node(tmp_path / "node1", candidate) as node, node.kubernetes(steps.NO_COMPACTION) as api:
         shop = Shop(api, "shop", 3)

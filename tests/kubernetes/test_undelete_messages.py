@@ -9,7 +9,7 @@ from tests.kubernetes import undeleting as steps
 from tests.kubernetes.node import PAGE, Node, patiently
 from tests.kubernetes.shop import SECRET, Namespace, Shop
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.explore, pytest.mark.timeout(1200)]
 WRITE_UNASKED = steps.WRITE.rstrip() + " --yes"
 
 

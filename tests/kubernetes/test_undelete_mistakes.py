@@ -16,7 +16,7 @@ from tests.kubernetes.node import Node, patiently
 from tests.kubernetes.shop import Namespace, Office, workload
 from tests.support.programs import BOTH_KINDS, conda_program
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.explore, pytest.mark.timeout(1200)]
 COMPARED = "deploy,rs,svc,sa,cm,clusterroles,clusterrolebindings,validatingwebhookconfigurations"
 CLUSTER_SCOPED = """
 apiVersion: rbac.authorization.k8s.io/v1

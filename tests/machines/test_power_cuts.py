@@ -13,7 +13,7 @@ from tests.machines.machine import connected_machines
 from tests.support.tiers import needs
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.release, needs(find_problem), pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.explore, needs(find_problem), pytest.mark.timeout(3600)]
 
 ROUNDS = 3
 

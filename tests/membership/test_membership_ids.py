@@ -96,6 +96,7 @@ def test_urls_are_parsed(text: str, host: str, port: int) -> None:
     assert Url.parse(url) == url
 
 
+@pytest.mark.release
 @some
 @given(st.text() | st.text(alphabet="http://[]:%@?#u ni1a.,", max_size=20))
 def test_any_text_is_parsed_or_refused(text: str) -> None:

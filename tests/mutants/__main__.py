@@ -107,7 +107,12 @@ def judge_apart(
     def run_pytest() -> None:
         tests = options.tests or [str(ROOT / "tests" / path) for path in area.tests]
         runner = Runner(area, mutants, judge_all, reuse=options.reuse)
-        sys.exit(pytest.main([*PYTEST_OPTIONS.split(), f"--basetemp={directory}", *tests], plugins=[runner]))
+        sys.exit(
+            pytest.main(
+                [*PYTEST_OPTIONS.split(), "-m=not (needs or explore)", f"--basetemp={directory}", *tests],
+                plugins=[runner],
+            )
+        )
 
     with tempfile.TemporaryFile("w+") as verdicts, tempfile.TemporaryDirectory() as directory:
         process = multiprocessing.get_context("fork").Process(target=run_pytest)

@@ -15,7 +15,7 @@ from tests.mutants.survivors import read_survivors
 if TYPE_CHECKING:
     from pathlib import Path
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.explore
 
 EXAMPLE = """
 def example(items, low):
@@ -103,7 +103,6 @@ def test_the_arguments_of_decisions_are_confused_and_left_out(tmp_path: Path) ->
     ]
 
 
-@pytest.mark.release
 def test_a_run_outlasts_a_hang_and_a_crash_and_fails_on_a_survivor(tmp_path: Path) -> None:
     (tmp_path / "test_example.py").write_text(TESTS)
     arguments = ["membership", "--only", "membership.py:quorum", "--tests", str(tmp_path)]

@@ -10,7 +10,7 @@ from tests.manual.page import ROOT
 from tests.node.rig import ETCDCTL, KUBECTL, STATUS, blocks
 from tests.support.releases import PREVIOUS_RELEASE, PREVIOUS_VERSION
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(2400), pytest.mark.usefixtures("namespace")]
+pytestmark = [pytest.mark.explore, pytest.mark.timeout(2400), pytest.mark.usefixtures("namespace")]
 PAGE = "deploy/helm/README.md"
 _, INSTALL = blocks(PAGE, "Install")
 PUT, FETCH, LOG_IN = blocks(PAGE, "Connect")

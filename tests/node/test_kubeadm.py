@@ -4,7 +4,7 @@ import pytest
 
 from tests.node.rig import blocks
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(2400), pytest.mark.usefixtures("namespace")]
+pytestmark = [pytest.mark.explore, pytest.mark.timeout(2400), pytest.mark.usefixtures("namespace")]
 PAGE = "deploy/kubeadm/README.md"
 MARK = "kubectl -n etcd create configmap"
 

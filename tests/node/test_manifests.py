@@ -5,7 +5,7 @@ import pytest
 from tests.node.rig import ETCDCTL, KUBECTL, STATUS, blocks
 from tests.support.releases import PREVIOUS_RELEASE
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(2400), pytest.mark.usefixtures("namespace")]
+pytestmark = [pytest.mark.explore, pytest.mark.timeout(2400), pytest.mark.usefixtures("namespace")]
 # The chart's own certificates stand in for those of cert-manager.
 PREPARE = """
 CURRENT=$IMAGE:$(sed -n 's/^appVersion: //p' deploy/helm/etcdpy/Chart.yaml) &&

@@ -7,7 +7,7 @@ import pytest
 
 from tests.node.rig import ETCDCTL, KUBECTL, STATUS, blocks, delete_pods
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(2400), pytest.mark.usefixtures("namespace")]
+pytestmark = [pytest.mark.explore, pytest.mark.timeout(2400), pytest.mark.usefixtures("namespace")]
 _, INSTALL = blocks("deploy/helm/README.md", "Install")
 UPGRADE = (
     "helm upgrade etcd deploy/helm/etcdpy -n etcd --reset-then-reuse-values --set podLabels.run=$RANDOM && "

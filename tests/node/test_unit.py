@@ -9,7 +9,7 @@ from tests.manual.page import ROOT
 from tests.node.rig import blocks
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.explore, pytest.mark.timeout(2400)]
 INSTALL, MAKE_DIRECTORY = blocks("docs/operate/cluster.md", "Run it under systemd")
 UPGRADE_PAGE = (ROOT / "docs/operate/upgrade.md").read_text()
 *_, CHECK, UPGRADE, _, GO_BACK = re.findall(r"```sh\n([^`]+)", UPGRADE_PAGE)

@@ -11,6 +11,7 @@ STEPS = 2000
 SEEDS = range(sized(12, 30))
 
 
+@pytest.mark.land
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("size", [1, 3, 5])
 def test_raft_is_safe_under_faults(size: int, seed: int) -> None:

@@ -106,7 +106,7 @@ def test_real_starts(tmp_path, name):
         assert bool(read_switch(database)) == ("ALLOW_NONE_AUTHENTICATION=no" in row.variables)
 
 
-@pytest.mark.release
+@pytest.mark.explore
 @NEEDS_NAMESPACE
 @pytest.mark.parametrize("name", TABLE)
 def test_etcd_starts_too(tmp_path, name):

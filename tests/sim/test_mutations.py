@@ -40,6 +40,7 @@ def test_a_mutation_is_found(name: str, record_property: Callable[[str, object],
     assert_found(name, record_property)
 
 
+@pytest.mark.explore
 @pytest.mark.timeout(10 * SEEDS_MAX)  # a seed can take five seconds of CPU time
 @pytest.mark.parametrize("name", sorted(RARE))
 def test_a_rare_mutation_is_found(name: str, record_property: Callable[[str, object], None]) -> None:

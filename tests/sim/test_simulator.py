@@ -67,7 +67,7 @@ def missing_events(outcomes: list[run.Outcome]) -> frozenset[str]:
     return run.EVENTS - set(run.events_of(outcomes))
 
 
-@pytest.mark.release
+@pytest.mark.explore
 @pytest.mark.timeout(0)
 def test_new_seeds_are_correct() -> None:
     first = time.time_ns() // 1000

@@ -1,7 +1,6 @@
 """Starts members by fork, which saves half a second of imports for each.
 
-Runs with `--long` and benchmarks start the installed program, as do tests that change its command
-or Python's environment.
+Benchmarks start the installed program, as do tests that change its command or Python's environment.
 """
 
 import atexit
@@ -13,7 +12,7 @@ from etcdpy.testing.cluster import Cluster, ClusterMember
 from etcdpy.testing.starter import Starter, can_fork
 
 from .programs import etcdpy_command
-from .tiers import is_short_run
+from .tiers import is_test_run
 
 
 def _import_settings() -> dict[str, str]:
@@ -31,7 +30,7 @@ class ForkingCluster(Cluster):
 
     def launch(self, member: ClusterMember) -> None:
         is_usual = self.command in USUAL_COMMANDS and not member.command_prefix
-        forks = is_usual and is_short_run() and can_fork() and _import_settings() == _FIRST_SETTINGS
+        forks = is_usual and is_test_run() and can_fork() and _import_settings() == _FIRST_SETTINGS
         self._starter = _shared_starter() if forks else None
         super().launch(member)
 

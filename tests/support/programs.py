@@ -3,10 +3,10 @@
 The releases of etcd are built with Go from the modules in `tests/go`, which pin their versions. Kubernetes'
 tests of its storage are built from `tests/kubernetes`.
 `python -m tests.support.programs` builds them in advance. etcd and etcdctl 3.4 of Debian are also tested if
-they are installed. Only slow tests use jetcd, which Maven downloads on first use.
+they are installed. Maven downloads jetcd on first use.
 
 3.5.1 has faults that later releases have repaired, so it is tested besides the newest 3.5. Not every module
-proxy serves so old a release. Its tests are then skipped. If Go cannot get another release, its tests fail.
+proxy serves so old a release, so only tests marked `explore` may use it.
 
 Tests that compare servers use two *kinds*: the reference is etcd, and the candidate is etcdpy. With
 `--candidate=etcd`, both are etcd. This checks the tests: every difference that they report is their own
@@ -14,7 +14,6 @@ error.
 """
 
 import contextlib
-import functools
 import os
 import re
 import shutil
@@ -41,6 +40,7 @@ GO_MODULES = Path(__file__).parent.parent / "go"
 GO_RELEASES = ("3.5.1", "3.5", "3.6", "3.7")
 REFERENCE_RELEASE = "3.7"
 OLD_RELEASE = "3.5.1"
+OLD_CASE = pytest.param(OLD_RELEASE, marks=pytest.mark.explore)
 # The names of two fixtures, for tests that run on both servers. The run on etcd checks the test, not etcdpy.
 BOTH_KINDS = ("candidate", pytest.param("reference", marks=pytest.mark.release))
 KUBERNETES_MODULE = Path(__file__).parent.parent / "kubernetes"
@@ -128,7 +128,7 @@ def built_programs(release: str) -> Path:
     Missing programs are built in a temporary directory, which is renamed at the end. An interrupted build
     therefore leaves no incomplete directory.
     """
-    check_marker(f"etcd {release}")
+    check_marker(f"etcd {release}", "explore" if release == OLD_RELEASE else "land")
     module = GO_MODULES / f"etcd-{release}"
     found = re.search(r"go\.etcd\.io/etcd/server/v3 v(\S+)", (module / "go.mod").read_text())
     assert found is not None, f"{module} does not name a version of etcd"
@@ -136,21 +136,12 @@ def built_programs(release: str) -> Path:
         path = cache / found[1]
         if not path.exists():
             go = installed_program("go")
-            if release == OLD_RELEASE and not _download_sources(go, module):
-                pytest.skip(f"the sources of etcd {release} could not be downloaded")
             with tempfile.TemporaryDirectory(dir=cache) as parent:
                 target = Path(parent) / "bin"
                 subprocess.run([go, "build", "-o", f"{target}/", "tool"], cwd=module, check=True)
                 (target / "server").rename(target / "etcd")
                 target.rename(path)
     return path
-
-
-@functools.cache
-def _download_sources(go: str, module: Path) -> bool:
-    """Return whether Go could get the sources of a module's programs. A process tries that only once."""
-    command = [go, "list", "-deps", "tool"]
-    return subprocess.run(command, cwd=module, stdout=subprocess.DEVNULL, check=False).returncode == 0
 
 
 def built_kubernetes_tests(package: str = ".") -> Path:
@@ -248,10 +239,8 @@ if __name__ == "__main__":
     if shutil.which("go") is None:
         sys.exit("etcd and the tests of Kubernetes are built with Go, which is not installed")
     for each in GO_RELEASES:
-        try:
+        if each != OLD_RELEASE:
             print(built_programs(each))  # noqa: T201 - a program
-        except pytest.skip.Exception as skipped:
-            print(f"Skipped in the tests of etcd {each}: {skipped}")  # noqa: T201
     if "--only-etcd" not in sys.argv:
         print(built_naming_program())  # noqa: T201
         print(built_writers_program())  # noqa: T201

@@ -43,6 +43,8 @@ PREVIOUS_VERSION = (RELEASES[-1] / "version.txt").read_text().strip()
 def mix(text: str, *values: Any, slow: bool = False) -> ParameterSet:
     """Return a test parameter with the releases of the members and more values."""
     marks = [pytest.mark.release] if slow else [pytest.mark.land]
+    if OLD in f"{text} {values}":
+        marks.append(pytest.mark.explore)
     return pytest.param(text, *values, marks=marks, id="-".join([text.replace(" ", "-"), *map(str, values)]))
 
 

@@ -25,9 +25,9 @@ MARKED_FILE = re.compile(rf"^pytestmark = (\[[^\]]*)?pytest\.mark\.({'|'.join(TI
 # Every POSIX system has these programs.
 BASIC_PROGRAMS = ("sh", "env")
 
-_unmarked_test: str | None = None
+_running_test: pytest.Item | None = None
 _is_long_run = False
-_is_short_run = False
+_is_test_run = False
 
 
 def needs(find_problem: Callable[[], str]) -> pytest.MarkDecorator:
@@ -50,12 +50,12 @@ def examples(full: int) -> int:
 
 def is_in_readme_test() -> bool:
     """Return whether a test without a tier's marker is running."""
-    return _unmarked_test is not None
+    return _running_test is not None and not _has_tier(_running_test, "land")
 
 
-def is_short_run() -> bool:
-    """Return whether this process runs tests, and without `--long`."""
-    return _is_short_run
+def is_test_run() -> bool:
+    """Return whether this process runs tests. Benchmarks use their helpers too."""
+    return _is_test_run
 
 
 def installed_program(name: str) -> str:
@@ -67,13 +67,10 @@ def installed_program(name: str) -> str:
     return path
 
 
-def check_marker(program: str) -> None:
-    """Fail the running test if README's command would run it."""
-    if _unmarked_test is not None:
-        pytest.fail(
-            f"{_unmarked_test} needs {program}, which README's command does not install: "
-            "mark the test with @pytest.mark.land"
-        )
+def check_marker(program: str, tier: str = "land") -> None:
+    """Fail the running test if it is below the lowest tier that has a program."""
+    if _running_test is not None and not _has_tier(_running_test, tier):
+        pytest.fail(f"{_running_test.nodeid} needs {program}: mark it with @pytest.mark.{tier}")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -81,9 +78,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    global _is_long_run, _is_short_run
+    global _is_long_run, _is_test_run
     _is_long_run = config.getoption("long")
-    _is_short_run = not _is_long_run
+    _is_test_run = True
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -127,12 +124,14 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
         terminalreporter.write_line('Marked tests did not run. `-m ""` selects all; see tests/README.md.')
 
 
+def _has_tier(item: pytest.Item, tier: str) -> bool:
+    """Return whether a test has the marker of this tier, or of a higher one."""
+    return any(map(item.get_closest_marker, TIERS[TIERS.index(tier) :]))
+
+
 @contextlib.contextmanager
 def _guarded(item: pytest.Item) -> Iterator[None]:
-    """Check each program that this process starts, unless the test has the marker of a tier."""
-    if any(map(item.get_closest_marker, TIERS)):
-        yield
-        return
+    """Check each program that this process starts for a test."""
     start = subprocess.Popen.__init__
 
     def start_checked(process: subprocess.Popen[Any], args: Any, *more: Any, **options: Any) -> None:
@@ -142,8 +141,9 @@ def _guarded(item: pytest.Item) -> Iterator[None]:
         start(process, args, *more, **options)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(sys.modules[__name__], "_unmarked_test", item.nodeid)
-        patch.setattr(subprocess.Popen, "__init__", start_checked)
+        patch.setattr(sys.modules[__name__], "_running_test", item)
+        if is_in_readme_test():
+            patch.setattr(subprocess.Popen, "__init__", start_checked)
         yield
 
 

@@ -577,6 +577,7 @@ def test_silent_stream_is_reopened_after_the_read_timeout() -> None:
         asyncio.run(asyncio.wait_for(scenario(timeout_s), DEADLINE_S))
 
 
+@pytest.mark.land
 def test_unreachable_member_is_logged_with_the_text_of_etcd(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(probing, "PROBE_INTERVAL_S", 0.02)
     monkeypatch.setattr(probing, "WARNING_INTERVAL_S", 0.05)

@@ -115,6 +115,7 @@ def accepts(port):
     return False
 
 
+@pytest.mark.release
 def test_before_the_first_quorum(tmp_path, candidate):
     with closing_cluster(MixedCluster(tmp_path, [candidate] * 2, ["--enable-v2"])) as cluster:
         first, second = cluster.members
@@ -182,6 +183,7 @@ def test_while_the_member_is_paused(tmp_path, socket_dir, candidate):
         assert keys_at(server.endpoint) == {b"patient"}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("kind", [Gateway, GrpcProxy])
 def test_while_a_proxy_is_paused(tmp_path, candidate, kind):
     with (

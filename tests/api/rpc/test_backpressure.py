@@ -104,6 +104,7 @@ async def read_events(peer, stream_id, count):
 # Reads.
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("path", LISTS)
 @pytest.mark.usefixtures("_disk")
 @run_async
@@ -130,6 +131,7 @@ def test_connection_with_a_backlog_starts_no_read_although_there_is_memory():
     assert other.admits(Need.READ, READ_BYTES)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("path", [RANGE, RANGE_STREAM])
 @pytest.mark.usefixtures("_disk")
 @run_async
@@ -205,6 +207,7 @@ async def test_sorted_lists_whose_indexes_take_all_memory_do_not_wait_for_themse
         assert [len(one.fields["kvs"]) for one in await pages] == [KEYS + 1500] * 2
 
 
+@pytest.mark.release
 @run_async
 async def test_one_list_at_a_time_sorts_while_memory_is_short(tmp_path):
     async with small_port(tmp_path) as scene:
@@ -495,6 +498,7 @@ async def test_request_larger_than_the_room_does_not_wait_for_a_small_stalled_on
 # The gateway.
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("path", ["range", "txn"])
 @pytest.mark.usefixtures("_disk")
 @run_async

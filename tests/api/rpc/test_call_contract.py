@@ -231,6 +231,7 @@ async def wait_for_another_call(client: Client) -> None:
         await client.call("/test.Service/Other")
 
 
+@pytest.mark.release
 @run_async
 async def test_pending_bytes_fall_when_the_client_reads() -> None:
     calls: list[Call] = []

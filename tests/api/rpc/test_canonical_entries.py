@@ -57,6 +57,7 @@ def in_txn(operation_tag, request):
     return encode_field(b"\x12", encode_field(operation_tag, request))
 
 
+@pytest.mark.release
 @simulated
 def test_entries_of_all_kinds_are_canonical(seed):
     follower, encoder = Follower(), UnusualEncoder(seed)

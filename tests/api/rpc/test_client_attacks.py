@@ -173,7 +173,7 @@ async def test_reset_calls_count_against_the_limit_of_streams_until_their_work_e
         await wait_until(lambda: not listeners.port.request_bytes)
 
 
-@pytest.mark.release
+@pytest.mark.explore
 @on_both_loops
 async def test_streams_above_the_limit_are_refused_and_streams_need_little_memory(tmp_path: Path) -> None:
     streams_max, extra = 12_000, 300
@@ -287,6 +287,7 @@ async def test_tiny_window_updates_do_not_count_as_progress(tmp_path: Path) -> N
         assert (await peer.until_goaway())[0] == ErrorCode.ENHANCE_YOUR_CALM
 
 
+@pytest.mark.release
 @on_both_loops
 async def test_watcher_that_does_not_read_is_paused(tmp_path: Path) -> None:
     member = port_member()

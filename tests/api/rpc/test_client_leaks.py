@@ -170,6 +170,7 @@ async def run_test(
         await test(ServerUnderTest(listeners, member, settings["trust"]))
 
 
+@pytest.mark.release
 @on_both_loops
 async def test_killed_clients_leave_nothing(tmp_path: Path, settings: dict[str, Any]) -> None:
     async def test(server: ServerUnderTest) -> None:
@@ -195,6 +196,7 @@ async def test_half_closed_clients_leave_nothing(tmp_path: Path) -> None:
     await run_test(tmp_path, {"url": "http://127.0.0.1:0", "trust": None, "files": {}}, test)
 
 
+@pytest.mark.release
 @on_both_loops
 async def test_cancelled_calls_leave_nothing(tmp_path: Path, settings: dict[str, Any]) -> None:
     async def test(server: ServerUnderTest) -> None:
@@ -212,6 +214,7 @@ async def test_cancelled_calls_leave_nothing(tmp_path: Path, settings: dict[str,
     await run_test(tmp_path, settings, test)
 
 
+@pytest.mark.release
 @on_both_loops
 async def test_expired_calls_leave_nothing(tmp_path: Path, settings: dict[str, Any]) -> None:
     async def test(server: ServerUnderTest) -> None:
@@ -278,6 +281,7 @@ async def test_cancelled_http_requests_over_http2_leave_nothing(tmp_path: Path, 
     await run_test(tmp_path, settings, test)
 
 
+@pytest.mark.release
 @on_both_loops
 async def test_shutdown_under_load_leaves_nothing(tmp_path: Path, settings: dict[str, Any]) -> None:
     async def test(server: ServerUnderTest) -> None:
@@ -316,7 +320,7 @@ async def call_until_the_server_stops(server: ServerUnderTest, first_calls_done:
         return
 
 
-@pytest.mark.release
+@pytest.mark.explore
 @on_both_loops
 async def test_a_thousand_clients_leak_no_memory(tmp_path: Path, settings: dict[str, Any]) -> None:
     async def use_client_once(server: ServerUnderTest) -> None:

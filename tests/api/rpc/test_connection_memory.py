@@ -90,6 +90,7 @@ def insecure() -> ssl.SSLContext:
     return context
 
 
+@pytest.mark.explore
 @pytest.mark.parametrize("load", HTTP2_LOADS)
 def test_count_of_http2_covers_the_allocated_memory(load: str) -> None:
     server = Server()
@@ -103,6 +104,7 @@ def test_count_of_http2_covers_the_allocated_memory(load: str) -> None:
         assert allocated() < 1.4 * server.port.memory.used
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("load", HTTP1_LOADS)
 @on_both_loops
 async def test_http1_connections_are_closed_at_the_limit(tmp_path: Path, load: str) -> None:
@@ -213,6 +215,7 @@ def test_requests_of_strangers_leave_room_for_those_of_a_user() -> None:
     assert connect(server, 40).connection.open_calls < 40
 
 
+@pytest.mark.explore
 def test_long_timeouts_and_versions_are_not_cached() -> None:
     router = Server().port.router
     with allocations() as allocated:

@@ -213,6 +213,7 @@ async def test_metadata_and_timeouts_are_applied(tmp_path: Path) -> None:
         peer.close()
 
 
+@pytest.mark.release
 @on_both_loops
 async def test_watch_sends_events_while_the_request_continues(tmp_path: Path) -> None:
     member = port_member()
@@ -247,6 +248,7 @@ async def test_watch_sends_events_while_the_request_continues(tmp_path: Path) ->
         peer.abort()
 
 
+@pytest.mark.release
 @on_both_loops
 async def test_each_message_of_a_stream_is_a_chunk(tmp_path: Path) -> None:
     """Some clients treat each chunk as a message."""
@@ -266,6 +268,7 @@ async def test_each_message_of_a_stream_is_a_chunk(tmp_path: Path) -> None:
         peer.close()
 
 
+@pytest.mark.release
 @on_both_loops
 async def test_message_that_is_encoded_in_slices_is_a_chunk(tmp_path, monkeypatch):
     monkeypatch.setattr("etcdpy.api.rpc.http.gateway.SLICE_S", 0.0)
@@ -292,6 +295,7 @@ async def test_message_with_too_many_values_is_rejected(tmp_path: Path) -> None:
         peer.close()
 
 
+@pytest.mark.release
 @on_both_loops
 async def test_watch_ends_when_the_client_disconnects(tmp_path: Path) -> None:
     member = port_member()
@@ -305,6 +309,7 @@ async def test_watch_ends_when_the_client_disconnects(tmp_path: Path) -> None:
         await wait_until(lambda: member.state.hub.synced_watchers == 0)
 
 
+@pytest.mark.release
 @on_both_loops
 async def test_slow_client_slows_down_its_watch(tmp_path: Path) -> None:
     member = port_member()
@@ -391,6 +396,7 @@ async def test_stream_ends_with_an_error_line(tmp_path: Path) -> None:
         peer.close()
 
 
+@pytest.mark.release
 @on_both_loops
 async def test_snapshot_is_read_as_fast_as_the_client_receives_it(tmp_path: Path) -> None:
     member = port_member()
@@ -415,6 +421,7 @@ async def test_snapshot_is_read_as_fast_as_the_client_receives_it(tmp_path: Path
         await wait_until(lambda: member.snapshot.is_closed)
 
 
+@pytest.mark.release
 @on_both_loops
 async def test_disconnect_while_waiting_for_a_lock_deletes_the_key(tmp_path: Path) -> None:
     member = port_member()
@@ -438,6 +445,7 @@ def find_key(member: FakeMember, key: bytes) -> KeyValue | None:
     return None if data is None else KeyValue.FromString(data)
 
 
+@pytest.mark.release
 @on_both_loops
 async def test_port_stops_during_a_watch(tmp_path: Path) -> None:
     member = port_member()

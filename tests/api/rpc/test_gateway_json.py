@@ -256,6 +256,7 @@ RESPONSES = st.one_of(
 )
 
 
+@pytest.mark.release
 @settings(derandomize=True, max_examples=examples(200), deadline=None)
 @given(message=RESPONSES)
 def test_mapping_equals_that_of_protobuf(message: Message) -> None:

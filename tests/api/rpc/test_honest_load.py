@@ -35,6 +35,7 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.land
 
 
+@pytest.mark.release
 def test_forty_of_the_largest_requests_and_responses_fit_into_the_least_memory():
     message, calls = bytes(Config().max_request_bytes), []
     packed = pack_message(message)
@@ -89,6 +90,7 @@ def test_the_gateway_takes_the_largest_txn_with_a_large_head():
     run_on("asyncio", scenario)
 
 
+@pytest.mark.release
 def test_the_gateway_takes_as_many_operations_as_max_txn_ops_allows(tmp_path):
     config = Config.for_test(tmp_path)
     config.max_txn_ops = 51_000

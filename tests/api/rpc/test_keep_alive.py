@@ -68,6 +68,7 @@ def test_immediate_and_delayed_responses_have_equal_bytes(member: FakeMember, le
     assert len(found[0]) == 1
 
 
+@pytest.mark.release
 def test_requests_may_be_split_anywhere(member: FakeMember) -> None:
     """Headers, two renewals and the half-close arrive in two reads or in two frames."""
     messages = renewal() + renewal(LONG_LEASE)

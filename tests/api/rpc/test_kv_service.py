@@ -306,6 +306,7 @@ async def run_event_loop(count: int = 50) -> None:
         await asyncio.sleep(0)
 
 
+@pytest.mark.land
 @run_async
 async def test_range_stream_waits_for_a_slow_client_and_keeps_its_revision() -> None:
     member = FakeMember()
@@ -324,6 +325,7 @@ async def test_range_stream_waits_for_a_slow_client_and_keeps_its_revision() -> 
     assert {len(kv.value) for kv in whole.kvs} == {1024 * 1024}
 
 
+@pytest.mark.land
 @run_async
 async def test_compaction_waits_for_range_streams_for_a_limited_time() -> None:
     member = FakeMember()
@@ -371,6 +373,7 @@ def small_responses(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequ
     monkeypatch.setattr("etcdpy.state.mvcc.range_reader.STEP_ROWS_MAX", 7)
 
 
+@pytest.mark.land
 @pytest.mark.patches
 @pytest.mark.usefixtures("small_responses")
 @run_async

@@ -107,6 +107,7 @@ def decode(response: Any) -> Any:
     return response if isinstance(response, type) else pb.TxnResponse.FromString(response.SerializeToString())
 
 
+@pytest.mark.release
 @pytest.mark.patches
 @pytest.mark.usefixtures("small_responses")
 @settings(
@@ -256,6 +257,7 @@ async def test_large_response_equals_small_one() -> None:
     assert response == expected
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("transport")
 @run_async
 async def test_range_compares_use_the_state_at_their_start() -> None:

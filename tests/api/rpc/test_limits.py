@@ -48,6 +48,7 @@ async def wait_for_clock(loop: asyncio.AbstractEventLoop) -> None:
 # Processor time.
 
 
+@pytest.mark.release
 @on_both_loops
 async def test_requests_in_one_write_are_served_over_many_turns() -> None:
     loop = asyncio.get_running_loop()

@@ -45,6 +45,7 @@ async def large_list(tmp_path, budget=BUDGET):
         yield scene
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("path", [RANGE, TXN])
 @run_async
 async def test_list_that_fits_needs_the_store_no_more_and_is_no_backlog(tmp_path, path):
@@ -108,6 +109,7 @@ async def test_damage_at_the_end_fails_the_list_before_it_begins(tmp_path):
         assert not response.data
 
 
+@pytest.mark.release
 @run_async
 async def test_gateway_converts_a_buffered_list(tmp_path):
     async with large_list(tmp_path) as scene:

@@ -145,6 +145,7 @@ def guarded() -> Guarded:
     return short_of_disk()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", LARGE_WRITES)
 def test_a_refused_write_raises_no_alarm_and_does_not_fill_the_log(guarded, name) -> None:
     path, request = LARGE_WRITES[name]
@@ -214,6 +215,7 @@ def test_all_methods_are_compared(roomy) -> None:
     assert {path for path in roomy.router.paths if not path.startswith("/grpc.health.")} == set(METHODS)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("path", METHODS)
 @pytest.mark.parametrize("state", ["roomy", "nearly_full"])
 def test_the_answer_does_not_depend_on_what_exists(request, state, path) -> None:

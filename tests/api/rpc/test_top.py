@@ -121,6 +121,7 @@ def test_requests_and_their_bytes(member, client):
     assert b"secret" not in counted.SerializeToString()
 
 
+@pytest.mark.release
 def test_large_responses_and_streams(member, client):
     for batch in range(30):
         puts = [{"key": b"/a/b/%d-%d" % (batch, number), "value": bytes(1000)} for number in range(100)]
@@ -195,6 +196,7 @@ def test_the_gateway_and_websocket(member):
     assert all(row.sent_bytes for row in counted.prefixes if row.prefix)
 
 
+@pytest.mark.release
 def test_users_and_refusals(member, client):
     with FullClient(member.endpoint) as setup:
         enable_auth(setup)

@@ -86,6 +86,7 @@ def keys_of(response: pb.TxnResponse) -> list[bytes]:
     return keys
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("is_chunked", [False, True], ids=["one piece", "chunks"])
 @pytest.mark.parametrize(
     "operation",

@@ -166,6 +166,7 @@ WITHDRAWALS = [
 ]
 
 
+@pytest.mark.land
 @pytest.mark.parametrize("in_snapshot", [False, True], ids=["entry", "snapshot"])
 @pytest.mark.parametrize("is_checked", [False, True], ids=["same-batch", "later"])
 @pytest.mark.parametrize("withdraw", WITHDRAWALS)
@@ -358,6 +359,7 @@ def renew(call):
         call.on_message(pb.LeaseKeepAliveRequest(ID=1).SerializeToString())
 
 
+@pytest.mark.land
 @pytest.mark.parametrize("in_snapshot", [False, True], ids=["entry", "snapshot"])
 @pytest.mark.parametrize("change", [change_password, delete_user, replace_user])
 @pytest.mark.parametrize("path", LONG_CALLS)

@@ -140,6 +140,7 @@ def test_an_embedding_program_can_list_origins():
     assert pages.check(request) is None
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "path",
     ["/v3/kv/put", "/v3beta/kv/put", "/v2/keys/k", "/v2/members", "/console/usage", "/config/local/log"],
@@ -201,6 +202,7 @@ def test_websocket_clients_that_send_an_origin(server, origin, host, status):
     assert watch_over_websocket(f"http://{server.endpoint}", origin, host) == status
 
 
+@pytest.mark.release
 def test_websocket_clients_that_send_an_origin_over_tls(candidate, tmp_path):
     authority = Authority(tmp_path / "certificates")
     server = Server(candidate, tmp_path / "server")
@@ -213,6 +215,7 @@ def test_websocket_clients_that_send_an_origin_over_tls(candidate, tmp_path):
                 assert client.getresponse().status == status
 
 
+@pytest.mark.release
 def test_the_grpc_proxy(server, candidate, tmp_path):
     flags = ["--cors=https://app.example:443", "--advertise-client-url=proxy.example:23790"]
     with GrpcProxy(candidate, tmp_path, [server.endpoint], flags) as proxy:

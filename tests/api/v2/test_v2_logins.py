@@ -52,6 +52,7 @@ async def enable_auth_in_process(server):
         await client.auth_enable()
 
 
+@pytest.mark.release
 def test_only_users_with_the_role_root_get_in(root, connect):
     bob = connect("bob:grün:1")
     assert bob.keys("PUT", "/k", value="hidden").status == 201
@@ -88,6 +89,7 @@ def test_a_login_is_ignored_without_authentication(connect):
     assert connect("nobody:x").keys("PUT", "/k", value="1").status == 201
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("withdrawal", WITHDRAWALS)
 def test_a_withdrawn_right_ends_requests_and_watches(root, connect, withdrawal):
     bob = connect("bob:grün:1")

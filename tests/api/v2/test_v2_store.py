@@ -76,6 +76,7 @@ def full_state(store: V2Store) -> list[object]:
     ]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("seed", range(20))
 def test_store_is_restored_from_rows_and_dumps(seed: int) -> None:
     rng = random.Random(seed)
@@ -147,6 +148,7 @@ def test_malformed_rows_are_rejected(rows: dict[bytes, bytes]) -> None:
         open_store(memory)
 
 
+@pytest.mark.release
 def test_deeply_nested_directories_are_dumped() -> None:
     store = open_store()
     store.set("/1" + "/d" * 5000, "x")

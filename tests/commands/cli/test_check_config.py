@@ -138,6 +138,7 @@ def test_running_member_is_checked_without_its_initial_cluster(check, candidate,
         assert check(*flags) == (0, [])
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("snapshot_count", [1, 10_000])
 def test_peer_url_is_compared_with_the_stored_one(check, candidate, tmp_path, snapshot_count):
     def warnings(*urls):

@@ -199,6 +199,7 @@ def value_of(config: Config, name: str) -> object:
     return getattr(config, FLAGS[name].attribute)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", VALUES)
 def test_flag_is_accepted_from_command_line_and_environment(name: str, tmp_path: Path) -> None:
     default = value_of(Config(), name)
@@ -208,6 +209,7 @@ def test_flag_is_accepted_from_command_line_and_environment(name: str, tmp_path:
     assert value_of(by_variable, name) == value_of(by_flag, name)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", VALUES)
 def test_flag_is_used_or_known_to_be_ineffective(name: str) -> None:
     if FLAGS[name].no_effect:

@@ -55,6 +55,7 @@ def plain(lines):
     return [line.strip() for line in lines if line and not line.startswith("{")]
 
 
+@pytest.mark.release
 def test_a_start_on_a_terminal_says_what_to_do_next(tmp_path):
     with member(tmp_path, ETCDPY_PURE="1") as read:
         lines = read("To get it")
@@ -131,6 +132,7 @@ def test_the_greeting_needs_no_working_directory(programs, tmp_path, monkeypatch
     assert f"{programs}/etcdpyctl put" in text
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("flags", "options"),
     [

@@ -218,7 +218,7 @@ def test_shadowed_variable_is_fatal_like_etcd(
         assert line[key] == log_lines(expected)[-1][key]
 
 
-@pytest.mark.land
+@pytest.mark.release
 @pytest.mark.parametrize("text", REFUSED_FILES)
 def test_files_are_refused_like_etcd(text: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "c.yml").write_text(text + "\n")

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 SECONDS_MAX = 30.0
 

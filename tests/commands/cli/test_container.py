@@ -138,6 +138,7 @@ def test_etcd_data_in_bitnami_volume_needs_an_import(
     assert f"etcdpyutl import --from={data} --data-dir={data.parent}/etcdpy\n" in capsys.readouterr().err
 
 
+@pytest.mark.release
 def test_other_commands_are_executed() -> None:
     done = subprocess.run([*MODULE, "echo", "a", "b"], capture_output=True, text=True, check=True)
     assert done.stdout == "a b\n"

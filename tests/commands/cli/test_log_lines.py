@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from tests.support.programs import Kind
     from tests.support.server import Server
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 
 STARTING = "starting an etcd server"

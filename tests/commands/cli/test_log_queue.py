@@ -111,6 +111,7 @@ def test_a_pipe_that_is_not_blocking_gets_whole_lines():
         assert len(file.read()) == 1 << 20
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("program", ["member", "gateway"])
 def test_a_server_whose_standard_error_is_never_read_serves_and_stops(tmp_path, program):
     reader, writer = full_pipe()

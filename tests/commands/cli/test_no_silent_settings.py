@@ -89,6 +89,7 @@ def test_start_warns_too(tmp_path):
     assert "--force-new-cluster has no effect" in warnings
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("no_password", [False, True])
 def test_outdated_password_does_not_stop_a_join_with_a_certificate(tmp_path, no_password):
     authority = Authority(tmp_path / "pki")

@@ -186,6 +186,7 @@ def test_allow_none_must_be_yes_or_no(monkeypatch, capsys):
     assert "it must be yes or no" in capsys.readouterr().err
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("requests", [[PUT], DISABLED, ENABLED], ids=["open", "disabled", "enabled"])
 def test_member_with_data_serves_without_its_password_only_with_a_login(config, served_open, requests):
     async def scenario():
@@ -205,6 +206,7 @@ def test_member_with_data_needs_no_file_of_its_first_start(data_dirs, capsys):
         assert cli.main([*check, *flags]) == 0, capsys.readouterr().err
 
 
+@pytest.mark.release
 def test_member_learns_of_the_login_by_catching_up(tmp_path, served_open):
     async def scenario():
         *others, behind = configurations(tmp_path, 3, bcrypt_cost=4)
@@ -233,6 +235,7 @@ def test_founders_without_the_password_give_a_quorum_to_the_one_that_has_it(
     assert served_open == [False] * 3
 
 
+@pytest.mark.release
 @pytest.mark.patches
 @pytest.mark.parametrize("password", ["", "secret"])
 def test_joiner_without_its_password_serves_only_with_a_login(tmp_path, served_open, monkeypatch, password):
@@ -262,6 +265,7 @@ def test_joiner_without_its_password_founds_no_cluster(config):
     assert not has_data(config)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "requests",
     [
@@ -284,6 +288,7 @@ def test_existing_data_gets_authentication(config, requests):
     run(scenario())
 
 
+@pytest.mark.release
 def test_cluster_with_authentication_keeps_its_password(config):
     async def scenario():
         await use(config, ENABLED)
@@ -294,6 +299,7 @@ def test_cluster_with_authentication_keeps_its_password(config):
     run(scenario())
 
 
+@pytest.mark.release
 def test_disabled_authentication_stays_disabled(config):
     lines = []
 
@@ -308,6 +314,7 @@ def test_disabled_authentication_stays_disabled(config):
     assert STAYS_DISABLED.encode() in b"".join(lines)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("given", [["a", "a", "a"], ["a", "b", "c"]])
 def test_members_that_start_together_agree_before_they_serve(tmp_path, served_open, given):
     async def scenario():
@@ -319,6 +326,7 @@ def test_members_that_start_together_agree_before_they_serve(tmp_path, served_op
     assert served_open == [False] * 3
 
 
+@pytest.mark.release
 def test_members_that_join_an_open_cluster_together_enable_authentication(tmp_path, served_open):
     async def scenario():
         first, *others = (

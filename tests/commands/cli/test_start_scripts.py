@@ -21,6 +21,7 @@ pytestmark = pytest.mark.land
 WITHOUT_STREAMS = ("sh", "-c", 'exec "$@" <&- >&- 2>&-', "sh", sys.executable)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("command", ["cli --version", "ctl.main version", "utl.main version"])
 def test_program_runs_with_closed_streams(command):
     subprocess.run([*WITHOUT_STREAMS, "-m", *f"etcdpy.commands.{command}".split()], check=True)

@@ -118,6 +118,7 @@ def without_port(code: int, error: object) -> tuple[int, str]:
     return code, " ".join(words)
 
 
+@pytest.mark.release
 def test_low_limit_of_file_descriptors_is_refused(reference: Kind, candidate: Kind, tmp_path: Path) -> None:
     for number, limit in enumerate((140, 150)):
         kinds = (reference, candidate)
@@ -127,6 +128,7 @@ def test_low_limit_of_file_descriptors_is_refused(reference: Kind, candidate: Ki
         )
 
 
+@pytest.mark.release
 def test_data_directory_of_a_proxy_is_refused(reference: Kind, candidate: Kind, tmp_path: Path) -> None:
     theirs, ours = run_members((reference, candidate), tmp_path, [], member_and_proxy)
     text = "invalid datadir; both member and proxy directories exist"
@@ -167,6 +169,7 @@ def old_member() -> Iterator[str]:
     server.server_close()
 
 
+@pytest.mark.release
 def test_joining_an_old_cluster_is_refused(
     reference: Kind, candidate: Kind, tmp_path: Path, old_member: str
 ) -> None:
@@ -199,6 +202,7 @@ def limits_of(pid: int) -> str:
         return file.read()
 
 
+@pytest.mark.release
 def test_member_older_than_the_cluster_version_is_refused(candidate: Kind, tmp_path: Path) -> None:
     """The text is that of etcd's panic."""
     server = Server(candidate, tmp_path)

@@ -43,6 +43,7 @@ def taken():
         yield f"127.0.0.1:{listener.getsockname()[1]}"
 
 
+@pytest.mark.release
 def test_a_taken_port_adds_two_sentences_to_the_log_of_a_terminal(tmp_path, taken):
     client = f"http://127.0.0.1:{free_ports(1)[0]}"
     urls = f"--listen-client-urls={client} --advertise-client-urls={client}"
@@ -54,6 +55,7 @@ def test_a_taken_port_adds_two_sentences_to_the_log_of_a_terminal(tmp_path, take
     assert [json.loads(text)["msg"] for text in log] == [json.loads(text)["msg"] for text in piped]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("line", "variables", "step"),
     [
@@ -68,6 +70,7 @@ def test_the_last_line_is_the_next_step(tmp_path, line, variables, step):
     assert step in output_of(tmp_path, line, **variables)[-1]
 
 
+@pytest.mark.release
 def test_a_start_without_settings_shows_no_json(tmp_path):
     (tmp_path / "default.etcd").touch()  # so it fails before it opens the default ports
     _, cause, step = output_of(tmp_path, "etcdpy")
@@ -99,6 +102,7 @@ def test_the_quiet_log_keeps_warnings(capfd):
     assert capfd.readouterr().err == "Warning: slow disk (data-dir: a)\n"
 
 
+@pytest.mark.release
 def test_a_failed_connection_ends_with_its_cause_and_remedy(tmp_path):
     endpoint = f"127.0.0.1:{free_ports(1)[0]}"
     lines = output_of(tmp_path, f"etcdpyctl --endpoints={endpoint} --command-timeout=1s get a", ETCDCTL_A="b")

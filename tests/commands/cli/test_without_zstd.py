@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.programs import clean_environment
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 PROGRAM = "import sys; sys.modules['_zstd'] = None; from etcdpy.commands.{} import main; sys.exit(main())"
 

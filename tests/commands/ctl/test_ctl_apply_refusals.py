@@ -71,6 +71,7 @@ def test_objects_of_kubernetes_are_never_pruned(scene):
     scene.client.delete("/registry/pods/default/web")
 
 
+@pytest.mark.explore
 def test_a_huge_value_is_refused_without_copies_of_it(scene, monkeypatch):
     size, check_sizes, peaks = 20 << 20, apply.check_sizes, []
 
@@ -89,6 +90,7 @@ def test_a_huge_value_is_refused_without_copies_of_it(scene, monkeypatch):
     assert peaks[0] < 1.5 * size
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("before", "after"),
     [

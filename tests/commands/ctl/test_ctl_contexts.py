@@ -51,6 +51,7 @@ def scene(served, tmp_path, capfd, monkeypatch):
     return scene
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_a_context_replaces_all_connection_settings_and_no_others(scene, monkeypatch, encoding):
     scene.context.write_text(scene.context.read_text(), encoding, newline="\r\n")

@@ -155,6 +155,7 @@ def test_refusals_before_the_editor_opens(scene, drafts, monkeypatch):
     assert not any(drafts.iterdir())
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("script", "code", "value", "is_kept"),
     [

@@ -39,6 +39,7 @@ def scene(served, tmp_path, capfd, monkeypatch):
     return FileScene(*served, tmp_path, capfd, monkeypatch)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("form", ["simple", "json"])
 def test_odd_keys_and_values_survive(scene, form):
     pairs = odd_pairs()
@@ -147,6 +148,7 @@ def test_a_dump_without_temporary_space(scene, monkeypatch):
     assert "set TMPDIR" in scene.errors
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("unbuffered", ["", "1"])
 def test_a_dump_that_is_cut_short_fails(scene, unbuffered):
     scene.put(large="v" * 10_000)
@@ -313,6 +315,7 @@ def test_an_interrupted_run_converges(scene, cause):
     assert [pair.version for pair in scene.client.get(prefix(scene.root))] == [1] * len(TWENTY)
 
 
+@pytest.mark.release
 def test_permissions(scene):
     root, alice = scene.root, f"--user=alice:{PASSWORD}"
     scene.save({f"own/{name}": value for name, value in TWENTY.items()})
@@ -373,6 +376,7 @@ def test_invalid_input_needs_no_connection(text, line, code, error, tmp_path, ca
     assert error in scene.errors
 
 
+@pytest.mark.release
 def test_pipes(scene, monkeypatch):
     scene.put({f"from/{number}": "v" * 15_000 for number in range(20)})
     source, copy = scene.process("dump", f"{scene.prefix}from/"), f"--dest-prefix={scene.prefix}to/"
@@ -388,6 +392,7 @@ def test_pipes(scene, monkeypatch):
     assert "too large" in scene.errors
 
 
+@pytest.mark.release
 def test_on_a_terminal(scene):
     def run(*arguments, typed=b""):
         ours, theirs = pty.openpty()

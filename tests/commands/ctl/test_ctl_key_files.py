@@ -100,6 +100,7 @@ def test_the_json_form():
     assert not set(shown) & set("\x1b\x7f\x85\x9b\u202e")
 
 
+@pytest.mark.release
 @each_form
 @pytest.mark.usefixtures("parser")
 def test_each_odd_text_survives_as_prefix_name_and_last_value(form):
@@ -143,6 +144,7 @@ TEXTS = st.text(st.sampled_from(" \n\n\t\r\\\"'#:-a") | st.characters(codec="utf
 )
 
 
+@pytest.mark.release
 @each_form
 @settings(max_examples=150, deadline=None, derandomize=True)
 @given(values=st.dictionaries(TEXTS, TEXTS | st.binary(max_size=9), max_size=4))

@@ -101,6 +101,7 @@ def test_a_snapshot_is_a_source(scene, tmp_path):
     assert ("deleted on purpose" in output, "0 left out" in output, scene.has(*RESTORED)) == (True,) * 3
 
 
+@pytest.mark.release
 @ETCDPY
 def test_the_backup_has_a_mark_before_a_compaction_and_a_base(scene):
     began = scene.delete_shop(midway=lambda: (scene.compact(), scene.ctl("backup now")))
@@ -287,6 +288,7 @@ def test_an_owner_in_an_aggregated_api_does_not_count_as_gone(scene):
     assert scene.has(secret)
 
 
+@pytest.mark.release
 @ETCDPY
 @pytest.mark.parametrize("from_backup", [False, True])
 def test_one_object_of_a_deleted_namespace_returns_with_dependents_that_went_first(scene, from_backup):

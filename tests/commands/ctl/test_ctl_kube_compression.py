@@ -68,6 +68,7 @@ def test_the_limit_is_that_of_kubernetes():
         expand(compressed(bytes(EXPANDED_BYTES_MAX + 1)))
 
 
+@pytest.mark.explore
 @pytest.mark.parametrize("declared_size", [0, EXPANDED_BYTES_MAX, 1 << 30])
 def test_a_huge_content_is_not_expanded(declared_size):
     value = bomb(declared_size)

@@ -58,6 +58,7 @@ def record(number, status, modified_at=1_700_000_000):
     return SECRET.but(path=f"shop/sh.helm.release.v1.web.v{number}", metadata={11: labels})
 
 
+@pytest.mark.release
 @ETCDPY
 @pytest.mark.parametrize("source", ["history", "backup", "snapshot"])
 def test_each_row_of_a_span_returns_as_it_was_before_its_own_deletion(scene, source, tmp_path):
@@ -221,6 +222,7 @@ def test_the_printed_revert_undoes_an_overwrite(scene, from_snapshot, tmp_path):
     assert scene.has(DEPLOYMENT)
 
 
+@pytest.mark.release
 @ETCDPY
 @pytest.mark.parametrize(
     ("records", "are_purged", "number"),

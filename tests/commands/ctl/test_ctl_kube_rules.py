@@ -134,6 +134,7 @@ def test_cbor_is_read():
     assert found.owners == (("", "", "o", True, ""),)
 
 
+@pytest.mark.release
 def test_malformed_values_crash_nothing():
     chance = random.Random(1)
     samples = [(one, one.value) for one in (SERVICE, CLAIM, VOLUME, JOB, LEASE, CRD, ENCRYPTED)]

@@ -318,6 +318,7 @@ def test_incomplete_snapshot_leaves_no_file(candidate: Kind, tmp_path: Path) -> 
         assert [file.name for file in tmp_path.glob("snapshot*")] == ["snapshot.db"]
 
 
+@pytest.mark.explore
 @pytest.mark.parametrize("check", ["perf", "datascale"])
 def test_checks_pass(reference: Kind, tmp_path: Path, check: str) -> None:
     """Takes a minute, like the commands of etcdctl."""

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 
 COMMANDS_MIN = 500
@@ -48,14 +48,12 @@ def test_output_equals_etcdctl(servers: CtlComparison, name: str) -> None:
     check_output(servers, SESSIONS[name])
 
 
-@pytest.mark.release
 def test_output_about_alarms_equals_etcdctl(reference: Kind, candidate: Kind, tmp_path: Path) -> None:
     candidate = without_self_maintenance(candidate)
     with start_comparison(reference, candidate, tmp_path, ["--quota-backend-bytes=1500000"]) as started:
         check_output(started, ALARMS)
 
 
-@pytest.mark.release
 def test_there_are_enough_commands() -> None:
     commands = {(step.line, step.stdin, step.env) for steps in (*SESSIONS.values(), ALARMS) for step in steps}
     assert len(commands) >= COMMANDS_MIN

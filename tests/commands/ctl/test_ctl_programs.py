@@ -85,6 +85,7 @@ def test_completion_for_unknown_shell_is_refused() -> None:
     assert done.stderr.startswith('Error: invalid argument "tcsh" for "etcdpyctl completion"\nUsage:\n')
 
 
+@pytest.mark.release
 def test_new_password_is_prompted_for_twice() -> None:
     first = run("user", "add", "me", stdin="one\ntwo\n")
     assert first.stdout == "Password of me: \nType password of me again for confirmation: \n"

@@ -70,6 +70,7 @@ def follow(copier, client, monkeypatch, events):
         return list(iter(lambda: None if (one := next(copied)).key == b"b/end" else one, None))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("value_bytes", "revisions_max"), [(1, 5), (1000, 25)])
 def test_mirror_copies_keys_in_transactions_that_the_destination_accepts(
     copier, client, value_bytes, revisions_max
@@ -173,6 +174,7 @@ def test_a_value_that_is_too_large_for_the_command_of_a_watch_is_named():
     assert "argument list too long; ETCD_WATCH_VALUE has 3000000 characters" in text
 
 
+@pytest.mark.release
 def test_watch_ends_at_a_response_above_the_limit(server, client, monkeypatch, capfd):
     revision = client.put("k", bytes(3000)).header.revision
     monkeypatch.setattr("signal.signal", lambda *_: None)

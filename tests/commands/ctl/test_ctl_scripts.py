@@ -76,6 +76,7 @@ def apply_disturbed(scene, statement, setup=""):
     return subprocess.run(command, capture_output=True, text=True, env=clean_environment(), check=False)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("setup", "statement", "code", "written"),
     [
@@ -97,6 +98,7 @@ def test_a_disturbed_run_prints_its_undo_command(scene, setup, statement, code, 
     assert scene.keys == {}
 
 
+@pytest.mark.release
 def test_a_pipe_that_closes_during_the_preview_is_reported(scene):
     done = apply_disturbed(scene, "", "close(1)")
     assert (done.returncode, scene.keys) == (1, {})

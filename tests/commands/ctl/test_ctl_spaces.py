@@ -16,6 +16,7 @@ OTHER_SPACES = "\v\x85\xa0\u1680\u2000\u200a\u2028\u2029\u202f\u205f\u3000"
 NOT_SPACES = "\x1c\x1d\x1e\x1f\u200b\ufeff"
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("letter", ASCII_SPACES + OTHER_SPACES + NOT_SPACES, ids=ascii)
 def test_only_ascii_spaces_separate_the_words_of_an_operation(letter):
     request = txn.parse_operation(f"del a{letter}z").request_delete_range

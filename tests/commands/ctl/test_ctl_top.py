@@ -62,6 +62,7 @@ def reading(endpoint, key, **settings):
         thread.join()
 
 
+@pytest.mark.release
 def test_a_client_of_another_member_is_named_for_root(ctl, candidate, tmp_path):
     def names_alice():
         report = json.loads(ctl(*command, f"--user=root:{PASSWORD}", "-wjson"))
@@ -81,6 +82,7 @@ def test_a_client_of_another_member_is_named_for_root(ctl, candidate, tmp_path):
         assert f"Not counted: {third.name}: {third.url}: " in text
 
 
+@pytest.mark.release
 def test_members_of_etcd_are_named(ctl, candidate, reference, tmp_path):
     with MixedCluster(tmp_path, [reference, candidate]) as cluster:
         text = ctl(f"--endpoints={cluster.members[0].endpoint}", PATIENT, *SHORT)
@@ -107,6 +109,7 @@ def test_a_terminal_is_refreshed_from_outside_the_members_network(ctl, candidate
     assert all("MEMBER" in screen for screen in screens)
 
 
+@pytest.mark.release
 def test_a_terminal_pauses_while_no_member_counts(ctl, candidate, tmp_path, monkeypatch):
     def show(text):
         steps.append("refused" if top.NEEDS_ROOT in text else "counted")

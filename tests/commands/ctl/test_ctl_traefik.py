@@ -1,4 +1,4 @@
-"""`apply --format=traefik`. The slow tests compare the file and etcd providers of real Traefik."""
+"""`apply --format=traefik`. The release's tests compare the file and etcd providers of real Traefik."""
 
 import json
 import re

@@ -94,6 +94,7 @@ def lose_request(send):
     raise LOST
 
 
+@pytest.mark.release
 @both_commands
 def test_odd_keys_and_leases_arrive_and_the_undo_restores_everything(scene, command):
     scene.put({b"a/" + name: value for name, value in odd_pairs().items()})
@@ -214,6 +215,7 @@ def leading(client, name):
     election.resign()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "hold",
     [
@@ -362,6 +364,7 @@ def test_an_undo_names_the_remedy_for_a_key_that_an_expired_one_has_replaced(sce
     assert scene.keys == {"b/0": "old"}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("command", "later", "expected"),
     [
@@ -471,6 +474,7 @@ def test_an_outcome_that_stays_unknown_can_be_undone(scene):
     assert scene.keys == TEN
 
 
+@pytest.mark.release
 @both_commands
 @pytest.mark.parametrize("is_rolled_back", [False, True])
 def test_the_advised_history_leads_to_the_undo_of_a_late_transaction(scene, command, is_rolled_back):
@@ -502,6 +506,7 @@ def test_an_interrupted_run_can_be_repeated_and_undone(scene, command):
     assert scene.keys == TEN
 
 
+@pytest.mark.release
 @both_commands
 @pytest.mark.parametrize("value", ["theirs", "value 9"])
 @pytest.mark.parametrize("earlier_transactions", [0, 1])
@@ -514,6 +519,7 @@ def test_an_undo_ignores_a_key_that_the_run_did_not_write(scene, command, value,
     assert scene.keys == {**TEN, "b/9": value}
 
 
+@pytest.mark.release
 @both_commands
 @pytest.mark.parametrize("selection", [["b/", "--prefix"], ["b/0"]])
 def test_the_history_of_a_destination_suggests_no_rollback_that_loses_a_move(scene, command, selection):
@@ -568,6 +574,7 @@ def test_the_span_of_a_copy_begins_after_its_baseline_and_after_foreign_writes(w
     assert revisions_text({9}, watched, baseline=4) == text
 
 
+@pytest.mark.release
 @both_commands
 @pytest.mark.parametrize("is_interrupted", [False, True])
 def test_the_advised_repetition_keeps_a_newer_destination(scene, command, is_interrupted):

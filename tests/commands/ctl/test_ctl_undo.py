@@ -137,6 +137,7 @@ def test_several_spans_are_reverted_key_by_key(scene):
     }
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("flag", ["--revert={moved}", "--to-rev={before}"])
 @pytest.mark.parametrize("replaced", [None, "old"])
 def test_the_only_copy_of_a_moved_value_stays(scene, flag, replaced):
@@ -263,6 +264,7 @@ def test_the_undo_covers_the_transaction_that_crosses_the_quota(scene, is_applie
     assert scene.keys == {}
 
 
+@pytest.mark.release
 def test_a_lack_of_space_is_a_refusal(scene, monkeypatch):
     def problems(*flags, code=1):
         return [problem["kind"] for problem in scene.report(*flags or ["--dry-run"], code=code)["problems"]]
@@ -303,6 +305,7 @@ def review(scene):
     return "--prune", scene.apply("--prune", "--dry-run").split()[-1]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("key", "values"),
     [

@@ -103,6 +103,7 @@ def run_history(scene, chance, *, has_foreign_writes):
         disturb()
 
 
+@pytest.mark.release
 @BOTH_SERVERS
 @pytest.mark.parametrize("has_foreign_writes", [False, True])
 def test_printed_undo_commands_agree_with_a_model(scene, has_foreign_writes):
@@ -110,6 +111,7 @@ def test_printed_undo_commands_agree_with_a_model(scene, has_foreign_writes):
         run_history(scene, random.Random(seed), has_foreign_writes=has_foreign_writes)
 
 
+@pytest.mark.release
 @ETCDPY
 @pytest.mark.parametrize("is_stale", [False, True])
 def test_unchanged_since_takes_a_compacted_revision(scene, is_stale, tmp_path, monkeypatch):
@@ -131,6 +133,7 @@ def test_unchanged_since_takes_a_compacted_revision(scene, is_stale, tmp_path, m
     assert ("counts as unchanged" in scene.errors) == is_stale
 
 
+@pytest.mark.release
 @ETCDPY
 @pytest.mark.parametrize("has_gap", [False, True])
 def test_a_span_with_a_compaction_and_a_base_needs_one_replay(scene, has_gap, tmp_path, monkeypatch):

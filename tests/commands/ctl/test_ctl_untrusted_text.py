@@ -65,6 +65,7 @@ def test_errors_of_the_server_are_escaped(line, prefix, ctl, monkeypatch):
     assert is_escaped(text)
 
 
+@pytest.mark.release
 def test_datascale_reads_the_metrics_with_the_tls_flags(candidate, tmp_path, ctl, monkeypatch):
     monkeypatch.setitem(check.SCALE_LOADS, "s", (4, 2))
     authority = Authority(tmp_path / "ca")

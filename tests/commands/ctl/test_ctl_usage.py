@@ -70,6 +70,7 @@ def end_outage(ctl, server, client, actions):
     return before, after
 
 
+@pytest.mark.release
 def test_a_full_database_of_etcdpy(ctl, candidate, tmp_path):
     with Server(candidate, tmp_path, FLAGS) as server, Client(server.endpoint) as client:
         fill(client)
@@ -108,6 +109,7 @@ def test_a_team_sees_only_its_prefix(ctl, request, kind, tmp_path):
         assert (report["total"]["versions"], "Database:" in text) == (2, False)
 
 
+@pytest.mark.release
 def test_a_full_database_of_etcd(ctl, reference, tmp_path):
     with Server(reference, tmp_path, FLAGS) as server, Client(server.endpoint) as client:
         fill(client)
@@ -122,6 +124,7 @@ def test_invalid_arguments_are_reported_without_a_connection(ctl):
     assert "depth must be from 0 to 64" in ctl("usage", "--depth=-1", code=128)
 
 
+@pytest.mark.release
 def test_advice_works_from_outside_the_members_network(ctl, candidate, tmp_path, monkeypatch):
     # The advertised port is reserved, and nothing listens there.
     (port,) = free_ports(1)

@@ -62,6 +62,7 @@ def authority(candidate, tmp_path, monkeypatch):
         proxy.shutdown()
 
 
+@pytest.mark.release
 def test_proxy_is_used_only_with_the_flag(authority):
     endpoint = f"https://0.0.0.0:{free_ports(1)[0]}"  # a closed port of this machine, but not loopback
 

@@ -1,4 +1,4 @@
-"""The members behind the gRPC proxy. With `-m slow`, they are etcdpy and etcd, 50 ms away from the proxy."""
+"""The members behind the gRPC proxy. In the third tier, they are etcdpy and etcd, 50 ms away from the proxy."""
 
 import pytest
 
@@ -13,8 +13,8 @@ def near(kind, *marks):
     return pytest.param((kind, 0.0), id=kind, marks=marks)
 
 
-def far(kind, *marks):
-    return pytest.param((kind, ROUND_TRIP_S), id=f"far-{kind}", marks=[pytest.mark.release, *marks])
+def far(kind):
+    return pytest.param((kind, ROUND_TRIP_S), id=f"far-{kind}", marks=pytest.mark.explore)
 
 
 FAR = [far("candidate"), far("reference")]

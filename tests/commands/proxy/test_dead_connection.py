@@ -8,7 +8,7 @@ from tests.support.proxies import GrpcProxy
 from tests.support.relay import Relay
 from tests.support.server import Server
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 
 WAIT_S = 60

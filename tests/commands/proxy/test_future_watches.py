@@ -7,7 +7,7 @@ import pytest
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 
 def watch(member, key, start_revision=0):

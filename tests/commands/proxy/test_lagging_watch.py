@@ -56,6 +56,7 @@ def test_a_member_sends_old_events_in_small_messages(candidate, tmp_path):
         assert received == REVISIONS
 
 
+@pytest.mark.release
 def test_the_proxy_sends_old_events_in_small_messages(either_kind, candidate, tmp_path):
     with Server(either_kind, tmp_path / "server", ("--unsafe-no-fsync",)) as server:
         write_history(server)

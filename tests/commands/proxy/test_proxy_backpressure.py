@@ -1,5 +1,7 @@
 """`etcdpy grpc-proxy` lets calls wait for their turn, as a member does."""
 
+import pytest
+
 from etcdpy.proto import rpc_pb2 as pb
 from tests.api.rpc.listening import GrpcPeer, run_on
 from tests.net.http2 import wire
@@ -8,6 +10,8 @@ from tests.support.proxies import GrpcProxy
 from tests.support.scrape import fetch, parse
 from tests.support.server import Server
 from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.release
 
 
 def test_lists_wait_in_the_proxy_until_the_client_reads(candidate, tmp_path):

@@ -99,6 +99,7 @@ def faults(text):
     return [fault for fault in FAULTS if fault in text]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("kind", "packer"),
     [*(("snapshot", name) for name in PACKERS), ("database", "plain"), ("database", "tar.gz")],
@@ -233,6 +234,7 @@ def test_huge_declared_sizes_are_refused(utl, monkeypatch):
     assert "its xz data needs too much memory" in refusal(utl, lzma.compress(b"", preset=0), *RESTORE)
 
 
+@pytest.mark.release
 def test_file_in_an_archive_may_be_larger_than_a_header(sample, utl):
     packed, empty_block = gzip.compress(sample["snapshot"]), b"\0\0\0\xff\xff"
     padding = empty_block * (2 * unpacking.TAR_HEADER_BYTES_MAX // len(empty_block))

@@ -12,7 +12,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.snapshots import ReceivedDatabases
 from etcdpy.storage.backend import Backend
 from tests.support.client import Client
-from tests.support.programs import built_kind, system_etcd_kind
+from tests.support.programs import OLD_CASE, built_kind, system_etcd_kind
 from tests.support.server import Server
 
 from .conftest import (
@@ -196,7 +196,7 @@ def test_etcd_starts_on_exported_member(
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("release", ["3.5.1", "3.5", "3.6"])
+@pytest.mark.parametrize("release", [OLD_CASE, "3.5", "3.6"])
 def test_older_etcd_starts_on_exported_member(
     etcdpy_server: StoppedServer, utl: Utl, tmp_path: Path, release: str
 ) -> None:
@@ -206,6 +206,7 @@ def test_older_etcd_starts_on_exported_member(
     check_server_works(server, etcdpy_server.read_content)
 
 
+@pytest.mark.release
 def test_member_is_imported_and_exported_back(
     etcd_server: StoppedServer, reference: Kind, candidate: Kind, utl: Utl, tmp_path: Path
 ) -> None:

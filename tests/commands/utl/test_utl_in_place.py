@@ -121,6 +121,7 @@ def record_of(data):
     return read_notes(data / "member/wal", int(cluster_of(data), 16)).record
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("place", ["own copy", "own, set aside", "copy of another", "described copy"])
 def test_a_cluster_that_the_host_has_left_is_not_named(utl, data, place):
     own = int(cluster_of(data), 16)
@@ -146,6 +147,7 @@ def test_a_cluster_that_the_host_has_left_is_not_named(utl, data, place):
     assert "http://localhost:2380" not in record_of(data).peer_urls
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("is_source", [False, True])
 def test_the_cluster_of_a_removed_member_is_named_only_if_its_data_is_a_source(utl, data, is_source):
     identity = read_member(resolve_layout(str(data), "")).identity
@@ -304,6 +306,7 @@ def test_a_dry_run_needs_a_source_and_leaves_out_a_member_that_was_set_aside_wit
     assert len(sources) == 1
 
 
+@pytest.mark.release
 def test_going_back_lists_several_copies_of_a_cluster_and_changes_nothing_for_a_wrong_id(utl, data):
     original = cluster_of(data)
     longer = copy(data / "member", data / "member.before-1")
@@ -320,6 +323,7 @@ def test_going_back_lists_several_copies_of_a_cluster_and_changes_nothing_for_a_
     assert refusal(utl, f"--go-back={original}").count(f": cluster {original} at revision") == 2
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("wal_dir", ["", "log"])
 def test_a_crash_while_setting_aside_leaves_the_data_or_the_mark(tmp_path, original, wal_dir):
     volumes = Volumes(tmp_path, original, wal_dir)
@@ -408,6 +412,7 @@ def test_an_empty_volume_stays_one_after_a_script_was_killed(utl):
     utl.run_ok("recover", "--data-dir=empty", "--set-aside")
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("source", ["file", "other"])
 def test_after_going_back_the_rejected_cluster_is_a_question(utl, data, source):
     original = cluster_of(data)
@@ -477,6 +482,7 @@ def test_a_failed_join_does_not_hide_the_data_that_was_set_aside(utl, data, is_s
     assert b"last" in stored_keys(data / DATABASE)
 
 
+@pytest.mark.release
 def test_a_snapshot_is_not_dismissed_because_of_the_bump_of_an_earlier_recovery(utl, data):
     later = copy(data, utl.directory / "later")
     append(later, [put(b"later", b"later")] * 3)
@@ -504,6 +510,7 @@ def test_the_directory_of_etcd_is_named_although_its_revision_is_lower(utl, data
     assert "left out (their number is unknown)" in result["warnings"][0]
 
 
+@pytest.mark.release
 def test_the_record_of_a_recovery_has_every_uncommitted_write(utl, data):
     count = REQUEST_IDS_MAX + 1
     request = PutRequest(key=b"key").SerializeToString()
@@ -590,6 +597,7 @@ def test_a_failed_exchange_is_finished_only_with_all_new_files(utl, data):
     assert b"last" in salvaging.serve(data).keys
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("wal_dir", ["", "log", pytest.param("data", marks=pytest.mark.release)])
 def test_a_crash_at_each_step_leaves_the_old_data_or_the_new(tmp_path, original, wal_dir):
     check_crashes(tmp_path, original, wal_dir)

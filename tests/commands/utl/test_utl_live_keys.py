@@ -27,6 +27,7 @@ def test_the_count_is_that_of_a_set(monkeypatch, keys_max):
         assert len(keys) == len(model)
 
 
+@pytest.mark.explore
 def test_status_needs_less_memory_than_the_keys(utl, monkeypatch):
     monkeypatch.setattr(live_keys, "KEYS_MAX", 100)
     records = [

@@ -98,6 +98,7 @@ def test_the_origin_moves_to_a_separate_log_directory(base, tmp_path):
     assert origin(tmp_path / "data", wal_dir=str(tmp_path / "log")) == base
 
 
+@pytest.mark.release
 def test_snapshots_of_etcd_and_etcdpy_have_one_origin(reference, candidate, utl, tmp_path):
     origins = set()
     with MixedCluster(tmp_path, [reference, candidate]) as cluster:

@@ -47,6 +47,7 @@ def data(utl, snapshot, tmp_path):
     return tmp_path / "data"
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("access", [PRIVATE, FS_GROUP])
 @pytest.mark.parametrize("is_bbolt", [False, True])
 def test_a_rewritten_database_has_its_owner_at_every_rename(utl, data, access, is_bbolt, monkeypatch):
@@ -73,6 +74,7 @@ def test_a_crash_of_a_reader_would_leave_no_file_of_root(data):
         assert accesses(data) == {PRIVATE}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("access", [PRIVATE, FS_GROUP])
 @pytest.mark.parametrize(("existing", "target"), [("", ""), ("", "new/er"), ("new", "new"), ("member", "")])
 def test_a_new_member_belongs_to_the_owner_of_its_place(utl, snapshot, tmp_path, access, existing, target):

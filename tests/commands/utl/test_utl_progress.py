@@ -29,6 +29,7 @@ def visible(received):
     return "\n".join(lines)
 
 
+@pytest.mark.release
 def test_commands_on_files(utl, tmp_path):
     (tmp_path / "file").write_bytes(sample_snapshot())
     for command, shown in (

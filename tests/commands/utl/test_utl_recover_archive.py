@@ -92,6 +92,7 @@ def machine(candidate, utl):
     return machine
 
 
+@pytest.mark.release
 def test_the_log_of_a_corrupt_database_continues_any_kind_of_base(machine, utl):
     machine.write("b", flags=["--snapshot-count=1"], timelines=1)
     append(machine.data, [put(b"c", b"c"), put_v2("/old", "value"), *salvaging.accounts()])
@@ -105,6 +106,7 @@ def test_the_log_of_a_corrupt_database_continues_any_kind_of_base(machine, utl):
             assert salvaging.serve(utl.directory / "new").content() == truth
 
 
+@pytest.mark.release
 def test_the_log_of_an_archive_without_a_base_continues_a_directory(machine, utl):
     machine.write("b", timelines=1)
     for file in machine.archive.glob("*/base/*-*"):
@@ -113,6 +115,7 @@ def test_the_log_of_an_archive_without_a_base_continues_a_directory(machine, utl
     assert (result.fields["base"], result.keys) == ("early", {b"a", b"b"})
 
 
+@pytest.mark.release
 def test_a_snapshot_of_another_cluster_with_the_same_ids_is_no_base(machine, utl):
     machine.use(None)
     machine.write("x", "y", timelines=2)
@@ -120,6 +123,7 @@ def test_a_snapshot_of_another_cluster_with_the_same_ids_is_no_base(machine, utl
     assert recover(utl, machine.data, "snapshot").fields["code"] == "damaged"
 
 
+@pytest.mark.release
 def test_alarms_and_a_new_password_do_not_depend_on_the_kind_of_source(machine, utl):
     alarms = [pb.AlarmRequest(action="ACTIVATE", memberID=7, alarm=kind) for kind in ("NOSPACE", "CORRUPT")]
     append(machine.data, [request("alarm", alarm) for alarm in alarms])
@@ -136,6 +140,7 @@ def test_alarms_and_a_new_password_do_not_depend_on_the_kind_of_source(machine, 
             assert User.FromString(dict(contents.items(Bucket.AUTH_USERS))[b"root"]).password
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("lost", ["key", "role"])
 def test_writes_that_forcing_has_lost_are_not_given_up_in_silence(machine, utl, lost):
     with machine.running(timelines=1) as client:
@@ -152,12 +157,14 @@ def test_writes_that_forcing_has_lost_are_not_given_up_in_silence(machine, utl, 
         assert "has writes that this one" in utl.run_ok("backup", "restore", machine.url, "--timeline=latest")
 
 
+@pytest.mark.release
 def test_forcing_that_has_lost_nothing_needs_no_choice(machine, utl):
     machine.write("b", flags=["--force-new-cluster"], timelines=2)
     assert recover(utl, machine.data, machine.url).keys == {b"a", b"b"}
     assert recover(utl, machine.url, "--timeline=latest").keys == {b"a", b"b"}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("place", ["nowhere", "log", "base"])
 def test_a_stale_directory_does_not_win_over_a_descendant_with_writes(machine, utl, place):
     machine.in_place(machine.data)
@@ -169,6 +176,7 @@ def test_a_stale_directory_does_not_win_over_a_descendant_with_writes(machine, u
     assert fields["left_out_timelines"] == {machine.url: [machine.timelines()[1].id]}
 
 
+@pytest.mark.release
 def test_the_timeline_of_an_empty_cluster_is_left_out(machine, utl):
     machine.use(None)
     machine.write(timelines=2)
@@ -182,6 +190,7 @@ def test_the_timeline_of_an_empty_cluster_is_left_out(machine, utl):
     assert recover(utl, "early", machine.url, "--timeline=latest").fields["code"] == "timeline"
 
 
+@pytest.mark.release
 def test_a_cluster_from_a_snapshot_uses_its_own_timeline(machine, utl):
     assert "--backup-url is not among the sources" in machine.in_place("snapshot")["warnings"][-1]
     machine.write("b", timelines=2)
@@ -191,6 +200,7 @@ def test_a_cluster_from_a_snapshot_uses_its_own_timeline(machine, utl):
     assert stored_keys(machine.data / DATABASE) == {b"a", b"b"}
 
 
+@pytest.mark.release
 def test_writes_of_a_forced_member_before_its_timeline_count(machine, utl):
     machine.write("b", "c", "d", timelines=1)
     machine.save("other")
@@ -202,6 +212,7 @@ def test_writes_of_a_forced_member_before_its_timeline_count(machine, utl):
         assert (fields["code"], fields["recommended"]) == ("timeline", None)
 
 
+@pytest.mark.release
 def test_a_moment_selects_its_timeline_and_later_clusters_are_fenced(machine, utl):
     machine.write("b", "c", timelines=1)
     between = datetime.now(UTC).isoformat()
@@ -230,6 +241,7 @@ def restore_copy(machine, *words):
     return other
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("command", "source"), [(["recover"], ""), (["backup", "restore"], ""), (["recover"], "snapshot")]
 )

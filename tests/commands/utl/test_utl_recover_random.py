@@ -17,10 +17,10 @@ from tests.commands.utl.outages import Outage, describe, digest_of_files, keys_i
 from tests.commands.utl.salvaging import DATABASE, copy, overwrite, segment
 from tests.support.tiers import sized
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 SHORT_LOGS = ("--snapshot-count=7", "--snapshot-catchup-entries=2")
-RUNS = [(0, 3), *(pytest.param(seed, 3 + seed % 2 * 2, marks=pytest.mark.release) for seed in range(1, 13))]
+RUNS = [(0, 3), *(pytest.param(seed, 3 + seed % 2 * 2, marks=pytest.mark.explore) for seed in range(1, 13))]
 
 
 @pytest.mark.timeout(900)

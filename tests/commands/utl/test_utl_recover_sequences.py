@@ -19,7 +19,7 @@ from tests.support.server import READY_LINE
 from tests.support.tiers import sized
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.land, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(3600)]
 
 KEY = re.compile(rb"key-\d{4}")
 # The rest of a segment is preallocated.

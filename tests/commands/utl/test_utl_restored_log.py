@@ -46,6 +46,7 @@ def restored(utl: Utl, request: pytest.FixtureRequest) -> Path:
     return utl.directory / "data/member/wal"
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "restored", ["snapshot restore old/member/snap/db --skip-hash-check", "recover old"], indirect=True
 )
@@ -56,6 +57,7 @@ def test_the_member_moves_the_log(tmp_path: Path, restored: Path) -> None:
     assert not list(restored.iterdir())
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("is_copied", [False, True])
 def test_an_interrupted_move_is_finished(tmp_path: Path, restored: Path, is_copied: bool) -> None:
     shutil.copytree(restored, tmp_path / "log")
@@ -75,6 +77,7 @@ def test_the_old_log_is_not_applied_to_the_restored_data(tmp_path: Path, restore
     assert count_keys(tmp_path) == KEYS
 
 
+@pytest.mark.release
 def test_a_log_that_may_be_outdated_is_only_named(tmp_path: Path, restored: Path) -> None:
     assert count_keys(tmp_path, None) == KEYS
     with pytest.raises(DataDirectoryError, match=f"move the files in {restored} there"):

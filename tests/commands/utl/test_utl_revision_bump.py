@@ -44,6 +44,7 @@ def database(utl, name):
     return utl.directory / name / "member/snap/db"
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("command", ["snapshot restore", "recover"])
 def test_a_watcher_learns_of_each_restore(candidate, utl, command):
     server = Server(candidate, utl.directory)
@@ -71,6 +72,7 @@ def test_a_watcher_learns_of_each_restore(candidate, utl, command):
             seen = save_and_write(client, str(number))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("bump", "flags", "is_cancelled"),
     [((), (), False), (("--bump-revision=0",), (), True), ((), ("--force-new-cluster",), True)],
@@ -107,6 +109,7 @@ def test_a_directory_is_recovered_above_earlier_restores_that_left_no_trace(utl,
     assert first < second < third
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("command", ["snapshot restore", "recover", "salvage"])
 def test_ten_of_the_largest_bumps_fit_31_bits(utl, file, monkeypatch, command):
     monkeypatch.setattr(revision_bump, "_clock_ms", lambda: 18_000 * REVISION_MARGIN - 1)

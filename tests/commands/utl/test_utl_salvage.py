@@ -122,6 +122,7 @@ def remove_checksums(data: Path) -> None:
                 txn.put(b"tally", b"")
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("fixed_bump")
 def test_intact_directory_keeps_everything_also_beyond_the_commit_index(
     utl: Utl, data: Path, truth: Served
@@ -240,6 +241,7 @@ def test_earlier_state_with_a_gap_is_not_taken_for_the_last(utl: Utl, data: Path
     assert result.served.keys[b"key/004"].value == b"only in a page"
 
 
+@pytest.mark.release
 def test_values_without_their_checksums_are_compared_with_the_log(utl: Utl, data: Path) -> None:
     value = random.Random(1).randbytes(10_000)
     refused = put(b"recent/02", b"recent value no", lease=1)
@@ -402,6 +404,7 @@ def test_unverifiable_grants_are_removed_and_printed(utl: Utl, data: Path) -> No
     assert 'grant them again: "writer"' in result.warnings
 
 
+@pytest.mark.release
 def test_authentication_stays_on_without_the_users(utl: Utl, data: Path, truth: Served) -> None:
     zero_pages(data, "auth", "authUsers")
     result = salvage(utl, data)
@@ -443,6 +446,7 @@ def test_directory_of_an_earlier_release_is_salvaged(utl: Utl, release: Path) ->
     assert {key: served.keys[key] for key in flushed} == flushed != {}
 
 
+@pytest.mark.release
 def test_entries_after_a_hole_in_the_log_are_kept(utl: Utl, data: Path) -> None:
     guarded = put_if(b"guarded", compared=b"hole/100", target=pb.Compare.VERSION, version=1)
     append(data, [*(put(b"hole/%03d" % n, bytes([1]) * 100) for n in range(200)), guarded])

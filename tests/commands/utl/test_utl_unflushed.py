@@ -19,6 +19,7 @@ from tests.support.server import Server
 pytestmark = pytest.mark.land
 
 
+@pytest.mark.release
 def test_the_database_of_a_killed_member_is_not_restored_until_a_start_has_completed_it(utl, tmp_path):
     server = Server(candidate_kind("etcdpy"), tmp_path / "server", ["--backend-batch-interval=1h"])
     path = server.data_directory / "member/snap/db"

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
     from .conftest import Utl
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 HISTORY = 60
 

@@ -129,6 +129,7 @@ def running_driver(java: list[str], cluster: JetcdCluster, scenario: str) -> Ite
             process.kill()
 
 
+@pytest.mark.explore
 @with_and_without_tls
 def test_short_watches_do_not_disturb_a_steady_one(
     java: list[str], kind: Kind, tmp_path: Path, is_secure: bool
@@ -140,6 +141,7 @@ def test_short_watches_do_not_disturb_a_steady_one(
         driver.expect("closed_at_once", "closed_once_created", "steady_watch_is_complete")
 
 
+@pytest.mark.explore
 @with_and_without_tls
 def test_one_client_holds_20_000_watches(
     java: list[str], kind: Kind, tmp_path: Path, is_secure: bool

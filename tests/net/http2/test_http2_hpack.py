@@ -259,6 +259,7 @@ def test_stories_of_other_encoders_are_decoded(name: str) -> None:
         assert decode(decoder, block) == expected, f"case {number} of {name}"
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize("use_huffman", [False, True])
 def test_blocks_of_python_hpack_are_decoded(seed: int, use_huffman: bool) -> None:

@@ -63,6 +63,7 @@ def traffic(count: int) -> list[Fields]:
     return lists
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("cut", [1, 7, 1 << 20])
 @pytest.mark.parametrize("table_bytes", [4096, 1000, 450, 200])
 def test_cached_requests_equal_the_requests_that_were_sent(cut: int, table_bytes: int) -> None:

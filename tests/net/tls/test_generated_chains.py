@@ -46,6 +46,7 @@ def our_refusal(chain, host):
     return ""
 
 
+@pytest.mark.explore
 def test_the_verdicts_are_those_of_go():
     rng = random.Random(1)
     jobs = [(chain, rng.choice(("", variants.HOST))) for chain in variants.chains(rng, 400)]

@@ -208,6 +208,7 @@ def test_silence_ends_the_search_if_no_progress_is_sent(scene, monkeypatch):
     assert (found["rows"], found["notes"]) == ([(written, "put", "a")], [cluster.UNCONFIRMED])
 
 
+@pytest.mark.explore
 def test_early_progress_of_an_old_etcd_hides_nothing(tmp_path, capfd, monkeypatch):
     with Server(old_kind(), tmp_path, QUICK) as old, Client(old.endpoint, timeout=30) as client:
         scene = Scene(old.endpoint, client, "/app/", capfd, monkeypatch)

@@ -17,7 +17,7 @@ from tests.support.server import Server
 from tests.support.waiting import eventually
 
 pytestmark = [
-    pytest.mark.release,
+    pytest.mark.explore,
     pytest.mark.timeout(1800),
     pytest.mark.skipif(sys.platform != "linux", reason="reads /proc"),
 ]

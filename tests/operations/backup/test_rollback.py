@@ -38,7 +38,7 @@ from tests.support.waiting import eventually
 OPERATIONS, REQUEST_BYTES = 5, 20_000
 LOW = (*QUICK, f"--max-txn-ops={OPERATIONS}", f"--max-request-bytes={REQUEST_BYTES}")
 ETCD = pytest.param("reference", marks=pytest.mark.release)
-OLDER = [pytest.param(one, marks=[pytest.mark.release]) for one in ("3.5.1", "3.5", "3.6")]
+OLDER = [pytest.param(one, marks=pytest.mark.explore) for one in ("3.5.1", "3.5", "3.6")]
 PROGRAM = (sys.executable, "-m", "etcdpy.commands.ctl.main")
 TWELVE = {f"k{number:02}": "old" for number in range(12)}
 # The tests share a server. The name of `tmp_path` would be repeated for the cases of one test.
@@ -502,7 +502,7 @@ def test_abbreviations_of_role_keep_their_meaning():
     ]
 
 
-@pytest.mark.release
+@pytest.mark.explore
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("kind", BOTH_KINDS)
 @pytest.mark.parametrize(("count", "size"), [(200_000, 100), (150, 3 << 20)])

@@ -30,7 +30,7 @@ from tests.operations.doctor.stage import (
     wait_for,
 )
 from tests.support.console import PASSWORD, enable_auth
-from tests.support.programs import built_kind
+from tests.support.programs import OLD_CASE, built_kind
 from tests.support.scrape import fetch
 from tests.support.tiers import installed_program
 from tests.support.waiting import eventually
@@ -389,7 +389,7 @@ def test_a_token_is_not_sent_to_an_advertised_url_without_tls(stage):
     assert PASSWORD.encode() not in relay.received
 
 
-@pytest.mark.parametrize("release", ["3.5.1", "3.5", "3.6"])
+@pytest.mark.parametrize("release", [OLD_CASE, "3.5", "3.6"])
 def test_older_releases_of_etcd_are_healthy(release, tmp_path, ctl):
     with ExitStack() as stack:
         stage = Stage(Shared(built_kind(release), tmp_path, stack), tmp_path, stack, ctl)

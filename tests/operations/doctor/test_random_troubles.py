@@ -128,7 +128,7 @@ FIRST = (*TROUBLES[:2], Troubles.forced_member, Troubles.alarm, Troubles.dead_me
 
 
 @pytest.mark.parametrize(
-    "number", [pytest.param(one, marks=() if one in SHORT_SEEDS else pytest.mark.release) for one in SEEDS]
+    "number", [pytest.param(one, marks=() if one in SHORT_SEEDS else pytest.mark.explore) for one in SEEDS]
 )
 def test_doctor_promises_exactly_what_holds(number, seed, candidate, reference, tmp_path, ctl):
     rng = random.Random(f"{seed} {number}")

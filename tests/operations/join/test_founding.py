@@ -13,7 +13,6 @@ from tests.support.programs import etcdpy_command, reference_kind
 from tests.support.scrape import fetch
 from tests.support.waiting import eventually
 
-# These tests mostly wait, like the others of the second group.
 pytestmark = pytest.mark.release
 FOUNDING = "founding a cluster"
 CONTAINER = (sys.executable, "-m", "etcdpy.commands.container")

@@ -11,7 +11,6 @@ from tests.support.programs import built_kind
 from tests.support.tiers import needs
 from tests.support.waiting import eventually
 
-# These tests mostly wait, like the others of the second group.
 pytestmark = pytest.mark.release
 
 

@@ -110,6 +110,7 @@ def without_own_comparisons(process):
     return patch.object(process.peers.calls, "compare", lambda _id, _question, done: done(Answer()))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("fault", ["skipped entry", "skipped key"])
 def test_a_wrong_member_steps_aside_and_waits_for_a_person(fault):
     scene = Scene()
@@ -169,6 +170,7 @@ def store_wrongly(scene, process):
         scene.run_for(0.2)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("role", [0, 1, 2])
 @pytest.mark.parametrize("then", ["nothing", "many writes", "a compaction"])
 def test_a_record_that_changes_before_it_is_stored_is_noticed(role, then, monkeypatch):
@@ -380,6 +382,7 @@ def test_the_member_that_finds_a_cause_is_repaired_without_a_majority():
     scene.await_agreement()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("role", [0, 1], ids=["leader", "follower"])
 def test_both_sides_refuse_until_the_third_member_has_voted(role):
     scene = Scene()
@@ -567,6 +570,7 @@ def test_an_idle_cluster_asks_nothing():
         compare.assert_called()
 
 
+@pytest.mark.release
 def test_an_idle_cluster_does_not_keep_asking_a_member_without_checksums():
     scene = Scene()
     is_possible = property(lambda scans: scans._member is not scene.wrong.member)
@@ -612,6 +616,7 @@ def lose(scene, process, kind, request):
     scene.propose(scene.right, kind, request)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("kind", "change"), LOST_CHANGES, ids=[kind for kind, _ in LOST_CHANGES])
 def test_a_member_that_has_lost_a_change_of_accounts_or_leases_is_outvoted(kind, change):
     scene = scene_with_accounts()

@@ -12,7 +12,7 @@ from tests.support.waiting import wait_until
 if TYPE_CHECKING:
     from pathlib import Path
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 VALUE = bytes(1 << 20)
 WRITES = sized(LOG_BYTES_MAX * 9 // 8, 2 * LOG_BYTES_MAX) // len(VALUE)

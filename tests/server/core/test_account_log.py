@@ -20,6 +20,7 @@ def logged(member):
     return [json.loads(line) for line in member.server.log.splitlines()]
 
 
+@pytest.mark.release
 def test_each_change_is_logged_with_the_acting_user(tmp_path):
     with audited(tmp_path, "--audit-log-path=") as member, Client(member.server.endpoint) as other:
         client = member.client
@@ -76,6 +77,7 @@ def test_flood_of_failures_is_limited_and_hides_no_other_address():
     assert lines[-1] == {"remote": "10.0.0.1:1"}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("flag", "level"), [("--log-level=debug", "debug"), ("--warning-unary-request-duration=1ns", "warn")]
 )

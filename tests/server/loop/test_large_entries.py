@@ -189,6 +189,7 @@ def test_a_txn_that_ends_after_its_timeout_does_not_hold_up_compactions(monkeypa
     assert not store.compactor.is_held
 
 
+@pytest.mark.release
 def test_a_lease_outlasts_a_large_entry_for_which_its_forwarded_renewal_waits():
     cluster, leader = filled(3 * KEYS, feature_gates="FastLeaseKeepAlive=false")
     lessor, clock = leader.member.state.lessor, cluster.clock

@@ -234,6 +234,7 @@ def stall_for(cluster, process, seconds):
     return is_stalled
 
 
+@pytest.mark.land
 @pytest.mark.parametrize("seconds", [30, pytest.param(300, marks=pytest.mark.release)])
 def test_equally_slow_disks_cause_at_most_two_elections(cluster, seconds):
     """The worst case: the members stall in turn, so the others always look healthy."""

@@ -76,6 +76,7 @@ with asyncio.Runner(loop_factory=JumpingLoop) as runner:
 """
 
 
+@pytest.mark.release
 def test_a_running_server_checks_the_heap_in_each_interval(tmp_path):
     output = subprocess.check_output([sys.executable, "-c", SERVER, tmp_path], text=True, timeout=120)
     assert output.split() == ["True"] * 3

@@ -232,6 +232,7 @@ async def test_a_key_with_a_damaged_index_entry_is_refused_until_it_is_overwritt
         assert await scene.readiness() == {False}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "position", [7, REVISION_BYTES + 7, REVISION_BYTES + 15], ids=["mod", "create", "version"]
 )

@@ -68,6 +68,7 @@ def cluster():
     return cluster
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("kind", GROWING)
 def test_changes_through_all_members_share_one_allowance(cluster, kind):
     before = cluster.elect().member.state.auth.size_bytes

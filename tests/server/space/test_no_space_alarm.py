@@ -12,7 +12,7 @@ from tests.server.three_members import ThreeMembers
 if TYPE_CHECKING:
     from etcdpy.server.base.proposals import Result
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 
 
 @pytest.mark.parametrize("full_role", ["leader", "follower"])

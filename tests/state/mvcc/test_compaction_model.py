@@ -148,6 +148,7 @@ def stop_an_earlier_release(history: History) -> None:
     history.reopen()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("interrupt", [crash, import_ours, import_etcds, stop_an_earlier_release])
 def test_an_interrupted_compaction_leaves_the_same_records(history: History, interrupt) -> None:
     for _ in range(sized(60, 3000)):
@@ -173,6 +174,7 @@ def test_a_restore_that_marks_its_revision_compacted_is_compacted(history: Histo
     assert history.store.hash_kv(1000).compact_revision == 1000
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("digests_max", [500_000, 600, 8])
 def test_the_hash_of_a_compaction_is_etcds_or_missing(history: History, digests_max: int) -> None:
     """With little memory for digests, a hash may be missing, but it never has another value."""

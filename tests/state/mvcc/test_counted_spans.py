@@ -27,6 +27,7 @@ def test_pages_take_one_short_step_although_their_keys_are_updated(disk):
             assert reader.rows < 100 + 3 * SPAN_ROWS
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("segment_keys", "rows"), [(2048, 3), (16, 5), (64, 1024)])
 @pytest.mark.parametrize("suffix", [b"\0", b"x" * 520], ids=["adjacent keys", "long keys"])
 def test_counts_in_steps_are_right_beside_writes(disk, segment_keys, rows, suffix):

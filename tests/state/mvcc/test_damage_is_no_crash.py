@@ -78,6 +78,7 @@ def delete_and_compact(disk):
     disk.compact(disk.store.revision)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("write", [update_and_compact, delete_and_compact])
 @pytest.mark.parametrize("bucket", [Bucket.INDEX, Bucket.LINKS])
 def test_damaged_row_raises_only_errors_of_damage(disk, tmp_path, bucket, write):

@@ -68,6 +68,7 @@ def import_copy(disk: Disk, path: Path) -> None:
     disk.path, disk.backend, disk.store = path, copy, Store(copy)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("seed", range(sized(2, 50)))
 def test_no_false_alarm_while_the_store_changes(disk: Disk, tmp_path: Path, seed: int) -> None:
     chance = random.Random(seed)

@@ -62,6 +62,7 @@ ROWS_MAX = 3
 MEMORY = next((path for path in ("/dev/shm",) if Path(path).is_dir()), None)
 
 
+@pytest.mark.land
 @pytest.mark.parametrize("seed", range(sized(6, 30)))
 def test_store_equals_the_model(seed: int) -> None:
     rng = random.Random(seed)

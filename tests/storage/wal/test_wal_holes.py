@@ -150,6 +150,7 @@ def write_until_fsync(rng: random.Random, segment: Segment) -> list[int]:
     return [*lengths, len(segment.data)]
 
 
+@pytest.mark.land
 def test_no_power_cut_makes_a_start_fail() -> None:
     """Each sector has the content that it had after any one of the unsynced writes."""
     discarded = 0

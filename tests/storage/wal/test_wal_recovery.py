@@ -118,6 +118,7 @@ def test_a_repaired_log_can_be_continued(disk: Any, directory: Path, written: An
         assert encoded(reopen(disk, directory)) == kept + writer.promised
 
 
+@pytest.mark.release
 def test_every_flipped_bit_is_refused(disk: Any, directory: Path, written: Any) -> None:
     path = newest(disk, directory)
     for position in range(written.end):
@@ -145,6 +146,7 @@ def test_an_entry_of_joint_consensus_is_refused(disk: Any, directory: Path, writ
 TERMS_AND_VOTES = [((1, 2, 5)[(n + n // 3) % 3], (0, 1, 0x8E9E05C52164694D)[n % 3]) for n in range(9)]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("type_", [None, raft_pb2.EntryNormal])
 @pytest.mark.parametrize(("term", "vote"), TERMS_AND_VOTES[: sized(3, 9)])
 @pytest.mark.parametrize("last", ["entry", "state"])
