@@ -5,9 +5,10 @@
     python -m tests.windows.wine --linux bash -c 'wine etcdpy 2>&1 | cat & sleep 30; etcdctl get a'
 
 It needs Wine, micromamba and binutils. The first run installs CPython and the pinned dependencies into the
-cache of the tests' programs. The checkout is installed as editable, so an edit needs no new installation.
+cache of the tests' programs. Each run adapts a copy of the checkout to that Python, and installs nothing.
 """
 
+import functools
 import hashlib
 import os
 import shutil
@@ -20,6 +21,7 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 
+from tests.support.older_python import adapt
 from tests.support.programs import CACHE, locked_cache
 from tests.support.tiers import needs
 
@@ -59,7 +61,7 @@ def find_problem() -> str:
 
 
 # For the tests in `test_wine_*.py`. The first one may have to wait for the installation.
-MARKS = [pytest.mark.release, needs(find_problem), pytest.mark.timeout(900)]
+MARKS = [pytest.mark.explore, needs(find_problem), pytest.mark.timeout(900)]
 
 
 def run(command: list[str], **options) -> subprocess.CompletedProcess:
@@ -68,6 +70,8 @@ def run(command: list[str], **options) -> subprocess.CompletedProcess:
     Each run has a Wine server of its own, because that server opens the sockets of its programs.
     """
     installed = install()
+    if Path(options.get("cwd", ".")).resolve() == ROOT:
+        options["cwd"] = installed / "checkout"
     with tempfile.TemporaryDirectory(prefix="etcdpy-wine-") as directory:
         prefix = Path(directory)
         shutil.copytree(installed / "dosdevices", prefix / "dosdevices", symlinks=True)
@@ -86,18 +90,19 @@ def windows_command(*words: str) -> list[str]:
     return ["bash", "-c", WITH_PIPES, "wine", *words]
 
 
+@functools.cache
 def install() -> Path:
     """Return the Wine prefix for this checkout and its dependencies. It is created if it is missing."""
     requirements = _requirements()
     identity = repr((ROOT, PYTHON_VERSION, requirements, (ROOT / "pins.txt").read_text()))
     prefix = CACHE / f"wine-{hashlib.sha256(identity.encode()).hexdigest()[:12]}"
-    if (prefix / "complete").exists():
-        return prefix
     with locked_cache("wine.lock"):
-        if not (prefix / "complete").exists():
+        if (prefix / "complete").exists():
+            adapt(prefix / "checkout")
+        else:
             shutil.rmtree(prefix, ignore_errors=True)
             _remove_abandoned_prefixes()
-            prefix.mkdir()
+            adapt(prefix / "checkout")
             _run_in(prefix, ["wine", "winecfg", "-v", "win10"], check=True)
             _install_python(prefix / "drive_c" / "python")
             _install_packages(prefix, requirements)
@@ -106,7 +111,7 @@ def install() -> Path:
 
 
 def _remove_abandoned_prefixes() -> None:
-    """A prefix takes a gigabyte, and `.ci/slow` has a checkout for each commit."""
+    """A prefix takes a gigabyte, and `.ci/explore` has a checkout for each commit."""
     for marker in list(CACHE.glob("wine-*/complete")):
         if not Path(marker.read_text()).exists():
             shutil.rmtree(marker.parent)
@@ -155,7 +160,7 @@ def _install_packages(prefix: Path, requirements: list[str]) -> None:
         [r"C:\python\python.exe", "-m", "venv", r"C:\venv"],
         [*pip, r"--find-links=C:\wheels", "--ignore-requires-python", "--editable", ".[test]"],
     ):
-        _run_in(prefix, windows_command(*words), cwd=ROOT, check=True)
+        _run_in(prefix, windows_command(*words), cwd=prefix / "checkout", check=True)
     shutil.rmtree(wheels)
 
 
