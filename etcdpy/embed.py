@@ -278,6 +278,7 @@ class Server:
             return
         await self._guard.check_start(None if self.backup is None else self.backup.read_revisions)
         self._startup.start_raft()
+        self._guard.start(self._listeners.refuse_clients)
         await self._listeners.start_metrics()
         for url in self._listeners.metrics_urls:
             self.log.info("serving metrics", address=url)

@@ -96,6 +96,7 @@ class Core:
         self.role = Role.FOLLOWER
         self.leader = 0
         self.has_had_leader = False  # set by a leader's message or a won election, and never cleared
+        self.abstains = False  # see `RawNode.abstain`
         self.election_elapsed = 0
         self.heartbeat_elapsed = 0
         self.election_timeout = 0  # randomized on each reset

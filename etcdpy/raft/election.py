@@ -65,8 +65,12 @@ def start(core: Core, kind: Campaign) -> None:
         )
 
 
+def _is_abstaining(core: Core) -> bool:
+    return core.abstains and not core.has_had_leader
+
+
 def _may_campaign(core: Core) -> bool:
-    if core.role is Role.LEADER or not core.is_promotable:
+    if core.role is Role.LEADER or not core.is_promotable or _is_abstaining(core):
         return False
     if core.log.has_conf_change(core.log.applied + 1, core.log.committed):
         # The votes would be counted against an outdated configuration.
@@ -107,6 +111,8 @@ def handle_vote_request(core: Core, message: Message) -> None:
 
     Learners vote too, because a learner may have been promoted without having applied the change yet.
     """
+    if _is_abstaining(core):
+        return
     is_real = message.type is MessageType.VOTE
     may_vote = (
         core.vote == message.from_

@@ -116,6 +116,10 @@ class RawNode:
         """Advance the time by one tick."""
         self._core.tick()
 
+    def abstain(self, abstains: bool) -> None:
+        """Neither campaign nor vote. This has no effect once the member has had a leader since its start."""
+        self._core.abstains = abstains
+
     def campaign(self) -> None:
         """Campaign now instead of after the election timeout."""
         election.campaign(self._core)

@@ -116,7 +116,7 @@ class Runtime:
         self.ticker.start()
         self.member.wakeup.wake()
         # Campaign after the Raft loop's first turn, because that turn applies the configuration.
-        self._platform.loop.call_soon(self._maybe_campaign)
+        self._platform.loop.call_soon(self.campaign_if_alone)
 
     def _tick(self, delay_s: float) -> bool:
         if self.member.is_stopped:
@@ -137,7 +137,7 @@ class Runtime:
     def _resume_applying(self) -> None:
         self.raft_loop.committed.resume()
 
-    def _maybe_campaign(self) -> None:
+    def campaign_if_alone(self) -> None:
         """If this member is the only voter, campaign now instead of waiting for an election timeout."""
         if self.member.node.is_alone and not self.member.leader_id:
             self.member.node.campaign()

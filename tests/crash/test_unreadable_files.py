@@ -107,7 +107,7 @@ def test_a_running_member_does_not_call_its_database_removed(config: Config) -> 
 
 
 @pytest.mark.parametrize(
-    "name", ["wal/history", "wal/origin", "wal/recovery", "wal/fenced", "snap/disagreement"]
+    "name", ["wal/history", "wal/origin", "wal/recovery", "wal/fenced", "wal/exemptions", "snap/disagreement"]
 )
 def test_a_member_does_not_start_without_a_small_file(config: Config, name: str) -> None:
     path = config.data_dir / "member" / name

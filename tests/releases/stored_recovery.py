@@ -69,7 +69,8 @@ def _write(site):
     site.ready(recovered)
     new_id = site.put(recovered, NEW_KEY)
     site.boot(fenced)
-    site.ends_with(fenced, "is fenced")
+    site.wait_for(fenced, "is fenced")
+    site.kill(fenced)
     site.stop_member(recovered)
     data = site.directory / set_aside.name
     assert etcdpyutl(["recover", f"--data-dir={data}", "--set-aside"]) == 0

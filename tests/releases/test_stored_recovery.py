@@ -32,7 +32,8 @@ def test_they_start_stay_out_and_go_back(recorded, tmp_path):
     with Site(tmp_path) as site:
         recovered, fenced, set_aside = site.members
         site.boot(fenced)
-        assert site.ends_with(fenced, flag) == 1
+        site.wait_for(fenced, flag)
+        site.kill(fenced)
         site.boot(recovered, set_aside)
         assert site.ends_with(set_aside, refusal) == 1
         site.ready(recovered)

@@ -296,7 +296,7 @@ class RemoteMember:
             is_accepted = self._check_response(answer.headers)
             if is_accepted and is_removal(answer.status, answer.headers, self._local_member.cluster_id):
                 self._local_member.permanently_removed()
-            elif is_accepted and answer.status != 404:
+            elif is_accepted and answer.status != 404 and REPLACES not in answer.headers:  # see `_guard`
                 peer = f"{self.member_id:x}"
                 self._log.warn("peer refused a stream", peer=peer, status=answer.status, text=answer.text)
             self._deactivate(f"stream {kind} was refused")  # the URL may now point to another server

@@ -89,6 +89,7 @@ def parse_metrics(text: str) -> Metrics:
         history_id=int(labels_of("etcdpy_history_info").get("history_id", "0"), 16),
         split_clusters=_clusters_in(series[_SPLIT_BRAIN]),
         other_clusters=_clusters_in(series[_OTHER_CLUSTER]),
+        fenced_members=tuple(old.get("member", "") for old, _ in series["etcdpy_recovery_fenced_member"]),
         left_out_writes={old.get("member", ""): int(writes) for old, writes in series[_LEFT_OUT_WRITES]},
         volumes=tuple(Volume(name, sizes[name], free) for name, free in available.items() if name in sizes),
         writable_bytes=int(value(_WRITABLE_BYTES)) if series[_WRITABLE_BYTES] else None,

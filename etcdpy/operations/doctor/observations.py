@@ -127,6 +127,7 @@ class Metrics:
         foreign_peers: the members that this member rejects because they have a different history id.
         other_clusters: the id and the peer URLs of each other side of a recovery that has a running member.
         split_clusters: those of them that have a leader, as this one has.
+        fenced_members: the names of the running old members that a recovery has fenced.
         left_out_writes: how many writes each old member may have that a recovery lacks, by its name.
         sent_bytes: the bytes sent to each peer, including link heartbeats.
         writable_bytes: how many bytes of requests still fit on the volumes; None if plenty or not reported.
@@ -158,6 +159,7 @@ class Metrics:
     history_id: int = 0
     other_clusters: tuple[tuple[str, str], ...] = ()
     split_clusters: tuple[tuple[str, str], ...] = ()
+    fenced_members: tuple[str, ...] = ()
     left_out_writes: Mapping[str, int] = field(default_factory=dict)
     volumes: tuple[Volume, ...] = ()
     writable_bytes: int | None = None

@@ -1,11 +1,12 @@
-"""Keeps a recovered cluster and the cluster that it replaces from both starting, where that is safe.
+"""Keeps a recovered cluster and the cluster that it replaces from both serving, where that is safe.
 
 A recovery assumes that the old quorum is gone for good, and the operator may be wrong about that. Nothing can
-prove which side the clients need, so this package only refuses starts. The invariants are:
+prove which side the clients need, so this package never stops a side that serves. The invariants are:
 
-- A member that has had a leader since its start is never stopped because of another cluster.
-- A fence strands no write. An old member is fenced only if `recover` has read each client's write in its log,
-  and so has either kept it or reported it as left out.
+- A member that has had a leader since its start is never affected by another cluster.
+- An old member that starts, and reaches a recovered cluster with a leader, helps to elect nobody. It keeps
+  its writes, and reports how many the recovery has not read.
+- An old cluster that has served beside the recovered one is never kept down by it, even after a restart.
 
 No decision reads a clock, and what is unknown fences nobody. Read `rule` first, then `guard`.
 
@@ -15,6 +16,6 @@ No decision reads a clock, and what is unknown fences nobody. Read `rule` first,
     guard       the checks of a running member, and its answers
     contacts    the logs and metrics about two clusters that both go on
     writes      finds the clients' writes in a log
-    files       the stored record, and the mark of `recover --set-aside`
+    files       the stored record and exemptions, and the mark of `recover --set-aside`
     codec       the JSON in those files and in requests
 """

@@ -51,6 +51,8 @@ def load_report(body: bytes) -> MemberReport:
             is_restored=bool(values["is_restored"]),
             record=None if values["record"] is None else decode_record(values["record"]),
             unread=None if values["unread"] is None else int(values["unread"]),
+            outlived=frozenset(map(int, values.get("outlived", ()))),  # 0.10.0 lacks these two
+            is_fenced=bool(values.get("is_fenced")),
         )
 
 

@@ -14,13 +14,14 @@ REPEAT_LOG_S: Final = 30.0
 
 
 class Contact(NamedTuple):
-    """A sign of a member of the other cluster. The old member, on either side, has `unread` writes."""
+    """A sign of a member of the other cluster. The old member, on either side, has the last fields."""
 
     cluster_id: int
     peer_urls: str
     has_leader: bool
     old_name: str = ""
     unread: int | None = None
+    is_fenced: bool = False
 
 
 class Contacts:
@@ -64,6 +65,10 @@ class Contacts:
             for cluster_id, urls in {contact.cluster_id: contact.peer_urls for contact in contacts}.items():
                 clusters.add(1, labels(cluster_id=f"{cluster_id:x}", peer_urls=urls))
             yield clusters
+        fenced = family("etcdpy_recovery_fenced_member")
+        for name in sorted({contact.old_name for contact in recent if contact.is_fenced}):
+            fenced.add(1, labels(member=name))
+        yield fenced
 
     def _recent(self) -> list[Contact]:
         now = self._member.clock()

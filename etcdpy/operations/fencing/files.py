@@ -12,8 +12,8 @@ lazy from pathlib import Path
 
 from etcdpy.foundation.paths import is_present, read_file
 from etcdpy.operations.fencing import codec
-from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, LogTail
-from etcdpy.server.startup.fence import RECORD_NAME
+from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, Exemptions, LogTail
+from etcdpy.server.startup.fence import EXEMPTIONS_NAME, RECORD_NAME
 from etcdpy.server.startup.unfinished_recovery import RESUME_NAME
 from etcdpy.storage import wal
 lazy from etcdpy.operations.fencing.records import Record
@@ -54,6 +54,20 @@ def write_notes(files: wal.Files, wal_dir: Path, cluster_id: int, notes: Notes) 
     """Store the notes durably. Raises OSError."""
     fields = {"cluster_id": cluster_id, "record": codec.encode(notes.record), "unread": notes.unread}
     wal.replace_file(files, wal_dir / RECORD_NAME, _encode(fields))
+
+
+def read_exemptions(wal_dir: Path) -> Exemptions:
+    def decode(fields: codec.Fields) -> Exemptions:
+        return Exemptions(*(frozenset(map(int, fields[name])) for name in Exemptions._fields))
+
+    return _read(wal_dir / EXEMPTIONS_NAME, decode) or Exemptions()
+
+
+def write_exemptions(files: wal.Files, wal_dir: Path, exemptions: Exemptions) -> Path:
+    """Store the exemptions durably. Raises OSError."""
+    path = wal_dir / EXEMPTIONS_NAME
+    wal.replace_file(files, path, _encode({name: sorted(ids) for name, ids in exemptions._asdict().items()}))
+    return path
 
 
 def is_set_aside(layout: Layout) -> bool:

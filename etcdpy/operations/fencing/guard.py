@@ -1,20 +1,22 @@
 """Applies the rule to one member, and answers the questions of others.
 
-A recovered cluster marks its responses on the peer port. So an ordinary member sends no request of its own.
-It asks only a peer that has this mark: for the record if it has joined that cluster, and otherwise again and
-again, for as long as it dials that peer.
+A member asks its peers for their reports before it campaigns or votes. Later, the responses on the peer port
+show which peers belong to a recovered cluster. It asks such a peer for the record if it has joined that
+cluster, and otherwise again and again, for as long as it dials that peer.
 """
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from typing import Final
 lazy from pathlib import Path
 
+from etcdpy.api.callbacks import result_of
 from etcdpy.foundation.metrics import labels
 from etcdpy.foundation.paths import is_present
 from etcdpy.operations.fencing import codec, files, rule
 from etcdpy.operations.fencing.contacts import Contact, Contacts
-from etcdpy.operations.fencing.first_start import check_premise, exchange
+from etcdpy.operations.fencing.first_start import TIMEOUT_S, check_premise, exchange
 from etcdpy.operations.fencing.records import History, MemberReport
 from etcdpy.operations.fencing.writes import read_tail
 from etcdpy.server.report.metric_names import family
@@ -30,6 +32,7 @@ lazy from etcdpy.storage import wal
 # Each question decodes the end of the log. A member that has had a leader asks only for the report.
 PAUSE_S: Final = 0.5
 SERVING_PAUSE_S: Final = 2.0
+PAUSES_PER_ADVICE: Final = 60  # how often a fenced member repeats its advice
 
 
 class Guard:
@@ -38,6 +41,7 @@ class Guard:
     def __init__(self, runtime: Runtime, file_system: wal.Files, client: HttpClient) -> None:
         self._member = runtime.member
         self._fence = runtime.fence
+        self._campaign_if_alone = runtime.campaign_if_alone
         self._file_system = file_system
         self._client = client
         self._layout = layout(self._member.config)
@@ -46,6 +50,12 @@ class Guard:
         self._unread: int | None = None  # see `MemberReport`
         self._contacts = Contacts(self._member)
         self._asking: dict[str, asyncio.Task[None]] = {}
+        self._tasks: list[asyncio.Task[None]] = []
+        self._exemptions = files.read_exemptions(self._layout.wal_dir)
+        self._cause = self._fence.read()  # None unless this member is fenced
+        self._has_asked_peers = False
+        self._refuse_clients: Callable[[], None] = lambda: None
+        self._member.node.abstain(True)
 
     @property
     def record(self) -> Record | None:
@@ -59,14 +69,20 @@ class Guard:
             if cause is not None:
                 raise self._fence.mark(self._member.log, cause)
 
+    def start(self, refuse_clients: Callable[[], None]) -> None:
+        """Let the member take part in elections, unless it is fenced. Call this when Raft has started."""
+        self._refuse_clients = refuse_clients
+        self._tasks.append(asyncio.create_task(self._guard_first_election()))
+
     def confirm_joined(self) -> None:
         """Remove the mark of `--set-aside`. Call this when the member has published its attributes."""
+        self._tasks.append(asyncio.create_task(self._ask_peers()))  # a new member knew none at its start
         if files.is_set_aside(self._layout):
             self._store(lambda: files.remove_set_aside(self._file_system, self._layout))
 
     async def stop(self) -> None:
         """Cancel all requests. Call this after the member has stopped."""
-        tasks = list(self._asking.values())
+        tasks = [*self._tasks, *self._asking.values()]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -99,34 +115,104 @@ class Guard:
             self._contacts.add(Contact(cluster_id, peer_urls, is_leader))
 
     def met_recovered(self, url: str, *, is_own_cluster: bool) -> None:
-        if not (url in self._asking or self._member.is_stopped or (is_own_cluster and self._notes)):
+        is_needed = self._notes is None if is_own_cluster else self._has_asked_peers
+        if is_needed and url not in self._asking and not self._member.is_stopped:
             self._asking[url] = asyncio.create_task(self._ask(url))
             self._asking[url].add_done_callback(lambda _: self._asking.pop(url))
 
     # Asking.
 
+    async def _guard_first_election(self) -> None:
+        """Ask the peers. Then attend to any fence, until the member has had a leader."""
+        member = self._member
+        try:
+            with suppress(TimeoutError):
+                # Until the log is applied, the list of members may lack the one that was recovered.
+                await asyncio.wait_for(result_of(member.when_caught_up), TIMEOUT_S)
+            if member.history_id.value:  # no record names a cluster that is only being founded
+                await self._ask_peers()
+        finally:
+            self._has_asked_peers = True
+            self._enforce()
+        pauses = 0
+        while not member.is_stopped and (self._cause is not None or not member.node.has_had_leader):
+            if self._cause is not None and not self._end_fence(self._cause):
+                if pauses % PAUSES_PER_ADVICE == 0:
+                    member.log.error("fenced after a recovery", error=self._fence.explain(self._cause))
+                pauses += 1
+                await self._ask_peers()
+            await asyncio.sleep(PAUSE_S)
+
+    async def _ask_peers(self) -> None:
+        member = self._member
+        peers = [peer for peer in member.state.membership.members if peer.id != member.member_id]
+        await self._exchange(url for peer in peers for url in peer.peer_urls)
+
     async def _ask(self, url: str) -> None:
         """Exchange reports with a recovered peer. The final pause limits the rate of requests."""
-        other = await exchange(self._client, url, self._report())
-        if other is not None and other.record is not None and not self._member.is_stopped:
-            if other.cluster_id == self._member.cluster_id:
+        await self._exchange([url])
+        await asyncio.sleep(SERVING_PAUSE_S if self._member.node.has_had_leader else PAUSE_S)
+
+    async def _exchange(self, urls: Iterable[str]) -> None:
+        """Exchange reports. All are read before any is judged, because one may exempt from another."""
+        own = self._report()
+        reports = await asyncio.gather(*(exchange(self._client, url, own) for url in urls))
+        if self._member.is_stopped:
+            return
+        self._outlive(rule.outlived_by_peers(own.history, filter(None, reports)))
+        for other in reports:
+            if other is None or other.record is None:
+                continue
+            if other.cluster_id == own.cluster_id:
                 self._inherit(other.record)
             else:
                 self._judge(other, other.record)
-        await asyncio.sleep(SERVING_PAUSE_S if self._member.node.has_had_leader else PAUSE_S)
 
     def _judge(self, other: MemberReport, record: Record) -> None:
-        """Fence this member, or count its unread writes and note the contact."""
+        """Count this member's unread writes, fence or exempt it, and note the contact."""
         member = self._member
+        has_had_leader = member.node.has_had_leader
         if member.cluster_id in record.cluster_ids:
-            tail = read_tail(member.node, self._report().history)
-            verdict = rule.check_old_member(tail, other, has_had_leader=member.node.has_had_leader)
+            history = self._report().history
+            unread = rule.count_unread(read_tail(member.node, history), record.logs)
+            self._unread = unread if record.logs else None
+            verdict = rule.check_old_member(history, self._exemptions, other, has_had_leader=has_had_leader)
             if verdict is rule.Verdict.FENCE:
-                evidence = f"{other.name} at {other.peer_urls[0]} serves cluster {other.cluster_id:x}"
-                member.fail("fenced after a recovery", self._fence.mark(member.log, Cause(evidence=evidence)))
-                return
-            self._unread = rule.count_unread(tail, record.logs) if record.logs else None
+                self._mark(other, unread)
+            elif member.node.has_recent_leader and rule.is_successor(history, other):
+                member.confirm_read(lambda error: self._outlive(() if error else [other.cluster_id]))
         self._note(other)
+
+    def _mark(self, other: MemberReport, unread: int) -> None:
+        known = () if self._cause is None else self._cause.by
+        if other.cluster_id not in known:
+            evidence = f"{other.name} at {other.peer_urls[0]} serves cluster {other.cluster_id:x}"
+            self._cause = Cause(left_out=unread, evidence=evidence, by=(*known, other.cluster_id))
+            self._enforce()
+            self._fence.mark(self._member.log, self._cause)
+
+    def _end_fence(self, cause: Cause) -> bool:
+        """End the fence if a leader or a peer's exemption shows that the old cluster is in use."""
+        if not (self._member.node.has_had_leader or (cause.by and self._exemptions.cover(cause.by))):
+            return False
+        self._outlive(cause.by)
+        self._store(self._fence.remove)
+        self._cause = None
+        self._enforce()
+        self._member.log.warn("no longer fenced, because this member's own cluster is in use")
+        return True
+
+    def _outlive(self, cluster_ids: Iterable[int]) -> None:
+        exemptions = self._exemptions._replace(outlived=self._exemptions.outlived.union(cluster_ids))
+        if exemptions != self._exemptions:
+            self._exemptions = exemptions
+            self._store(lambda: files.write_exemptions(self._file_system, self._layout.wal_dir, exemptions))
+
+    def _enforce(self) -> None:
+        member = self._member
+        member.node.abstain(self._cause is not None or not self._has_asked_peers)
+        if not (member.is_stopped or member.node.has_had_leader):
+            member.run(self._campaign_if_alone if self._cause is None else self._refuse_clients)
 
     def _inherit(self, record: Record) -> None:
         """Store the record of the cluster that this member has joined, and compare its old log with it."""
@@ -146,7 +232,7 @@ class Guard:
         wal_dir = self._layout.wal_dir
         self._store(lambda: files.write_notes(self._file_system, wal_dir, member.cluster_id, notes))
 
-    def _store(self, change: Callable[[], None]) -> None:
+    def _store(self, change: Callable[[], object]) -> None:
         """Change a file. A failure does not stop the member, and its next start tries again."""
         try:
             change()
@@ -165,14 +251,17 @@ class Guard:
             is_restored=bool(member.history_id.lineage.origin),
             record=self.record,
             unread=self._unread,
+            outlived=self._exemptions.outlived,
+            is_fenced=self._cause is not None,
         )
 
     def _note(self, other: MemberReport) -> None:
         own = self._report()
         if rule.are_rivals(own, other):
-            old = other if own.unread is None else own
+            old = own if own.is_fenced or own.unread is not None else other
             urls = ",".join(other.peer_urls)
-            self._contacts.add(Contact(other.cluster_id, urls, other.has_leader, old.name, old.unread))
+            contact = Contact(other.cluster_id, urls, other.has_leader, old.name, old.unread, old.is_fenced)
+            self._contacts.add(contact)
 
 
 def _may_exist(path: Path) -> bool:

@@ -1,6 +1,6 @@
 """The record of a recovery, and what members report to each other. Nothing here reads a file or a clock."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -78,6 +78,21 @@ class Record:
         return any(map(history.is_same, self.in_force.histories))
 
 
+class Exemptions(NamedTuple):
+    """The ids of the recovered clusters that never fence one member again.
+
+    Attributes:
+        outlived: its own cluster has served after these had begun. That holds for its peers too.
+        overruled: `recover --go-back` has removed their fence from this member alone.
+    """
+
+    outlived: frozenset[int] = frozenset()
+    overruled: frozenset[int] = frozenset()
+
+    def cover(self, cluster_ids: Iterable[int]) -> bool:
+        return (self.outlived | self.overruled).issuperset(cluster_ids)
+
+
 @dataclass(frozen=True, slots=True)
 class MemberReport:
     """What a member says about itself. Of etcd, little more than the ids is known.
@@ -86,6 +101,7 @@ class MemberReport:
         is_restored: whether its cluster began with a restore or a recovery, and not empty.
         record: that of the recovery which has begun its cluster.
         unread: at most this many of its writes are unknown to the receiver's recovery. None if not counted.
+        outlived: see `Exemptions`.
     """
 
     history: History
@@ -97,6 +113,8 @@ class MemberReport:
     is_restored: bool = False
     record: Record | None = None
     unread: int | None = None
+    outlived: frozenset[int] = frozenset()
+    is_fenced: bool = False
 
     @property
     def cluster_id(self) -> int:

@@ -2,8 +2,9 @@
 
 `recover` builds a new cluster on the premise that the old quorum is gone for good. If the old members return
 after all, two clusters serve the same clients. Stopping a running side could stop the one that has the
-clients' writes, so these rules only end a member's start. To *fence* a member is to refuse all its starts
-until the operator acts.
+clients' writes, so these rules only *fence* a member that has had no leader since its start. A fenced
+recovered member exits. A fenced old member neither campaigns nor votes. It keeps running, so that it can
+follow a leader if its cluster turns out to be in use.
 
 A recovery leaves a `Record` of what it has replaced. Clusters with the same flags have the same cluster id,
 so only a *history*, which adds a unique id, identifies a cluster well enough for a fence.
@@ -14,11 +15,11 @@ from enum import Enum, auto
 
 from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, UNKNOWN_WRITE, MemberReport
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
-lazy from etcdpy.operations.fencing.records import LogTail, Record
+lazy from etcdpy.operations.fencing.records import Exemptions, History, LogTail, Record
 
 
 class Verdict(Enum):
-    """What becomes of a start. A refused member may start again, but a fenced one needs the operator."""
+    """What becomes of a start. A refused member may start again, but a fence outlasts a restart."""
 
     GO_ON = auto()
     REFUSE = auto()
@@ -58,19 +59,38 @@ def find_grown_timeline(record: Record, revisions: Mapping[str, int]) -> str:
     return next((name for name, known in record.archived.items() if revisions.get(name, 0) > known), "")
 
 
-def check_old_member(tail: LogTail, peer: MemberReport, *, has_had_leader: bool) -> Verdict:
+def check_old_member(
+    history: History, exemptions: Exemptions, peer: MemberReport, *, has_had_leader: bool
+) -> Verdict:
     """Decide about a member that has found a recovered one at the URL of one of its peers.
 
     this member has had a leader since its start    GO_ON
+    it is exempt from the peer's cluster            GO_ON
     the peer has no leader                          GO_ON
     its record does not name this history           GO_ON
-    this log may have a write that it lacks         GO_ON
     otherwise                                       FENCE
+
+    The member's writes do not matter. After the loss of a site, the recovery usually lacks the last ones.
     """
-    record = peer.record
-    if has_had_leader or not peer.has_leader or record is None or not record.names(tail.history):
-        return Verdict.GO_ON
-    return Verdict.FENCE if is_read(tail, record.logs) else Verdict.GO_ON
+    is_spared = has_had_leader or exemptions.cover([peer.cluster_id]) or not peer.has_leader
+    return Verdict.GO_ON if is_spared or not is_successor(history, peer) else Verdict.FENCE
+
+
+def is_successor(history: History, peer: MemberReport) -> bool:
+    """Return whether a peer's cluster has replaced this history, and has had its first election.
+
+    A member that confirms its own quorum after it has seen such a peer has *outlived* that cluster.
+    """
+    has_begun = peer.has_leader or bool(peer.history.history_id)
+    return has_begun and peer.record is not None and peer.record.names(history)
+
+
+def outlived_by_peers(history: History, peers: Iterable[MemberReport]) -> set[int]:
+    """Return the recovered clusters that other members of this history have outlived.
+
+    A member that was down at that time, or has joined later, may be needed for the next quorum.
+    """
+    return {cluster_id for peer in peers if peer.history.is_same(history) for cluster_id in peer.outlived}
 
 
 def replaces(record: Record | None, other: MemberReport) -> bool:

@@ -16,7 +16,7 @@ from etcdpy.operations.recover.exchange import Exchange, is_empty_joiner, locked
 from etcdpy.operations.recover.old_members import check_stopped
 from etcdpy.operations.recover.replaced import read_copies, read_current
 from etcdpy.operations.recover.way_back import Holdings, find_copy, is_in_place
-from etcdpy.server.startup.fence import FENCED_NAME
+from etcdpy.server.startup.fence import FENCED_NAME, read_cause
 from etcdpy.server.startup.unfinished_recovery import RESUME_NAME, unfinished_recovery
 from etcdpy.storage import wal
 lazy from etcdpy.operations.invocation.options import Options
@@ -89,7 +89,7 @@ class StoppedMember:
         checks = not self._options.is_set("skip-peer-check")
         if current is not None and is_in_place(holdings, target):
             is_fenced = is_present(self.layout.wal_dir / FENCED_NAME)
-            wal.remove_file(wal.RealFiles(), self.layout.wal_dir / FENCED_NAME)
+            self._overrule_fence()
             return Moved(
                 current.facts, [], find_listening(current.members.urls) if is_fenced and checks else ""
             )
@@ -111,6 +111,15 @@ class StoppedMember:
             self._hand_over(path)
         else:
             wal.remove_file(wal.RealFiles(), path)
+
+    def _overrule_fence(self) -> None:
+        """Remove the fence, and keep the clusters that have caused it from doing so again."""
+        wal_dir = self.layout.wal_dir
+        if by := read_cause(wal.RealFiles(), wal_dir).by:
+            known = files.read_exemptions(wal_dir)
+            exemptions = known._replace(overruled=known.overruled.union(by))
+            self._hand_over(files.write_exemptions(wal.RealFiles(), wal_dir, exemptions))
+        wal.remove_file(wal.RealFiles(), wal_dir / FENCED_NAME)
 
     def _places_of(self, kept_name: str) -> list[Path]:
         return self.exchange.places_of(kept_name) if kept_name else []

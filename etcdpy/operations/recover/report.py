@@ -257,7 +257,7 @@ class RecoveryReport:
         if moved.listening:
             self.warnings.append(
                 f"a member is running at {moved.listening}. If it belongs to the other cluster, stop it "
-                "before you start this one, or it fences this one again"
+                "before you start this one, or two clusters may serve"
             )
         self._print(
             *self._warning_lines(),

@@ -113,7 +113,7 @@ class Scope:
                 yield from archive.later_histories()
 
     def _logs(self, left_out: Mapping[str, int | None]) -> Iterator[LogTail]:
-        """Yield only logs that this report accounts for, because their members will be fenced."""
+        """Yield only logs that this report accounts for, because a fenced member counts only other writes."""
         for old in {old.facts.name: old for old in self.replaced}.values():
             if old.facts.cluster_id and old.facts.name in left_out:
                 is_kept = left_out[old.facts.name] == 0

@@ -123,6 +123,7 @@ GAUGES = {
     "etcdpy_history_mismatch": "1 for each peer that is refused because of its history id or origin.",
     "etcdpy_split_brain": "1 for each other cluster of a recovery that has a leader, as this one has.",
     "etcdpy_recovery_left_out_writes": "Writes that only an old member, or its set-aside data, may have.",
+    "etcdpy_recovery_fenced_member": "1 for each running old member that a recovery has fenced.",
     "etcdpy_recovery_other_cluster": "1 for each other cluster of a recovery that has a running member.",
     "etcdpy_scheduler_backlog": (
         "Items (RPCs, entries, leases, watchers, revisions or hashes) queued for this kind of work."

@@ -89,14 +89,15 @@ def replaced_by_recovery(data_dir: Path, wal_dir: Path, marker: Path, cluster: s
     kept = _what_is_kept(cause.left_out, "the new cluster")
     if cause.evidence:
         kept = (
-            f"{cause.evidence}, which has each write of this member unless `recover` has reported it as left "
-            "out. Nothing was deleted"
+            f"{cause.evidence}, which lacks up to {cause.left_out} of this member's writes, apart from any "
+            "that `recover` has reported as left out. Nothing was deleted"
         )
     return (
         f"a recovery has replaced this member's cluster, so this member is fenced ({marker.absolute()}). "
-        f"{kept}. To join the new cluster, {_join_steps(data_dir, wal_dir)}. To go back to the old cluster, "
-        f"first stop all members of the new one, or they fence this member again. Then run `{go_back}` for "
-        f"each member, with its own directories. {SEE_RECOVERY}"
+        f"It neither votes nor serves clients. {kept}. To join the new cluster, stop this member, "
+        f"{_join_steps(data_dir, wal_dir)}. To go back to the old cluster, first stop all members of both, "
+        f"or two clusters serve. Then run `{go_back}` for each member, with its own directories. "
+        f"{SEE_RECOVERY}"
     )
 
 

@@ -47,7 +47,7 @@ from etcdpy.server.disk.log_writer import RaftStorage, snapshot_record
 from etcdpy.server.repair.stand_in import fill_stand_in
 from etcdpy.server.snapshots import STORAGE_VERSION
 from etcdpy.server.startup.advice import missing_log, way_out
-from etcdpy.server.startup.fence import FENCED_NAME, RECORD_NAME, Fence
+from etcdpy.server.startup.fence import EXEMPTIONS_NAME, FENCED_NAME, RECORD_NAME, Fence
 from etcdpy.server.startup.force_flag import FORCED_NAME, RESTART_CLIENTS, REUSED_REVISIONS, ForceFlag
 from etcdpy.server.startup.force_new_cluster import new_cluster_entries, other_voters
 from etcdpy.server.startup.unfinished_recovery import unfinished_recovery
@@ -651,7 +651,7 @@ def _create_wal(
 
 def forget_log(where: Layout, files: wal.Files) -> None:
     """Remove the files that describe an earlier WAL. They are left over if only its segments were deleted."""
-    for name in (HISTORY_ID_NAME, ORIGIN_NAME, FORCED_NAME, FENCED_NAME, RECORD_NAME):
+    for name in (HISTORY_ID_NAME, ORIGIN_NAME, FORCED_NAME, FENCED_NAME, RECORD_NAME, EXEMPTIONS_NAME):
         wal.remove_file(files, where.wal_dir / name)
 
 

@@ -1,7 +1,6 @@
-"""Keeps a member stopped once it is fenced. `operations.fencing` decides about that.
+"""Keeps a member fenced across restarts. `operations.fencing` decides about that.
 
-Exiting is not enough: a service manager restarts the old members, and they would form a quorum whenever the
-new cluster is unreachable. So a member also leaves a marker, which only an operator removes.
+Without a marker, the old members would form a quorum if they restart while the new cluster is unreachable.
 """
 
 import json
@@ -22,6 +21,7 @@ lazy from etcdpy.config.settings import Config
 # Files in the WAL directory. The marker holds a `Cause` as JSON, or nothing.
 FENCED_NAME = "fenced"
 RECORD_NAME = "recovery"
+EXEMPTIONS_NAME = "exemptions"
 
 
 class Cause(NamedTuple):
@@ -29,20 +29,23 @@ class Cause(NamedTuple):
 
     Attributes:
         gave_way_to: the cluster to which a recovered member has yielded. Empty for an old member.
-        left_out: the number of its writes that the other cluster may lack. Only 0.8.0 has fenced with any.
+        left_out: at most how many of its writes the recovery has not read.
         evidence: what the member has seen of the other cluster. Empty if an earlier release has fenced it.
+        by: the ids of the clusters that have fenced an old member. Empty before 0.11.0.
     """
 
     gave_way_to: str = ""
     left_out: int = 0
     evidence: str = ""
+    by: tuple[int, ...] = ()
 
 
 def read_cause(files: wal.Files, wal_dir: Path) -> Cause:
     """Return the cause in a marker. It is empty if the disk was full, or if 0.7.0 has written it."""
     with suppress(FileNotFoundError, NotADirectoryError, ValueError, TypeError, KeyError):
         fields = json.loads(files.read(wal_dir / FENCED_NAME))
-        return Cause(str(fields["gave_way_to"]), int(fields["left_out"]), str(fields.get("evidence", "")))
+        by = tuple(map(int, fields.get("by", ())))
+        return Cause(str(fields["gave_way_to"]), int(fields["left_out"]), str(fields.get("evidence", "")), by)
     return Cause()
 
 
@@ -54,26 +57,35 @@ class Fence:
         self._files = files
         self._path = wal_dir / FENCED_NAME
 
-    def check(self) -> None:
-        """Raise BootstrapError if the member is fenced.
+    def read(self) -> Cause | None:
+        """Return why the member is fenced, or None if it is not."""
+        is_fenced = FENCED_NAME in self._files.list_directory(self._path.parent)
+        return read_cause(self._files, self._path.parent) if is_fenced else None
 
-        `--force-new-cluster` is no exception. The flag may be left from an attempt before the recovery, and
-        it would make this member a second cluster that dials no peer.
+    def check(self) -> None:
+        """Raise BootstrapError if a fenced member must not even run.
+
+        A recovered member has no peer that could end its fence. `--force-new-cluster` may be left from an
+        attempt before the recovery, and it would remove the peers of an old member.
         """
-        if FENCED_NAME in self._files.list_directory(self._path.parent):
-            raise self._error(read_cause(self._files, self._path.parent))
+        cause = self.read()
+        if cause is not None and (cause.gave_way_to or self._config.force_new_cluster):
+            raise self.explain(cause)
+
+    def remove(self) -> None:
+        wal.remove_file(self._files, self._path)
 
     def mark(self, log: Logger, cause: Cause) -> BootstrapError:
-        """Create the marker durably, and return the error with which the member must stop in any case."""
+        """Create the marker durably, and return the error that explains the fence."""
         try:
             wal.replace_file(self._files, self._path, b"")  # this needs no block of a full disk
         except OSError as error:
             log.warn("failed to mark this member as fenced; do not restart it", error=error)
         with suppress(OSError):
             wal.replace_file(self._files, self._path, json.dumps(cause._asdict()).encode())
-        return self._error(cause)
+        return self.explain(cause)
 
-    def _error(self, cause: Cause) -> BootstrapError:
+    def explain(self, cause: Cause) -> BootstrapError:
         data_dir = self._config.data_dir
         wal_dir = self._path.parent
         if cause.gave_way_to:

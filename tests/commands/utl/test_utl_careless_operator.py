@@ -11,11 +11,12 @@ from etcdpy.client import prefix
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog
 from etcdpy.operations.backup.store import open_store
+from etcdpy.server.startup.fence import FENCED_NAME, read_cause
+from etcdpy.storage import wal
 from tests.commands.utl.outages import keys_in_files
-from tests.operations.fencing.hosts import NO_BOOTSTRAP, REPLACED, REPORTED
+from tests.operations.fencing.hosts import NO_BOOTSTRAP, REPORTED
 from tests.operations.join.members import NO_DELAY, Members
 from tests.support.application import Application
-from tests.support.server import READY_LINE
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.land, pytest.mark.timeout(600)]
@@ -118,7 +119,7 @@ class Site(Members):
         return json.loads(done.output)
 
     def check_returning(self, recovered, *members):
-        """Start old members. Each stays out or is reported, and a fence strands no write."""
+        """Start old members. Each stays out or is reported, and a fenced one counts its own writes."""
         empty = [member for member in members if not self.has_data(member)]
         self.boot(*members)
         for member in members:
@@ -127,15 +128,14 @@ class Site(Members):
                 # An empty member stops at the first response, be it of the recovered member or of an old one.
                 assert member.process.wait(90) == 1
                 assert any(reason in self.log(member) for reason in (NO_BOOTSTRAP, ALREADY_BOOTSTRAPPED))
-            elif member.is_running:
-                self.wait_for(recovered, REPORTED)
             else:
-                assert self.ends_with(member, REPLACED) == 1
-                assert READY_LINE not in self.log(member)
-                own_keys = keys_in_files(self.directory / member.name / "member")
-                assert own_keys <= self.keys(recovered) | self.given_up
+                self.wait_for(recovered, REPORTED)
         for member in members:
             self.kill(member)
+            files = self.directory / member.name / "member"
+            if member not in empty and (files / "wal" / FENCED_NAME).exists():
+                stranded = keys_in_files(files) - self.keys(recovered) - self.given_up
+                assert len(stranded) <= read_cause(wal.RealFiles(), files / "wal").left_out
 
 
 @pytest.fixture

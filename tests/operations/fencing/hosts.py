@@ -1,14 +1,18 @@
 """Real members, and the commands with which an operator recovers them."""
 
 import json
+import socket
 import subprocess
 import sys
+
+import pytest
 
 from etcdpy.client import prefix
 from etcdpy.commands.utl.main import main as etcdpyutl
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog
 from etcdpy.operations.backup.store import open_store
+from etcdpy.operations.fencing.files import read_exemptions
 from etcdpy.server.startup.fence import FENCED_NAME
 from tests.operations.join.members import NO_DELAY, PASSWORD, Members
 from tests.support.server import READY_LINE
@@ -20,6 +24,17 @@ REFUSED = "but other members are running"
 NO_BOOTSTRAP = "refusing to bootstrap the empty cluster"
 REPORTED = "after a recovery, "
 SPLIT_BRAIN = "split brain"
+UNFENCED = "no longer fenced"
+# On a busy machine, a recovered member may answer so late that old members take it for silent, and elect a
+# leader. These members wait for the answer.
+_PATIENT = """
+import sys
+from etcdpy.operations.fencing import first_start
+first_start.TIMEOUT_S = 60
+from etcdpy.commands import cli
+sys.exit(cli.main(sys.argv[1:]))
+"""
+PATIENT = (sys.executable, "-c", _PATIENT)
 
 
 def with_archive(directory):
@@ -90,12 +105,23 @@ class Site(Members):
     def is_fenced(self, member):
         return (self.data(member) / "member/wal" / FENCED_NAME).exists()
 
-    def check_fenced(self, member, text):
-        """Check that a member has exited without serving, and that it stays out."""
-        for _ in range(2):
-            assert self.ends_with(member, text) == 1
+    def has_outlived(self, member):
+        return bool(read_exemptions(self.data(member) / "member/wal").outlived)
+
+    def check_fenced(self, *members):
+        """Check that old members run, but have never served and refuse clients."""
+        for member in members:
+            self.wait_for(member, REPLACED)
+            assert (member.is_running, self.is_fenced(member)) == (True, True)
             assert READY_LINE not in self.log(member)
-            self.boot(member)
+            with pytest.raises(ConnectionRefusedError):
+                socket.create_connection(("127.0.0.1", member.client_port)).close()
+
+    def check_gave_way(self, member, text):
+        """Check that a recovered member has exited without serving, and that it stays out."""
+        assert self.ends_with(member, text) == 1
+        assert READY_LINE not in self.log(member)
+        self.boot(member)
         assert self.ends_with(member, text) == 1
 
     def check_refused(self, member, *texts):

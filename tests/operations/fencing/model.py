@@ -1,21 +1,30 @@
 """A small model of hosts, their data and their network, which calls the real rule and the real codec.
 
-Raft is reduced to its outcome: a connected majority elects its newest log, and copies it. As in etcd, a
-bootstrap and a restore derive all ids from the hosts. The model also keeps the truth about each write, and
-checks each fence against it.
+Raft is reduced to its outcome: a connected majority of the voters elects its newest log, and copies it. As in
+etcd, a bootstrap and a restore derive all ids from the hosts. The model also keeps the truth about each write
+and about which clusters have met, and checks each fence and each election against it.
 """
 
 from copy import copy
 from dataclasses import dataclass, replace
+from functools import cached_property
 from itertools import combinations
 from typing import NamedTuple
 
 from etcdpy.operations.fencing import codec, rule
-from etcdpy.operations.fencing.records import UNKNOWN_HISTORY, History, LogTail, MemberReport, Record
+from etcdpy.operations.fencing.records import (
+    UNKNOWN_HISTORY,
+    Exemptions,
+    History,
+    LogTail,
+    MemberReport,
+    Record,
+)
 from etcdpy.operations.fencing.rule import Verdict
 
 ORIGINAL = 1  # recovered clusters have higher ids, and unrelated ones have negative ids
 BUMP = 1000
+NO_EXEMPTIONS = Exemptions()
 
 
 class Violation(Exception):
@@ -35,7 +44,8 @@ class Settings(NamedTuple):
 
     Attributes:
         archive_lag: how many entries the archive lacks; None if the members have no archive.
-        elects_first: whether members elect a leader before they reach other clusters, or afterwards.
+        elects_first: whether running members elect a leader before they notice other clusters, as they may
+            after a partition. A member that starts always asks first.
         restarts: whether a service manager starts a member again until the operator stops it.
         described: how many entries at the end of a log have known contents.
     """
@@ -56,6 +66,11 @@ class Data:
         origin: tells restores apart; 0 after a bootstrap.
         replaced: the truth about which cluster ids a recovery has replaced.
         is_copy: the truth about whether that recovery had `--skip-peer-check`.
+        learners: the hosts of the members that do not vote.
+        gave_way: whether this recovered member is fenced.
+        fenced_by: the clusters that have fenced this old member.
+        served_beside: the truth about the successors beside which this member knows its cluster to serve.
+        preferred_to: the truth about the clusters whose fence the operator has removed.
     """
 
     cluster: int
@@ -68,9 +83,22 @@ class Data:
     record: Record | None = None
     replaced: frozenset = frozenset()
     is_copy: bool = False
-    is_fenced: bool = False
+    learners: frozenset = frozenset()
+    gave_way: bool = False
+    fenced_by: frozenset = frozenset()
+    exemptions: Exemptions = NO_EXEMPTIONS
+    served_beside: frozenset = frozenset()
+    preferred_to: frozenset = frozenset()
 
     @property
+    def is_fenced(self):
+        return self.gave_way or bool(self.fenced_by)
+
+    @cached_property
+    def voters(self):
+        return self.members.keys() - self.learners
+
+    @cached_property
     def history(self):
         return History(self.cluster, self.log[0].id if self.log else 0)
 
@@ -108,6 +136,9 @@ class World:
     """A healthy cluster with one write and a snapshot. The methods up to `finish` are the steps.
 
     Attributes:
+        sites: the hosts of the first voters, and those of the read replicas.
+        starting: the hosts that have started in this step.
+        splits: the pairs of a history and a successor beside which it has served.
         enabled: the hosts that the operator has started and not stopped.
         served: the running hosts that have had a leader since their start.
         errors: why the last start of each host has failed, and the hosts that its error names.
@@ -115,8 +146,9 @@ class World:
         contacts: the pairs of hosts of which the first reports the second.
     """
 
-    def __init__(self, size, settings):
-        self.hosts = range(size)
+    def __init__(self, size, settings, replicas=0):
+        self.hosts = range(size + replicas)
+        self.sites = (self.hosts[:size], self.hosts[size:])
         self.settings = settings
         self.last_id = 100
         self.data = dict.fromkeys(self.hosts)
@@ -125,14 +157,19 @@ class World:
         self.running = frozenset()
         self.enabled = frozenset()
         self.served = frozenset()
+        self.starting = frozenset()
+        self.splits = frozenset()
         self.isolated = frozenset()
         self.reported = frozenset()
         self.contacts = frozenset()
         self.leaders = {}
         self.errors = {}
         self.archive = {}
-        self.start(*self.hosts)
+        self.start(*self.sites[0])
         self._settle()
+        for host in self.sites[1]:
+            self.join(host, self.leaders[0])
+            self._settle()
         self.write(0)
         self.snapshot = replace(self.data[0])
 
@@ -155,19 +192,26 @@ class World:
         steps = [("write", host) for host in writers]
         steps += [(kind, host) for host in self.running for kind in ("stop", "reboot")]
         steps += [(kind, *self.running) for kind in ("stop", "reboot")] * (len(self.running) > 1)
-        steps += [(kind, *hosts) for hosts in groups for kind in ("start", "restore")]
+        steps += [("start", *hosts) for hosts in groups]
+        steps += [("restore", *hosts) for hosts in groups if hosts[-1] in self.sites[0]]
+        steps += [("promote", host) for host in self.leaders if self._can_promote(host)]
+        for site, hosts in enumerate(self.sites if self.sites[1] else ()):
+            steps += [("power_cut", site)] * (not self.running.isdisjoint(hosts))
+            steps += [("power_on", site)] * (not self.running.issuperset(hosts))
         steps += [(kind, *hosts) for hosts in groups if len(hosts) < 3 for kind in ("lose_disk", "reuse")]
         if self.isolated:
             steps.append(("heal",))
         else:
             sizes = range(1, len(self.hosts) // 2 + 1)
             steps += [("partition", *hosts) for size in sizes for hosts in combinations(self.hosts, size)]
+            steps += [("cut_link",)] * bool(self.sites[1])
         for host in stopped:
             steps += [("recover", host, source) for source in self._sources(host)]
             steps += [("go_back", host, cluster) for cluster in self._ways_back(host)]
             if self._is_ours(host):
                 steps += [("set_aside", host), ("make_copy", host)]
-                steps += [("force", host)] * (bool(self.data[host].log) and not self.data[host].is_fenced)
+                data = self.data[host]
+                steps += [("force", host)] * (bool(data.log) and host in data.voters and not data.is_fenced)
             elif not self.data[host]:
                 steps += [("join", host, leader) for leader in writers if self._can_join(host, leader)]
         return steps
@@ -185,6 +229,12 @@ class World:
         self._exit(hosts)
         self.start(*hosts)
 
+    def power_cut(self, site):
+        self.stop(*self.sites[site])
+
+    def power_on(self, site):
+        self.start(*(host for host in self.sites[site] if host not in self.running))
+
     def start(self, *hosts):
         """Start members together. One without data bootstraps, and a recovered one checks its premise."""
         self.enabled |= set(hosts)
@@ -192,10 +242,11 @@ class World:
             self.errors.pop(host, None)
             if not self.data[host]:
                 self._bootstrap(host)
-            elif self.data[host].is_fenced:
-                self.errors[host] = ("fenced",)
+            elif self.data[host].gave_way:
+                self.errors[host] = ("gave way",)
         started = [host for host in hosts if host not in self.errors]
         self.running |= set(started)
+        self.starting |= set(started)
         unproven = [host for host in started if self.data[host].record and not self.data[host].log]
         for host, error in [(host, self._check_premise(host)) for host in unproven]:
             if error:
@@ -203,6 +254,9 @@ class World:
 
     def partition(self, *hosts):
         self.isolated = frozenset(hosts)
+
+    def cut_link(self):
+        self.partition(*self.sites[1])
 
     def heal(self):
         self.isolated = frozenset()
@@ -230,7 +284,7 @@ class World:
             self.data[host] = replace(self._founder(host), origin=1, **restored)
 
     def force(self, host):
-        self._change(host, members={host: self.data[host].member_id})
+        self._change(host, members={host: self.data[host].member_id}, learners=frozenset())
         self.start(host)
 
     def make_copy(self, host):
@@ -282,28 +336,42 @@ class World:
     def join(self, host, leader):
         new_id = self._new_id()
         members = {**self.data[leader].members, host: new_id}
+        learners = self.data[leader].learners.union({host}.intersection(self.sites[1]))
         for follower in self._followers(leader):
-            self._change(follower, members=members)
-        self.data[host] = replace(self.data[leader], member_id=new_id)
+            self._change(follower, members=members, learners=learners)
+        own = {"member_id": new_id, "exemptions": NO_EXEMPTIONS, "preferred_to": frozenset()}
+        self.data[host] = replace(self.data[leader], **own)
+        self.starting |= {host}
         self.marked -= {host}
         self.errors.pop(host, None)
         self.running |= {host}
         self.enabled |= {host}
+
+    def promote(self, host):
+        leader = self.leaders[host]
+        learners = self.data[leader].learners - {host}
+        for follower in self._followers(leader):
+            self._change(follower, learners=learners)
 
     def go_back(self, host, cluster):
         (data,) = (data for data in self._own_data(host) if data.cluster == cluster)
         if data is not self.data[host]:
             self.copies[host] = tuple(other for other in self.copies[host] if other is not data)
             self._keep(host)
+        else:
+            exemptions = data.exemptions._replace(overruled=data.exemptions.overruled | data.fenced_by)
+            data = replace(data, exemptions=exemptions, preferred_to=data.preferred_to | data.fenced_by)
         self.enabled -= {host}
         self.marked -= {host}
-        self.data[host] = replace(data, is_fenced=False)
+        self.data[host] = replace(data, gave_way=False, fenced_by=frozenset())
 
     def finish(self):
         """Heal the network, and start all members. Follow the advice if none serves. Raises Violation."""
-        world = self.after(("heal",))
+        world = self.after(("heal",)) if self.isolated else self
         world = world.after(("start", *(host for host in self.hosts if host not in world.running)))
         world._check_reports()
+        for history in {history for history, _ in world.splits}:  # the successor keeps its leader meanwhile
+            world.after(("reboot", *(host for host in world.running if world.data[host].history == history)))
         if not world._serving():
             world = world._follow_advice()
             if not world._serving():
@@ -377,10 +445,14 @@ class World:
         return sorted(others | (unique & {current.cluster} if current.is_fenced else set()))
 
     def _can_join(self, host, leader):
-        voters = set(self.data[leader].members) - {host}
+        voters = self.data[leader].voters - {host}
         return (
             self._is_ours(leader) and self._reaches(host, leader) and voters <= set(self._followers(leader))
         )
+
+    def _can_promote(self, host):
+        leader = self.leaders[host]
+        return host in self.data[leader].learners and self._can_join(host, leader)
 
     def _keep(self, host):
         if self.data[host]:
@@ -402,7 +474,8 @@ class World:
     def _dialled(self, host, listed=None):
         """Return the running hosts that a member lists and reaches."""
         listed = self.data[host].members if listed is None else listed
-        return [other for other in listed if other in self.running and self._reaches(host, other)]
+        side = self.running & self.isolated if host in self.isolated else self.running - self.isolated
+        return [other for other in listed if other in side]
 
     def _followers(self, host):
         """Return the members that follow this one if it leads, including itself."""
@@ -415,15 +488,20 @@ class World:
             and self.data[other].accepts(data)
         ]
 
-    def _has_quorum(self, host):
-        return 2 * len(self._followers(host)) > len(self.data[host].members)
+    def _has_quorum(self, host, without=frozenset()):
+        voters = self.data[host].voters
+        present = voters.intersection(self._followers(host)) - without
+        return host in present and 2 * len(present) > len(voters)
+
+    def _can_win(self, host, without=frozenset()):
+        return self._has_quorum(host, without) and self.leaders.keys().isdisjoint(self._followers(host))
 
     def _founder(self, host):
-        return Data(ORIGINAL, host + 1, {other: other + 1 for other in self.hosts})
+        return Data(ORIGINAL, host + 1, {other: other + 1 for other in self.sites[0]})
 
     def _bootstrap(self, host):
-        peers = [self.data[other] for other in self._dialled(host, self.hosts)]
-        if host in self.marked or any(
+        peers = [self.data[other] for other in self._dialled(host, self.sites[0])]
+        if host in self.marked.union(self.sites[1]) or any(
             peer.record and ORIGINAL in peer.record.in_force.cluster_ids for peer in peers
         ):
             self.errors[host] = ("must join",)
@@ -454,8 +532,11 @@ class World:
                 self._lead(leader)
 
     def _elect(self):
-        for host in sorted(self.running, key=self._rank, reverse=True):
-            if self._has_quorum(host) and self.leaders.keys().isdisjoint(self._followers(host)):
+        returning = set(filter(self._is_returning, self.starting & self.running))
+        for host in sorted(self.running - self.leaders.keys(), key=self._rank, reverse=True):
+            if self._can_win(host, without=self.abstaining):
+                if not self._has_quorum(host, without=returning):
+                    raise Violation("split", f"the returning hosts {sorted(returning)} elect host {host}")
                 self._commit(host, is_write=False, term=self._new_id())
                 self._lead(host)
 
@@ -463,7 +544,13 @@ class World:
         for host in self._followers(leader):
             self.leaders[host] = leader
             self.served |= {host}
-            self._change(host, log=self.data[leader].log, members=self.data[leader].members)
+            led = self.data[leader]
+            data = self.data[host]
+            if (data.log, data.members, data.learners) != (led.log, led.members, led.learners):
+                self._change(host, log=led.log, members=led.members, learners=led.learners)
+            if data.fenced_by:
+                self._witness(host, data.fenced_by)
+                self._outlive(host, data.fenced_by)
 
     def _exit(self, hosts):
         self.running -= set(hosts)
@@ -473,13 +560,20 @@ class World:
     def _settle(self):
         self._stop_empty_founders()
         self._keep_leaders()
-        if not self.settings.elects_first:
-            self._ask()
+        self._ask(self.starting if self.settings.elects_first else self.running)
         self._elect()
-        self._ask()
-        self._keep_leaders()
+        self.starting = frozenset()
+        before = None
+        while before != (before := (self.abstaining, set(self.leaders))):  # a fence can end with an answer
+            self._ask(self.running)
+            self._elect()
+        self._check_nobody_is_kept_down()
 
     # Fencing.
+
+    @property
+    def abstaining(self):
+        return {host for host in self.running if self.data[host].fenced_by}
 
     def _stop_empty_founders(self):
         for host in self.running:
@@ -497,6 +591,7 @@ class World:
             revision=data.revision,
             has_leader=host in self.leaders,
             record=data.record,
+            outlived=data.exemptions.outlived,
         )
 
     def _received(self, host):
@@ -516,39 +611,115 @@ class World:
             raise Violation("copy", f"host {host} does not start because of the copies {copies}")
         revisions = {str(timeline): end.revision for timeline, end in self.archive.items()}
         if Verdict.FENCE in verdicts.values() or rule.find_grown_timeline(data.record, revisions):
-            return ("fenced",)
+            return ("gave way",)
         return ("refused", *named) if named else ()
 
-    def _ask(self):
-        """Let each member ask the recovered members of other clusters that it dials."""
+    def _ask(self, hosts):
+        """Let members ask the recovered members that they dial. One that starts or is fenced asks all."""
         contacts = set()
-        for host in sorted(self.running):
+        has_recovered = any(
+            self.data[host].record or self.data[host].exemptions.outlived for host in self.running
+        )
+        for host in sorted(hosts & self.running) if has_recovered else ():
             data = self.data[host]
-            for other in self._dialled(host):
-                if host not in self.running or not self.data[other].record:
-                    continue
-                report = self._received(other)
-                tail = data.tail(self.settings.described)
-                verdict = rule.check_old_member(tail, report, has_had_leader=host in self.served)
-                if verdict is Verdict.FENCE:
-                    if self.data[other].is_copy:
-                        raise Violation("copy", f"the copy on host {other} fences host {host}")
-                    if stranded := data.writes - self.data[other].writes - self.reported:
-                        raise Violation("stranded", f"the fence of host {host} strands {sorted(stranded)}")
-                    self._refuse(host, ("fenced",))
-                elif rule.are_rivals(self._report(host), report):
-                    contacts |= {(host, other), (other, host)}
-        self.contacts = frozenset(pair for pair in contacts if self.running.issuperset(pair))
+            others = {other: self.data[other] for other in self._dialled(host)}
+            if host in self.starting or data.fenced_by:
+                peers = [self._received(other) for other in others if others[other].exemptions.outlived]
+                self._outlive(host, rule.outlived_by_peers(data.history, peers))
+            for other in others:
+                if others[other].record and others[other].cluster != data.cluster:
+                    report = self._received(other)
+                    self._judge(host, other, report)
+                    if rule.are_rivals(self._report(host), report):
+                        contacts |= {(host, other), (other, host)}
+            if host in self.leaders:
+                self._witness(host, {others[other].cluster for other in self._successors(host)})
+        self.contacts = frozenset(contacts)
+
+    def _judge(self, host, other, report):
+        data = self.data[host]
+        verdict = rule.check_old_member(
+            data.history, data.exemptions, report, has_had_leader=host in self.served
+        )
+        if verdict is Verdict.FENCE and report.cluster_id not in data.fenced_by:
+            self._check_fence(host, other)
+            self._change(host, fenced_by=data.fenced_by | {report.cluster_id})
+        elif host in self.leaders and rule.is_successor(data.history, report):
+            self._outlive(host, {report.cluster_id})
+
+    def _check_fence(self, host, other):
+        data = self.data[host]
+        successor = self.data[other]
+        if host in self.served:
+            raise Violation("stopped", f"host {host} has had a leader, and is fenced")
+        if successor.is_copy:
+            raise Violation("copy", f"the copy on host {other} fences host {host}")
+        if other not in self._successors(host):
+            raise Violation(
+                "unrelated", f"host {other} fences host {host}, whose cluster it has not replaced"
+            )
+        lacking = data.writes - successor.writes - self.reported
+        if len(lacking) > rule.count_unread(data.tail(self.settings.described), successor.record.logs):
+            raise Violation(
+                "silent", f"fenced host {host} does not count all of the writes {sorted(lacking)}"
+            )
+
+    def _outlive(self, host, clusters):
+        data = self.data[host]
+        if data.fenced_by or not clusters <= data.exemptions.outlived:
+            exemptions = data.exemptions._replace(outlived=data.exemptions.outlived | clusters)
+            fenced_by = frozenset() if exemptions.cover(data.fenced_by) else data.fenced_by
+            self._change(host, exemptions=exemptions, fenced_by=fenced_by)
 
     def _refuse(self, host, error):
         if host in self.served:
             raise Violation("stopped", f"host {host} has had a leader, and is stopped: {error}")
-        if error == ("fenced",):
-            if not self._is_ours(host):
-                raise Violation("unrelated", f"host {host} is fenced")
-            self._change(host, is_fenced=True)
+        if error == ("gave way",):
+            self._change(host, gave_way=True)
         self.errors[host] = error
         self._exit([host])
+
+    # The truth.
+
+    def _successors(self, host):
+        """Return the hosts that a member dials, and whose cluster has begun to replace its own."""
+        history = self.data[host].history
+        found = {other: self.data[other] for other in self._dialled(host)}
+        return [
+            other
+            for other, data in found.items()
+            if data.record
+            and data.log
+            and not data.is_copy
+            and all(history)
+            and history in data.record.histories
+        ]
+
+    def _witness(self, host, clusters):
+        data = self.data[host]
+        if not clusters <= data.served_beside:
+            self.splits |= {(data.history, cluster) for cluster in clusters}
+            self._change(host, served_beside=data.served_beside | clusters)
+
+    def _is_returning(self, host):
+        """Return whether a starting member reaches a serving successor, and its own side is not in use."""
+        data = self.data[host]
+        serving = {self.data[other].cluster for other in self._successors(host) if other in self.leaders}
+        unopposed = {cluster for cluster in serving if (data.history, cluster) not in self.splits}
+        return host not in self.served and bool(unopposed - data.preferred_to)
+
+    def _check_nobody_is_kept_down(self):
+        abstaining = self.abstaining
+        for host in filter(self._can_win, self.running if abstaining else ()):
+            side = {other: self.data[other] for other in self._followers(host)}
+            served_beside = frozenset().union(*(data.served_beside for data in side.values()))
+            rightly = {
+                other for other, data in side.items() if data.fenced_by - served_beside - data.preferred_to
+            }
+            if self._can_win(host, without=rightly):
+                raise Violation(
+                    "kept down", f"hosts {sorted(side)} elect nobody, although their side is in use"
+                )
 
     # The end.
 
@@ -576,8 +747,15 @@ class World:
                 for other in named:
                     world = world.after(("set_aside", other))
                 world = world.after(("start", host))
-                if not world.data[host].is_fenced:  # the archive can still fence it, with other advice
+                if not world.data[host].gave_way:  # the archive can still fence it, with other advice
                     return world
+        if fenced := sorted(self.abstaining):
+            world = self.after(("stop", *fenced))
+            for host in fenced:
+                if world.data[host].cluster in world._ways_back(host):
+                    world = world.after(("go_back", host, world.data[host].cluster))
+            if (world := world.after(("start", *fenced)))._serving():
+                return world
         ours = [host for host in self.hosts if self._is_ours(host) or not self.data[host]]
         if not ours:
             return self.after(("stop", *self.hosts)).after(("lose_disk", 0))._follow_advice()

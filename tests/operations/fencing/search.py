@@ -7,7 +7,7 @@ from collections import Counter
 
 from tests.operations.fencing.model import Settings, Violation, World
 
-# The exhaustive search begins after each of these, because a recovery needs an outage.
+# The searches begin after each of these, because a recovery needs an outage.
 OUTAGES = (
     (("stop", 0, 1, 2),),
     (("stop", 0), ("write", 1), ("stop", 1, 2)),
@@ -15,12 +15,30 @@ OUTAGES = (
     (("stop", 0, 1, 2), ("lose_disk", 1, 2), ("recover", 0, 0)),
     (("stop", 0, 1, 2), ("recover", 0, 0), ("start", 0), ("write", 0)),
     (("partition", 0), ("stop", 0), ("write", 1), ("force", 0), ("write", 0), ("write", 0), ("stop", 0)),
+    (("partition", 0), ("stop", 0), ("recover", 0, 0), ("start", 0), ("write", 1)),
 )
 OUTAGES_OF_FIVE = (
     (),
     (("stop", 0, 1, 2, 3, 4), ("partition", 0, 1)),
     (("partition", 0, 1), ("stop", 0, 1), ("recover", 0, 0), ("start", 0)),
+    (("partition", 0), ("stop", 0, 1), ("recover", 0, 0), ("start", 0), ("heal",), ("stop", 2)),
 )
+
+
+def outages_of_sites(replica):
+    """Return outages in which the second site takes over, while the first is down or only cut off."""
+    lag = (("cut_link",), ("write", 0))
+    fail_over = (("power_cut", 1), ("recover", replica, replica), ("start", replica))
+    return ((), lag, (*lag, ("power_cut", 0), ("heal",), *fail_over), (*lag, *fail_over))
+
+
+# By the numbers of voters and of read replicas.
+LAYOUTS = {
+    (3, 0): OUTAGES,
+    (5, 0): OUTAGES_OF_FIVE,
+    (1, 1): outages_of_sites(1),
+    (3, 3): outages_of_sites(3),
+}
 # A partition has to last for several steps, or neither side gets far.
 WEIGHTS = {
     "write": 3,
@@ -29,6 +47,7 @@ WEIGHTS = {
     "join": 8,
     "partition": 2,
     "heal": 0.5,
+    "power_on": 2,
     "lose_disk": 0.5,
     "restore": 0.3,
     "reuse": 0.3,
@@ -46,9 +65,9 @@ class Search:
     """Counts sequences of steps, and keeps those that break a promise.
 
     Attributes:
-        violations: the kind, the text, the settings and the steps of each.
+        violations: the kind, the text, the layout with the settings, and the steps of each.
         steps: how often each kind of step was taken. A recovery counts under its kind of source.
-        endings: how often each kind of error was left after the network had healed.
+        endings: how often each kind of error or fence was left after the network had healed.
     """
 
     def __init__(self):
@@ -57,30 +76,32 @@ class Search:
         self.endings = Counter()
         self.violations = []
 
-    def try_all(self, depth):
-        """Try every sequence of up to `depth` steps on three hosts."""
+    def try_all(self, depth, layout):
+        """Try every sequence of up to `depth` steps after each outage."""
         for settings in SETTINGS:
-            for outage in OUTAGES:
-                world = World(3, settings)
-                for step in outage:
-                    world = world.after(step)
-                self._descend(world, outage, depth)
+            for outage in LAYOUTS[layout]:
+                self._descend(self._begin(layout, settings, outage), outage, depth)
 
-    def try_random(self, seed, count, size=5, length=20):
+    def try_random(self, seed, count, layout, length=20):
         """Try random sequences."""
         rng = random.Random(seed)
         for _ in range(count):
             settings = Settings(*map(rng.choice, ([None, 0, 1], [False, True], [False, True], [0, 1, 100])))
-            world = World(size, settings)
-            steps = rng.choice(OUTAGES_OF_FIVE if size == 5 else OUTAGES)
-            for step in steps:
-                world = world.after(step)
+            steps = rng.choice(LAYOUTS[layout])
+            world = self._begin(layout, settings, steps)
             while world is not None and len(steps) < length:
                 steps += (random_step(world.possible_steps(), rng),)
                 world = self._take(world, steps)
 
+    def _begin(self, layout, settings, outage):
+        voters, replicas = layout
+        world = World(voters, settings, replicas)
+        for step in outage[:-1]:
+            world = world.after(step)
+        return self._take(world, outage) if outage else world
+
     def _descend(self, world, steps, depth):
-        for step in world.possible_steps() if depth else ():
+        for step in world.possible_steps() if depth > 0 and world is not None else ():
             if (later := self._take(world, (*steps, step))) is not None:
                 self._descend(later, (*steps, step), depth - 1)
 
@@ -90,9 +111,11 @@ class Search:
         self.steps[next(word for word in reversed(steps[-1]) if isinstance(word, str))] += 1
         try:
             world = world.after(steps[-1])
-            self.endings.update(kind for kind, *_ in world.finish().errors.values())
+            end = world.finish()
+            self.endings.update(kind for kind, *_ in end.errors.values())
+            self.endings.update({"fenced": len(end.abstaining), "both serve": len(end.splits)})
         except Violation as violation:
-            self.violations.append((*violation.args, world.settings, steps))
+            self.violations.append((*violation.args, (*map(len, world.sites), world.settings), steps))
             return None
         return world
 
@@ -106,15 +129,16 @@ def random_step(steps, rng):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--depth", type=int, default=3, help="steps after each outage, on three hosts")
-    parser.add_argument("--random", type=int, default=1000, help="random runs on three hosts, and on five")
+    parser.add_argument("--depth", type=int, default=3, help="steps after each outage, on up to three hosts")
+    parser.add_argument("--random", type=int, default=1000, help="random runs for each layout")
     parser.add_argument("--seed", type=int, default=1)
     options = parser.parse_args()
     search = Search()
-    search.try_all(options.depth)
+    for layout in LAYOUTS:
+        search.try_all(options.depth - (sum(layout) > 3), layout)
     exhaustive = search.sequences
-    for size in (3, 5):
-        search.try_random(options.seed, options.random, size)
+    for layout in LAYOUTS:
+        search.try_random(options.seed, options.random, layout)
     lines = [f"{exhaustive} short sequences, and {search.sequences - exhaustive} random ones"]
     for kind, count in Counter(kind for kind, *_ in search.violations).items():
         found = sorted(

@@ -1,57 +1,186 @@
-"""What the guard of an old member does when a recovered peer answers it."""
+"""What the guard of an old member does with its peers' answers. The test decides when those arrive."""
 
 import asyncio
-from unittest.mock import AsyncMock, Mock
+from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
-from etcdpy.operations.fencing import guard
-from etcdpy.operations.fencing.records import History, LogTail, MemberReport, Record
+from etcdpy.operations.fencing import files, guard
+from etcdpy.operations.fencing.records import History, MemberReport, Record
 from etcdpy.raft.messages import Message, MessageType
+from etcdpy.server.base.errors import Stopped
+from etcdpy.server.startup.fence import FENCED_NAME, Fence
+from etcdpy.storage import wal
+from tests.api.rpc.harness import run_async
 from tests.raft.network import member_with
 
-pytestmark = pytest.mark.land
-
 OLD = History(1, 5)
-READ = LogTail(OLD, 1, {2: 102}, 2, {2: 2}, frozenset({1, 2, 3}))
-RECORD = Record(50, frozenset({OLD}), (READ,))
-RECOVERED = MemberReport(History(2, 6), 9, "new", ("http://new:2380",), has_leader=True, record=RECORD)
+NEW_ID = 2
+RECORD = Record(50, frozenset({OLD}))
+RECOVERED = MemberReport(History(NEW_ID, 6), 9, "new", ("url-2",), has_leader=True, record=RECORD)
+
+
+class OldMember:
+    """One of three voters, with a real Raft core and real files.
+
+    Attributes:
+        answers: the report at each peer URL. The other peers are silent.
+        has_answers: set this to let the answers arrive.
+    """
+
+    def __init__(self, directory):
+        self.directory = directory
+        self.answers = {"url-2": RECOVERED}
+        self.has_answers = asyncio.Event()
+        self.fence = Fence(Mock(data_dir=directory), wal.RealFiles(unsafe_no_fsync=True), directory)
+        self.guard = None
+
+    async def exchange(self, _client, url, _own):
+        await self.has_answers.wait()
+        return self.answers.get(url)
+
+    async def start(self):
+        if self.guard is not None:
+            await self.guard.stop()
+        self.raft = member_with(1, (1, 2, 3), 1, term=1)
+        self.member = Mock(cluster_id=OLD.cluster_id, member_id=1, is_stopped=False, clock=float)
+        self.member.node = self.raft.node
+        self.member.history_id.value = OLD.history_id
+        self.member.config.initial_advertise_peer_urls = ()
+        self.member.state.membership.members = [Mock(id=id_, peer_urls=[f"url-{id_}"]) for id_ in (1, 2, 3)]
+        self.member.run = lambda callback: callback()
+        self.member.when_caught_up = lambda done: done(None)
+        self.refuse_clients = Mock()
+        runtime = Mock(member=self.member, fence=self.fence)
+        self.guard = guard.Guard(runtime, wal.RealFiles(unsafe_no_fsync=True), Mock())
+        self.guard.start(self.refuse_clients)
+        await run_tasks()
+
+    async def receive_answers(self):
+        self.has_answers.set()
+        await run_tasks()
+
+    def follow_leader(self):
+        self.raft.node.step(Message(MessageType.HEARTBEAT, from_=3, to=1, term=self.raft.node.term))
+
+    def takes_part(self):
+        """Return whether the member campaigns, and whether it answers a candidate."""
+        node = self.raft.node
+        node.campaign()
+        node.step(Message(MessageType.VOTE, from_=3, to=1, term=node.term + 1, index=9, log_term=1))
+        types = {message.type for message in self.raft.turn().messages}
+        return not types.isdisjoint({MessageType.PRE_VOTE, MessageType.VOTE}), MessageType.VOTE_RESP in types
+
+
+async def run_tasks():
+    """Let the guard get as far as it can. Nothing here waits for a timer or a socket."""
+    for _ in range(30):
+        await asyncio.sleep(0)
 
 
 @pytest.fixture
-def member(tmp_path, monkeypatch):
-    """An old member without a leader, all of whose writes the recovery has read."""
-    member = Mock(cluster_id=OLD.cluster_id, member_id=1, is_stopped=False, leader_id=0, clock=float)
-    member.node = member_with(1, (1, 2, 3), 1, term=1).node
-    member.history_id.value = OLD.history_id
-    member.config.initial_advertise_peer_urls = ()
-    member.metrics.leader_changes = 0
-    monkeypatch.setattr(guard, "exchange", AsyncMock(return_value=RECOVERED))
-    monkeypatch.setattr(guard, "read_tail", lambda *_: READ)
-    monkeypatch.setattr(guard, "layout", lambda _: Mock(wal_dir=tmp_path))
-    monkeypatch.setattr(guard.files, "read_set_aside", Mock())
+def old(tmp_path, monkeypatch):
+    old = OldMember(tmp_path)
+    monkeypatch.setattr(guard, "exchange", old.exchange)
+    monkeypatch.setattr(guard, "layout", lambda _: Mock(wal_dir=tmp_path, data_dir=tmp_path))
     monkeypatch.setattr(guard, "PAUSE_S", 0)
-    monkeypatch.setattr(guard, "SERVING_PAUSE_S", 0)
-    return member
+    return old
 
 
-def is_fenced(member):
-    async def meet():
-        guard.Guard(Mock(member=member), Mock(), Mock()).met_recovered(
-            "http://new:2380", is_own_cluster=False
-        )
-        await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()})
-
-    asyncio.run(meet())
-    return member.fail.called
-
-
-def test_a_member_that_has_had_no_leader_is_fenced_whatever_its_metrics_say(member):
-    member.metrics.leader_changes = 1
-    assert is_fenced(member)
+@run_async
+async def test_a_member_neither_campaigns_nor_votes_until_it_has_asked_its_peers(old):
+    await old.start()
+    old.answers.clear()
+    assert old.takes_part() == (False, False)
+    await old.receive_answers()
+    assert old.takes_part() == (True, True)
+    assert not old.refuse_clients.called
 
 
-def test_a_member_is_not_stopped_if_it_has_lost_its_leader_before_that_was_counted(member):
-    member.node.step(Message(MessageType.HEARTBEAT, from_=2, to=1, term=1))
-    member.node.forget_leader()
-    assert not is_fenced(member)
+@run_async
+async def test_an_unexpected_error_of_a_question_does_not_keep_a_member_from_voting(old, monkeypatch):
+    monkeypatch.setattr(guard, "exchange", Mock(side_effect=RuntimeError))
+    await old.start()
+    assert old.takes_part() == (True, True)
+
+
+@run_async
+async def test_a_fence_holds_after_a_restart_without_the_new_cluster(old):
+    await old.start()
+    await old.receive_answers()
+    for _ in range(2):
+        assert (old.takes_part(), old.refuse_clients.called) == ((False, False), True)
+        old.answers.clear()
+        await old.start()
+
+
+@run_async
+async def test_a_waiting_member_is_fenced_when_the_new_cluster_gets_a_leader(old):
+    await old.start()
+    old.answers["url-2"] = replace(RECOVERED, has_leader=False)
+    await old.receive_answers()
+    assert old.takes_part() == (True, True)
+    old.answers["url-2"] = RECOVERED
+    old.guard.met_recovered("url-2", is_own_cluster=False)
+    await run_tasks()
+    assert old.takes_part() == (False, False)
+
+
+@run_async
+async def test_a_member_that_has_had_a_leader_is_not_fenced(old):
+    await old.start()
+    old.follow_leader()
+    old.raft.node.forget_leader()
+    await old.receive_answers()
+    assert (old.takes_part(), old.fence.read()) == ((True, True), None)
+
+
+@run_async
+async def test_a_leader_ends_the_fence_for_good(old):
+    await old.start()
+    await old.receive_answers()
+    old.follow_leader()
+    await run_tasks()
+    await old.start()
+    assert (old.takes_part(), old.fence.read()) == ((True, True), None)
+
+
+@pytest.mark.parametrize("error", [None, Stopped()])
+@run_async
+async def test_only_a_confirmed_quorum_exempts_a_member(old, error):
+    await old.start()
+    old.follow_leader()
+    old.member.confirm_read = lambda done: done(error)
+    await old.receive_answers()
+    await old.start()
+    assert (old.fence.read() is None) == (error is None)
+
+
+@pytest.mark.parametrize("is_fenced_first", [False, True])
+@run_async
+async def test_a_peer_that_has_outlived_the_new_cluster_exempts_a_member(old, is_fenced_first):
+    await old.start()
+    if is_fenced_first:
+        await old.receive_answers()
+    old.answers["url-3"] = MemberReport(OLD, 3, outlived=frozenset({NEW_ID}))
+    await old.receive_answers()
+    assert (old.takes_part(), old.fence.read()) == ((True, True), None)
+    assert old.refuse_clients.called == is_fenced_first
+    assert files.read_exemptions(old.directory).outlived == {NEW_ID}
+
+
+@run_async
+async def test_the_marker_of_an_earlier_release_holds_and_gets_the_id_of_the_new_cluster(old):
+    (old.directory / FENCED_NAME).touch()
+    await old.start()
+    await old.receive_answers()
+    assert (old.takes_part(), old.fence.read().by) == ((False, False), (NEW_ID,))
+
+
+@run_async
+async def test_a_member_is_fenced_even_if_it_cannot_store_that(old, monkeypatch):
+    await old.start()
+    monkeypatch.setattr(wal, "replace_file", Mock(side_effect=OSError("full")))
+    await old.receive_answers()
+    assert (old.takes_part(), old.fence.read()) == ((False, False), None)

@@ -30,7 +30,7 @@ def test_it_is_fenced_if_the_old_cluster_has_a_leader_and_can_join(site):
     site.serve(*others)
     site.write(others[0], "week", 3)
     site.boot(recovered)
-    site.check_fenced(recovered, GAVE_WAY)
+    site.check_gave_way(recovered, GAVE_WAY)
     assert "is at revision 5, and has a leader" in site.log(recovered)
     site.rejoin(recovered, others[0])
     assert site.count(recovered, "week") == 3
@@ -84,7 +84,7 @@ def test_the_archive_shows_that_unreachable_members_have_written(tmp_path):
         wait_for_archive(url, 3)
         site.kill_all()
         site.boot(recovered)
-        site.check_fenced(recovered, "in the archive is in use: it has revision 3, and the sources had 2")
+        site.check_gave_way(recovered, "in the archive is in use: it has revision 3, and the sources had 2")
         site.recover(recovered, url)
         site.serve(recovered)
         assert site.count(recovered, "week") == 1
@@ -113,7 +113,7 @@ def test_of_several_recoveries_the_first_to_start_goes_on(site):
     site.recover(third, site.data(third), "--skip-peer-check")
     site.serve(first)
     site.boot(second)
-    site.check_fenced(second, GAVE_WAY)
+    site.check_gave_way(second, GAVE_WAY)
     site.serve(third)
     assert first.is_running
 

@@ -11,7 +11,7 @@ import pytest
 from etcdpy.client import Client, EtcdError, prefix
 from etcdpy.testing import namespaces
 from etcdpy.testing.firewall import Partition
-from tests.operations.fencing.hosts import REPORTED, Site
+from tests.operations.fencing.hosts import PATIENT, REPORTED, Site
 from tests.operations.fencing.model import ORIGINAL, Settings, World
 from tests.operations.fencing.search import OUTAGES, random_step
 from tests.support.tiers import needs
@@ -104,7 +104,8 @@ class Player:
         member = self.site.members[host]
         url = remote_url(member)
         urls = (f"--listen-client-urls={url},{member.url}", f"--advertise-client-urls={url}")
-        self.site.boot(member, flags=[*urls, *flags])
+        # A patient member would wait for long for the peers behind a partition.
+        self.site.boot(member, flags=[*urls, *flags], command=() if self.world.isolated else PATIENT)
 
     def partition(self, host):
         self._network.isolate(self.hosts[host])
@@ -161,9 +162,13 @@ class Player:
                 eventually(lambda member=member: not is_healthy(member), 60)
         for host, _ in world.contacts:
             self.site.wait_for(self.site.members[host], REPORTED)
-        fenced = {host for host, member in enumerate(self.site.members) if self.site.is_fenced(member)}
-        running = {host for host, member in enumerate(self.site.members) if member.is_running}
-        assert (running, fenced) == outcome(world)[:2]
+        for host in world.running:
+            if world.data[host].exemptions.outlived:
+                eventually(lambda host=host: self.site.has_outlived(self.site.members[host]), 60)
+        members = dict(enumerate(self.site.members))
+        expected = outcome(world)[1]
+        eventually(lambda: {host for host in members if self.site.is_fenced(members[host])} == expected, 60)
+        assert {host for host in members if members[host].is_running} == world.running
 
     def _read_keys(self, member):
         with self.site.connect(member, timeout=2) as client:

@@ -11,9 +11,11 @@ from etcdpy.commands.utl.recover import scope
 from etcdpy.operations.fencing.files import read_notes
 from tests.operations.fencing.hosts import (
     NO_BOOTSTRAP,
+    PATIENT,
     REPLACED,
     REPORTED,
     SPLIT_BRAIN,
+    UNFENCED,
     Site,
     wait_for_archive,
     with_archive,
@@ -23,9 +25,6 @@ from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.land
 
-# On a busy machine, two old members could elect a leader before the recovered one answers, and then go on.
-LATE_ELECTION = ["--election-timeout=30000", "--initial-election-tick-advance=false"]
-
 
 def recover_and_serve(site, member, *sources):
     site.kill_all()
@@ -33,26 +32,114 @@ def recover_and_serve(site, member, *sources):
     site.serve(member)
 
 
+def miss_writes_and_recover(site, count):
+    """Recover the first member, which lacks the last writes of the others."""
+    recovered, ahead, third = site.members
+    site.stop_member(recovered)
+    site.write(ahead, "unread", count)
+    assert site.count(third, "unread") == count
+    recover_and_serve(site, recovered)
+
+
+def go_back(site, *members):
+    (flag,) = {flag for member in members for flag in re.findall(r"--go-back=\w+", site.log(member))}
+    for member in members:
+        site.utl(member, "--in-place", flag)
+
+
 @pytest.mark.parametrize("site", [False, True], ids=["plain", "tls"], indirect=True)
-@pytest.mark.parametrize("are_together", [False, True], ids=["singly", "together"])
-def test_they_are_fenced_until_the_operator_goes_back(site, are_together):
+def test_a_quorum_with_unread_writes_is_fenced_until_the_operator_goes_back(site):
     recovered, *old = site.members
     ids = site.voters(recovered)
-    recover_and_serve(site, recovered)
-    for group in [old] if are_together else [[member] for member in old]:
-        site.boot(*group, flags=LATE_ELECTION)
-        for member in group:
-            site.check_fenced(member, REPLACED)
-    site.kill(recovered)
-    for flags in ([site.join(recovered)], ["--force-new-cluster"]):
-        site.boot(old[0], flags=flags)
-        assert site.ends_with(old[0], REPLACED) == 1
+    miss_writes_and_recover(site, 7)
+    site.boot(*old, command=PATIENT)
+    site.check_fenced(*old)
+    for member in old:
+        assert "lacks up to 7 of this member's writes" in site.log(member)
+    eventually(lambda: "has fenced m2, m3" in site.findings(recovered)["other-cluster"], 60)
+    findings = site.findings(recovered)
+    assert "up to 7 writes" in findings["other-cluster"]
+    assert "split-brain" not in findings
+    assert not any("peer refused" in site.log(member) for member in old)
 
-    (flag,) = set(re.findall(r"--go-back=\w+", site.log(old[0])))
-    for member in site.members:
-        site.utl(member, "--in-place", flag)
+    site.kill_all()
+    site.boot(*old)  # the fence holds without the new cluster
+    site.check_fenced(*old)
+    site.kill_all()
+    site.boot(old[0], flags=["--force-new-cluster"])
+    assert site.ends_with(old[0], REPLACED) == 1
+    go_back(site, *site.members)
     site.serve(*site.members)
-    assert site.voters(old[0]) == ids
+    assert (site.voters(old[0]), site.count(recovered, "unread")) == (ids, 7)
+
+
+def test_after_going_back_they_serve_beside_the_new_cluster_and_both_sides_report_it(site):
+    recovered, *old = site.members
+    miss_writes_and_recover(site, 7)
+    for member in old:
+        site.boot(member)
+        site.check_fenced(member)
+        site.kill(member)
+    go_back(site, *old)
+    site.serve(*old)
+    for member in (recovered, old[0]):
+        site.wait_for(member, SPLIT_BRAIN)
+        assert "up to 7 writes" in site.findings(member)["split-brain"]
+    assert (site.count(recovered, "unread"), site.count(old[0], "unread")) == (0, 7)
+    for member in old:
+        site.kill(member)
+    eventually(
+        lambda: not {"split-brain", "other-cluster", "left-out-writes"} & set(site.findings(recovered)), 60
+    )
+
+
+def test_a_lone_voter_is_fenced_by_its_recovered_learner(tmp_path):
+    with Site(tmp_path, 1) as site:
+        (voter,) = site.members
+        site.begin()
+        learner = site.extra("learner")
+        with site.connect(voter) as client:
+            client.member_add([learner.peer_url], learner=True)
+        site.serve(learner, flags=["--initial-cluster-state=existing"])
+        site.stop_member(learner)
+        site.write(voter, "unread")
+        recover_and_serve(site, learner)
+        site.boot(voter, command=PATIENT)
+        site.check_fenced(voter)
+        assert "lacks up to 1 of this member's writes" in site.log(voter)
+
+
+def test_a_leader_of_its_own_cluster_ends_the_fence_for_good(tmp_path):
+    with Site(tmp_path, 5) as site:
+        recovered, fenced, *others = site.members
+        site.begin()
+        recover_and_serve(site, recovered)
+        site.boot(fenced)
+        site.check_fenced(fenced)
+        site.kill(recovered)
+        site.serve(*others)
+        site.ready(fenced)
+        site.write(fenced, "again")
+        site.wait_for(fenced, UNFENCED)
+        assert (site.is_fenced(fenced), site.has_outlived(fenced)) == (False, True)
+
+
+def test_a_member_that_was_down_during_a_split_helps_the_side_that_has_served(tmp_path):
+    with Site(tmp_path, 5) as site:
+        recovered, absent, *serving = site.members
+        site.begin()
+        recover_and_serve(site, recovered)
+        site.kill(recovered)
+        site.serve(*serving)
+        site.serve(recovered)
+        eventually(lambda: all(map(site.has_outlived, serving)), 60)
+        for member in serving:
+            site.kill(member)
+        site.boot(absent)
+        site.check_fenced(absent)
+        site.serve(*serving[:2])
+        site.ready(absent)
+        site.write(absent, "still")
 
 
 def test_a_member_that_lags_far_or_has_only_a_snapshot_is_fenced(tmp_path):
@@ -66,7 +153,7 @@ def test_a_member_that_lags_far_or_has_only_a_snapshot_is_fenced(tmp_path):
         recover_and_serve(site, recovered)
         for member in (lagging, current):
             site.boot(member)
-            site.check_fenced(member, REPLACED)
+            site.check_fenced(member)
 
 
 @pytest.mark.parametrize("flags", [[], ["--revision=2"]], ids=["newest", "moment"])
@@ -82,9 +169,9 @@ def test_an_archive_as_the_only_source_fences_them(tmp_path, flags, capsys):
         site.lose_data(recovered)
         recover_and_serve(site, recovered, url, *flags, site.initial(recovered))
         assert ("after the requested moment are left out" in capsys.readouterr().out) == bool(flags)
-        for member in old:  # together, they could elect a leader first, and then go on
+        for member in old:
             site.boot(member)
-            site.check_fenced(member, REPLACED)
+            site.check_fenced(member)
 
 
 def test_a_snapshot_as_the_only_source_fences_nobody_but_is_reported(site):
@@ -97,32 +184,6 @@ def test_a_snapshot_as_the_only_source_fences_nobody_but_is_reported(site):
     site.serve(*old)
     for member in site.members:
         site.wait_for(member, SPLIT_BRAIN)
-
-
-@pytest.mark.parametrize("site", [False, True], ids=["plain", "tls"], indirect=True)
-def test_with_unread_writes_they_go_on_and_both_sides_report_it(site):
-    recovered, ahead, third = site.members
-    site.stop_member(recovered)
-    site.write(ahead, "unread", 7)
-    assert site.count(third, "unread") == 7
-    recover_and_serve(site, recovered)
-    site.boot(ahead)
-    for member in (recovered, ahead):
-        site.wait_for(member, "up to 7")
-    findings = site.findings(recovered)
-    assert "up to 7 writes" in findings["other-cluster"]
-    assert "split-brain" not in findings
-
-    site.serve(third)
-    for member in (recovered, ahead):
-        site.wait_for(member, SPLIT_BRAIN)
-        assert "up to 7 writes" in site.findings(member)["split-brain"]
-    assert (site.count(recovered, "unread"), site.count(ahead, "unread")) == (0, 7)
-    for member in (ahead, third):
-        site.kill(member)
-    eventually(
-        lambda: not {"split-brain", "other-cluster", "left-out-writes"} & set(site.findings(recovered)), 60
-    )
 
 
 def test_the_growing_archive_does_not_fence_a_copy_with_skip_peer_check(tmp_path):
@@ -149,7 +210,7 @@ def test_a_returning_member_is_not_fenced_by_a_copy_with_skip_peer_check(site):
     site.write(returning, "still")
 
 
-def test_members_that_have_had_a_leader_are_not_stopped(site):
+def test_a_side_that_has_served_beside_the_new_cluster_is_not_stopped_and_restarts(site):
     recovered, *old = site.members
     recover_and_serve(site, recovered)
     site.write(recovered, "new")
@@ -159,17 +220,18 @@ def test_members_that_have_had_a_leader_are_not_stopped(site):
     for member in site.members:
         site.wait_for(member, SPLIT_BRAIN)
     assert "etcdpy_split_brain{" in fetch(recovered.endpoint, "/metrics").text
+    eventually(lambda: all(map(site.has_outlived, old)), 60)
     site.kill(old[1])
     site.wait_for(old[0], "members of two clusters are running")
     assert old[0].is_running
+    site.kill(old[0])
+    site.serve(*old)
+    site.write(old[0], "still")
 
 
 def test_unread_writes_of_a_member_that_joins_are_reported_until_its_copy_is_gone(site):
     recovered, ahead, running = site.members
-    site.stop_member(recovered)
-    site.write(ahead, "unread", 7)
-    assert site.count(running, "unread") == 7
-    recover_and_serve(site, recovered)
+    miss_writes_and_recover(site, 7)
     site.boot(running)  # `--initial-cluster` leads the other one to it
     site.wait_for(running, REPORTED)
     site.rejoin(ahead, recovered)
@@ -229,7 +291,7 @@ def test_a_member_that_has_joined_fences_too(site):
     site.stop_member(joiner)
     site.serve(joiner)
     site.boot(old)
-    site.check_fenced(old, REPLACED)
+    site.check_fenced(old)
 
 
 def test_a_leftover_member_does_not_stop_a_restored_majority(site):
@@ -256,11 +318,14 @@ def test_a_leftover_member_does_not_stop_a_restored_majority(site):
 def test_the_undo_of_setting_aside_changes_nothing_for_the_recovered_member(site, capsys):
     recovered, old, _ = site.members
     recover_and_serve(site, recovered)
+    site.boot(old)
+    site.check_fenced(old)
+    site.kill(old)
     site.utl(old, "--set-aside")
     undo = capsys.readouterr().out.partition("To undo this, run: etcdpyutl ")[2].partition("\n")[0]
     assert etcdpyutl(shlex.split(undo)) == 0
     site.boot(old)
-    site.check_fenced(old, "first stop all members of the new one")
+    site.check_fenced(old)
     site.write(recovered, "new")
 
 
@@ -290,8 +355,8 @@ def test_a_fenced_member_can_be_recovered_instead(site):
     recovered, old, _ = site.members
     recover_and_serve(site, recovered)
     site.boot(old)
-    site.check_fenced(old, REPLACED)
-    site.kill(recovered)
+    site.check_fenced(old)
+    site.kill_all()
     words = ["recover", str(site.data(old)), f"--data-dir={site.data(old)}", "--in-place"]
     assert etcdpyutl(words) == 1, "the revisions of the new cluster are unknown here"
     assert etcdpyutl([*words, "--bump-revision=10000000000"]) == 0

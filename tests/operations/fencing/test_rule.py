@@ -11,6 +11,7 @@ from etcdpy.operations.fencing import codec, files, rule
 from etcdpy.operations.fencing.records import (
     UNKNOWN_HISTORY,
     UNKNOWN_WRITE,
+    Exemptions,
     History,
     LogTail,
     MemberReport,
@@ -76,7 +77,7 @@ def test_only_a_timeline_that_was_read_and_has_grown_counts():
 
 
 @pytest.mark.parametrize(
-    ("own", "is_fenced", "unread"),
+    ("own", "is_read", "unread"),
     [
         pytest.param(READ, True, 0, id="the same log"),
         pytest.param(tail(1, {92: 192}, {3: 93}), True, 0, id="a short lag"),
@@ -100,13 +101,12 @@ def test_only_a_timeline_that_was_read_and_has_grown_counts():
         pytest.param(tail(2, {}, {1: 1}, history=History(3)), False, 0, id="a recovery that never started"),
         pytest.param(tail(1, {40: 140}, {2: 45}, members=frozenset()), False, 1, id="unknown members"),
         pytest.param(tail(31, {40: 140}, {2: 45}, history=History(1, 8)), False, 31, id="another history"),
-        pytest.param(tail(1, {}, {2: 4}, history=History(1, 8)), False, 0, id="an idle empty bootstrap"),
-        pytest.param(replace(READ, history=History(1)), False, 0, id="an unknown history"),
+        pytest.param(tail(1, {}, {2: 4}, history=History(1, 8)), True, 0, id="an idle empty bootstrap"),
+        pytest.param(replace(READ, history=History(1)), True, 0, id="an unknown history"),
     ],
 )
-def test_an_old_member_is_fenced_only_if_all_its_writes_were_read(own, is_fenced, unread):
-    verdict = rule.check_old_member(own, RECOVERED, has_had_leader=False)
-    assert (verdict is Verdict.FENCE, rule.count_unread(own, RECORD.logs)) == (is_fenced, unread)
+def test_the_writes_that_a_recovery_has_not_read_are_counted(own, is_read, unread):
+    assert (rule.is_read(own, RECORD.logs), rule.count_unread(own, RECORD.logs)) == (is_read, unread)
 
 
 def test_an_unused_recovery_has_the_writes_of_the_replaced_logs_that_it_has_read():
@@ -122,16 +122,38 @@ def test_entries_that_cannot_be_judged_match_no_others():
     assert not rule.is_read(unknown, [unknown])
 
 
-def test_a_leader_spares_an_old_member_and_only_a_leader_fences_one():
-    assert rule.check_old_member(READ, RECOVERED, has_had_leader=True) is Verdict.GO_ON
-    for peer in (replace(RECOVERED, has_leader=False), replace(RECOVERED, record=None)):
-        assert rule.check_old_member(READ, peer, has_had_leader=False) is Verdict.GO_ON
+def test_only_a_successor_with_a_leader_fences_and_only_a_member_that_has_had_none():
+    def is_fenced(peer=RECOVERED, history=OLD, *, has_had_leader=False, **exempt):
+        exemptions = Exemptions(**{name: frozenset({cluster_id}) for name, cluster_id in exempt.items()})
+        return (
+            rule.check_old_member(history, exemptions, peer, has_had_leader=has_had_leader) is Verdict.FENCE
+        )
+
+    assert is_fenced()
+    assert is_fenced(outlived=3, overruled=4)
+    assert not is_fenced(has_had_leader=True)
+    assert not is_fenced(outlived=NEW_ID)
+    assert not is_fenced(overruled=NEW_ID)
+    assert not is_fenced(replace(RECOVERED, has_leader=False))
+    assert not is_fenced(replace(RECOVERED, record=None))
+    assert not is_fenced(history=History(1, 8))
+    assert not is_fenced(history=History(1))
+
+
+def test_a_recovery_can_be_outlived_only_after_its_first_election():
+    assert rule.is_successor(OLD, replace(RECOVERED, has_leader=False))
+    assert not rule.is_successor(OLD, replace(RECOVERED, has_leader=False, history=History(NEW_ID)))
+
+
+def test_only_a_peer_of_the_same_history_passes_on_what_it_has_outlived():
+    peers = [MemberReport(History(1, id_), outlived=frozenset({10 + id_})) for id_ in (0, 5, 8)]
+    assert rule.outlived_by_peers(OLD, peers) == {15}
 
 
 def test_the_record_of_a_copy_is_reported_and_fences_nobody():
     copy = codec.load_report(codec.dump_report(replace(RECOVERED, record=OF_COPY)))
     assert copy.record == OF_COPY
-    assert rule.check_old_member(READ, copy, has_had_leader=False) is Verdict.GO_ON
+    assert rule.check_old_member(OLD, Exemptions(), copy, has_had_leader=False) is Verdict.GO_ON
     assert rule.are_rivals(LEADING, copy)
 
 
@@ -165,6 +187,7 @@ def test_only_the_reports_about_contacts_read_a_clock():
 
 def test_a_report_arrives_unchanged():
     report = replace(RECOVERED, unread=3, record=replace(RECORD, logs=(replace(READ, is_kept=True),)))
+    report = replace(report, outlived=frozenset({7}), is_fenced=True)
     assert codec.load_report(codec.dump_report(report)) == report
 
 

@@ -1,16 +1,12 @@
 """The search for sequences of steps that break a promise of fencing, and the mistakes that it can find."""
 
-from dataclasses import replace
-
 import pytest
 
 from etcdpy.operations.fencing import rule
 from etcdpy.operations.fencing.records import Record
-from etcdpy.operations.fencing.rule import Verdict, check_old_member, check_premise, is_read
-from tests.operations.fencing.search import Search
+from etcdpy.operations.fencing.rule import Verdict, check_old_member, check_premise
+from tests.operations.fencing.search import LAYOUTS, Search
 from tests.support.tiers import sized
-
-pytestmark = pytest.mark.land
 
 STEPS = {
     "lose_disk",
@@ -23,29 +19,35 @@ STEPS = {
     "archive",
     "point in time",
     "go_back",
+    "power_cut",
+    "power_on",
+    "cut_link",
+    "promote",
 }
 
 
 @pytest.mark.timeout(3600)
 def test_no_sequence_breaks_a_promise():
     search = Search()
-    search.try_all(sized(1, 3))
-    for size in (3, 5):
-        search.try_random(seed=1, count=sized(40, 3000), size=size)
+    for layout in LAYOUTS:
+        search.try_all(sized(1, 2) - (sum(layout) > 3), layout)
+        search.try_random(seed=1, count=sized(5, 300), layout=layout)
     assert search.violations == []
     assert search.steps.keys() >= STEPS
-    assert search.endings.keys() >= {"fenced", "refused", "must join"}
+    assert (+search.endings).keys() >= {"fenced", "both serve", "gave way", "refused", "must join"}
 
 
-def ignore_leader(tail, peer, *, has_had_leader):
-    return check_old_member(tail, peer, has_had_leader=False)
+def ignore_leader(history, exemptions, peer, *, has_had_leader):
+    return check_old_member(history, exemptions, peer, has_had_leader=False)
 
 
-def ignore_forks(tail, logs):
-    """Compare only positions, as if `--force-new-cluster` did not exist."""
-    return is_read(replace(tail, writes={}), logs) and all(
-        any(index <= log.committed for log in logs) for index in tail.writes
-    )
+def fence_nobody(*_, **__):
+    return Verdict.GO_ON
+
+
+def fence_despite_a_quorum(history, exemptions, peer, *, has_had_leader):
+    exemptions = exemptions._replace(outlived=frozenset())
+    return check_old_member(history, exemptions, peer, has_had_leader=has_had_leader)
 
 
 def go_by_address(cluster_id, record, other):
@@ -62,24 +64,25 @@ def name_by_cluster_id(record, history):
 
 
 @pytest.mark.parametrize(
-    ("patches", "kind"),
+    ("patch", "kind", "layout"),
     [
-        ([(rule, "check_old_member", ignore_leader)], "stopped"),
-        ([(rule, "is_read", lambda *_: True)], "stranded"),
-        ([(rule, "is_read", ignore_forks)], "stranded"),
-        ([(rule, "is_read", ignore_forks), (Record, "names", name_by_cluster_id)], "stranded"),
-        ([(rule, "check_premise", go_by_address)], "unrelated"),
-        ([(Record, "names", name_for_a_copy_too)], "copy"),
-        ([(rule, "are_rivals", lambda *_: False)], "unreported"),
-        ([(rule, "find_grown_timeline", lambda record, _: next(iter(record.archived), ""))], "stuck"),
+        ((rule, "check_old_member", ignore_leader), "stopped", (3, 0)),
+        ((rule, "check_old_member", fence_nobody), "split", (3, 3)),
+        ((rule, "check_old_member", fence_despite_a_quorum), "kept down", (3, 3)),
+        ((rule, "outlived_by_peers", lambda *_: set()), "kept down", (5, 0)),
+        ((rule, "count_unread", lambda *_: 0), "silent", (1, 1)),
+        ((rule, "check_premise", go_by_address), "unrelated", (3, 0)),
+        ((Record, "names", name_by_cluster_id), "unrelated", (3, 0)),
+        ((Record, "names", name_for_a_copy_too), "copy", (1, 1)),
+        ((rule, "are_rivals", lambda *_: False), "unreported", (1, 1)),
+        ((rule, "find_grown_timeline", lambda record, _: next(iter(record.archived), "")), "stuck", (1, 1)),
     ],
 )
-def test_the_search_finds_a_mistake_in_the_rule(monkeypatch, patches, kind):
-    for patch in patches:
-        monkeypatch.setattr(*patch)
+def test_the_search_finds_a_mistake_in_the_rule(monkeypatch, patch, kind, layout):
+    monkeypatch.setattr(*patch)
     search = Search()
     for seed in range(300):
-        search.try_random(seed, count=1, size=3)
+        search.try_random(seed, count=1, layout=layout)
         if any(found == kind for found, *_ in search.violations):
             return
     pytest.fail(f"no violation of the kind {kind}")

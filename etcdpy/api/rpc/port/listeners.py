@@ -137,19 +137,27 @@ class Listeners:
         Raises:
             OSError: an address cannot be bound, or the files for TLS cannot be used.
         """
-        config = self._config
-        protocols = ServedProtocols.GRPC if config.listen_client_http_urls else ServedProtocols.ALL
-        self.urls = await self._bind_all(config.listen_client_urls, protocols, self.port)
-        self.http_urls = await self._bind_all(config.listen_client_http_urls, ServedProtocols.HTTP, self.port)
+        await self._bind_client_urls()
         # All stay in `_servers` until the last is bound, so that `stop` closes them after a failure.
         client_servers = len(self._servers)
         self.metrics_urls = await self._bind_all(
-            config.listen_metrics_urls, ServedProtocols.HTTP, self._metrics_port
+            self._config.listen_metrics_urls, ServedProtocols.HTTP, self._metrics_port
         )
         self._metrics_servers = self._servers[client_servers:]
         del self._servers[client_servers:]
         for server in self._servers:
             listen(server)
+
+    def refuse_clients(self) -> None:
+        """Close the client URLs until `start`, so that clients try another member instead of waiting."""
+        while self._servers:
+            self._servers.pop().close()
+
+    async def _bind_client_urls(self) -> None:
+        config = self._config
+        protocols = ServedProtocols.GRPC if config.listen_client_http_urls else ServedProtocols.ALL
+        self.urls = await self._bind_all(config.listen_client_urls, protocols, self.port)
+        self.http_urls = await self._bind_all(config.listen_client_http_urls, ServedProtocols.HTTP, self.port)
 
     async def _bind_all(self, urls: Iterable[Url], protocols: ServedProtocols, port: Port) -> list[str]:
         def plain() -> asyncio.Protocol:
@@ -223,6 +231,8 @@ class Listeners:
 
     async def start(self) -> None:
         """Start serving client connections, including those that have waited."""
+        if not self._servers:
+            await self._bind_client_urls()
         await start_listeners(self._servers)
         self.is_started = True
         if self._ticks is None:

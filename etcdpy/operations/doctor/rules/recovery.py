@@ -25,12 +25,14 @@ def check_split_brain(seen: Observations) -> Iterator[Finding]:
 def check_other_clusters(seen: Observations) -> Iterator[Finding]:
     """Report the other side of a recovery if it runs, and at most one side has a leader."""
     places = dict(sorted(other for metrics in _reports(seen) for other in metrics.other_clusters))
+    names = ", ".join(sorted({name for metrics in _reports(seen) for name in metrics.fenced_members}))
+    fenced = f"The recovery has fenced {names}. A fenced member neither votes nor serves. " if names else ""
     for cluster_id in sorted(places.keys() - _split_clusters(seen).keys()):
         yield Finding(
             Severity.WARNING,
             "other-cluster",
             f"A member of cluster {cluster_id}, the other side of a recovery, runs at {places[cluster_id]}. "
-            f"If both sides get a quorum, that is a split brain. {_describe_unread(seen)}",
+            f"{fenced}If both sides get a quorum, that is a split brain. {_describe_unread(seen)}",
             f"Stop each member of the side that you do not keep, {SET_ASIDE}. That deletes no data.",
         )
 
