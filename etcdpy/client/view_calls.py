@@ -1,7 +1,7 @@
 """The clients' `view`, `discover` and `register` methods, which import their modules on first use."""
 
 from collections.abc import Callable
-from typing import Any, Final, Literal, overload
+from typing import Any, Final, Literal, TypedDict, Unpack, overload
 
 from etcdpy.client.lease import LeaseCalls
 from etcdpy.client.sync_async import PendingResource, run_sync
@@ -10,6 +10,13 @@ lazy from etcdpy.client.recipes.discovery import AsyncRegistration, AsyncService
 lazy from etcdpy.client.view import AsyncView, View
 
 REGISTRATION_TTL_S: Final = 15
+
+
+class ViewOptions(TypedDict, total=False):
+    """The arguments of `view` that do not change its type."""
+
+    keep_last_good: bool
+    allow_stale: bool
 
 
 class SyncViewCalls(LeaseCalls):
@@ -21,12 +28,12 @@ class SyncViewCalls(LeaseCalls):
         keys: Keys,
         *,
         decode: None = None,
-        keep_last_good: bool = False,
         text_keys: Literal[False] = False,
+        **options: Unpack[ViewOptions],
     ) -> View[bytes]: ...
     @overload
     def view(
-        self, keys: Keys, *, decode: None = None, keep_last_good: bool = False, text_keys: Literal[True]
+        self, keys: Keys, *, decode: None = None, text_keys: Literal[True], **options: Unpack[ViewOptions]
     ) -> View[bytes, str]: ...
     @overload
     def view[T](
@@ -34,8 +41,8 @@ class SyncViewCalls(LeaseCalls):
         keys: Keys,
         *,
         decode: Callable[[bytes], T],
-        keep_last_good: bool = False,
         text_keys: Literal[False] = False,
+        **options: Unpack[ViewOptions],
     ) -> View[T]: ...
     @overload
     def view[T](
@@ -43,8 +50,8 @@ class SyncViewCalls(LeaseCalls):
         keys: Keys,
         *,
         decode: Callable[[bytes], T],
-        keep_last_good: bool = False,
         text_keys: Literal[True],
+        **options: Unpack[ViewOptions],
     ) -> View[T, str]: ...
     def view(
         self,
@@ -53,6 +60,7 @@ class SyncViewCalls(LeaseCalls):
         decode: Callable[[bytes], Any] | None = None,
         keep_last_good: bool = False,
         text_keys: bool = False,
+        allow_stale: bool = False,
     ) -> View[Any, Any]:
         """Load a range of keys into a read-only mapping that stays in sync with the cluster until closed.
 
@@ -63,20 +71,22 @@ class SyncViewCalls(LeaseCalls):
             keep_last_good: if `decode` fails, keep the key's previous value. The key is still listed in
                 `errors`.
             text_keys: return keys as `str`. Bytes that are not UTF-8 become surrogates, as in file names.
+            allow_stale: if the view is not current within `dial_timeout`, as without a quorum, start from a
+                member's local data. `is_stale` is then true until the view has connected.
 
         Raises:
             PermissionDenied: the user lacks read permission for all or part of the range.
             EtcdError: the keys could not be read within the client's timeout.
         """
-        return run_sync(View(self, keys, decode, keep_last_good, text_keys)._open())
+        return run_sync(View(self, keys, decode, keep_last_good, text_keys, allow_stale)._open())
 
-    def discover(self, service: Key) -> Service:
+    def discover(self, service: Key, *, allow_stale: bool = False) -> Service:
         """Return a view of a service's instances, including instances registered by Go programs.
 
         Raises:
-            EtcdError: as for `view`.
+            EtcdError: as for `view`, which also describes `allow_stale`.
         """
-        return run_sync(Service(self, service)._open())
+        return run_sync(Service(self, service, allow_stale)._open())
 
     def register(
         self,
@@ -112,12 +122,12 @@ class AsyncViewCalls(LeaseCalls):
         keys: Keys,
         *,
         decode: None = None,
-        keep_last_good: bool = False,
         text_keys: Literal[False] = False,
+        **options: Unpack[ViewOptions],
     ) -> PendingResource[AsyncView[bytes]]: ...
     @overload
     def view(
-        self, keys: Keys, *, decode: None = None, keep_last_good: bool = False, text_keys: Literal[True]
+        self, keys: Keys, *, decode: None = None, text_keys: Literal[True], **options: Unpack[ViewOptions]
     ) -> PendingResource[AsyncView[bytes, str]]: ...
     @overload
     def view[T](
@@ -125,8 +135,8 @@ class AsyncViewCalls(LeaseCalls):
         keys: Keys,
         *,
         decode: Callable[[bytes], T],
-        keep_last_good: bool = False,
         text_keys: Literal[False] = False,
+        **options: Unpack[ViewOptions],
     ) -> PendingResource[AsyncView[T]]: ...
     @overload
     def view[T](
@@ -134,8 +144,8 @@ class AsyncViewCalls(LeaseCalls):
         keys: Keys,
         *,
         decode: Callable[[bytes], T],
-        keep_last_good: bool = False,
         text_keys: Literal[True],
+        **options: Unpack[ViewOptions],
     ) -> PendingResource[AsyncView[T, str]]: ...
     def view(
         self,
@@ -144,13 +154,14 @@ class AsyncViewCalls(LeaseCalls):
         decode: Callable[[bytes], Any] | None = None,
         keep_last_good: bool = False,
         text_keys: bool = False,
+        allow_stale: bool = False,
     ) -> PendingResource[AsyncView[Any, Any]]:
         """Load a range of keys into a mapping that stays in sync with the cluster; see `Client.view`."""
-        return PendingResource(AsyncView(self, keys, decode, keep_last_good, text_keys)._open())
+        return PendingResource(AsyncView(self, keys, decode, keep_last_good, text_keys, allow_stale)._open())
 
-    def discover(self, service: Key) -> PendingResource[AsyncService]:
+    def discover(self, service: Key, *, allow_stale: bool = False) -> PendingResource[AsyncService]:
         """Return a view of the instances of a service; see `Client.discover`."""
-        return PendingResource(AsyncService(self, service)._open())
+        return PendingResource(AsyncService(self, service, allow_stale)._open())
 
     def register(
         self,

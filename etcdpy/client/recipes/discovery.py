@@ -83,8 +83,9 @@ class BaseService(BaseView[Instance]):
 
     _omits_invalid = True  # one broken registration must not hide the other instances
 
-    def __init__(self, client: LeaseCalls, service: Key) -> None:
-        super().__init__(client, prefix(checked_name("service", service) + b"/"), decode_instance)
+    def __init__(self, client: LeaseCalls, service: Key, allow_stale: bool) -> None:
+        keys = prefix(checked_name("service", service) + b"/")
+        super().__init__(client, keys, decode_instance, allow_stale=allow_stale)
 
     @property
     def addresses(self) -> list[str]:

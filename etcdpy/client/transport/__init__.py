@@ -6,6 +6,7 @@
     async_transport     does the same with `grpc.aio`, and suspends a task
     persistent_stream   base class of the watch and lease streams, which reopen when they break
     routes              TLS for each endpoint: renewed certificates, and a tunnel if grpcio's TLS fails
+    cluster_choice      refuses the endpoints of a cluster that a recovery has replaced
     token_cache         the auth token, with one login for all concurrent RPCs
     member_follower     adds the members' client URLs to the endpoints
     srv                 endpoints from DNS SRV records

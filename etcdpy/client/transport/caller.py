@@ -26,6 +26,7 @@ from etcdpy.client.errors import (
     error_from_status,
 )
 from etcdpy.client.settings import BadEndpoint, Endpoint, needs_tls
+from etcdpy.client.transport.cluster_choice import ClusterChoice
 from etcdpy.client.transport.retry import Attempts, Backoff, Decision, is_unprocessed
 from etcdpy.client.transport.token_cache import TokenCache
 from etcdpy.foundation.text_input import find_wrapping
@@ -77,6 +78,7 @@ class Caller:
         self._endpoints_lock = transport.new_lock()
         self._metadata: Metadata = ()
         self._token_cache = TokenCache(transport, self._authenticate)
+        self.clusters = ClusterChoice(self)
 
     def with_metadata(self, metadata: Metadata) -> Caller:
         """Return a copy that adds this metadata to each RPC, for example another user's token.
@@ -189,10 +191,14 @@ class Caller:
                 token = await self._token_for(rpc, deadline) if has_user or self.settings.token else ""
                 metadata = self.metadata(token=token) if token else self._metadata
                 try:
+                    if fixed is None:
+                        self.clusters.check(target)
                     if isinstance(rpc, rpcs.UnaryRpc):
                         response = await self.transport.send(target, rpc, request, _left(deadline), metadata)
                     else:
-                        response = await self._first_response(target, rpc, request, _left(deadline), metadata)
+                        response = await self.first_response(target, rpc, request, _left(deadline), metadata)
+                    if fixed is None:
+                        await self.clusters.accept(target, response, deadline)
                 except (grpc.RpcError, Unavailable, ValueError) as raw:
                     error = self._error_of_attempt(raw, deadline)
                     is_refused = is_unprocessed(raw)
@@ -218,7 +224,7 @@ class Caller:
         settings = self.settings
         return Attempts(repeatable=repeatable, has_user=settings.user is not None, token=settings.token)
 
-    async def _first_response[Request: Message, Response: Message](
+    async def first_response[Request: Message, Response: Message](
         self,
         target: Endpoint,
         rpc: rpcs.BidirectionalRpc[Request, Response],
@@ -226,6 +232,7 @@ class Caller:
         timeout: float | None,
         metadata: Metadata,
     ) -> Response:
+        """Send one request on a new stream, and return the first response. Raises the transport's errors."""
         stream = await self.transport.open_stream(target, rpc, metadata, timeout)
         try:
             stream.send(request)
@@ -301,6 +308,8 @@ class Caller:
             token = await self._token_for(rpc, deadline)
             has_begun = False
             try:
+                if fixed is None:
+                    self.clusters.check(target)
                 stream = self.transport.receive(
                     target, rpc, request, _left(deadline), self.metadata(token=token)
                 )

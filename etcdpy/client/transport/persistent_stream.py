@@ -189,6 +189,7 @@ class PersistentStream[Request: Message, Response: Message](ABC):
         caller = self.caller
         stream = None
         try:
+            caller.clusters.check(target)
             self._is_token_confirmed = not caller.has_token
             self._token = await caller.token(caller.deadline(caller.settings.timeout))
             metadata = caller.metadata(token=self._token, require_leader=caller.settings.require_leader)
@@ -199,6 +200,7 @@ class PersistentStream[Request: Message, Response: Message](ABC):
                 self.on_open()
                 self.close_if_idle()
             async for response in stream.responses():
+                await caller.clusters.accept(target, response, None)
                 with self.lock:
                     backoff.reset()
                     self.last_error = None

@@ -69,6 +69,7 @@ class BaseView[T, K = bytes](Mapping[Any, T]):
         decode: Callable[[bytes], T] | None,
         keep_last_good: bool = False,
         text_keys: bool = False,
+        allow_stale: bool = False,
     ) -> None:
         check_keys(keys)
         if decode is not None:
@@ -83,6 +84,7 @@ class BaseView[T, K = bytes](Mapping[Any, T]):
             keep_last_good=keep_last_good,
             text_keys=text_keys,
             omits_invalid=self._omits_invalid,
+            allow_stale=allow_stale,
         )
         timeout = client._timeout
         self._timeout = client._caller.settings.timeout if isinstance(timeout, Default) else timeout
@@ -108,6 +110,11 @@ class BaseView[T, K = bytes](Mapping[Any, T]):
         """Whether the view is connected. A disconnected view keeps its contents and tries to reconnect."""
         self._follower.resume_if_forked()
         return self._follower.is_connected
+
+    @property
+    def is_stale(self) -> bool:
+        """Whether the view has started from local data with `allow_stale`, and has not connected since."""
+        return self._follower.is_stale
 
     @property
     def connection_error(self) -> EtcdError | None:

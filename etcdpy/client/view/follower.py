@@ -30,6 +30,7 @@ lazy from etcdpy.client.transport.caller import Caller
 lazy from etcdpy.client.view.changes import BaseChanges, ChangeSet
 lazy from etcdpy.client.view.snapshot import Transition, ViewSnapshot
 lazy from etcdpy.client.watch.stream import ReceivedBatch
+lazy from etcdpy.proto.rpc_pb2 import RangeResponse
 
 # Yield to the event loop after decoding this many keys.
 KEYS_PER_TURN: Final = 2000
@@ -53,6 +54,7 @@ class Follower:
     Attributes:
         snapshot: the current contents. It is replaced as a whole, so any thread may read it without the lock.
         error: why the view is not connected.
+        is_stale: whether `snapshot` is a member's local data, which no quorum has confirmed.
         changed: notified after every change of the state.
         readers: the iterators that receive changes, held by weak references.
         callbacks: the callback of each reader that has one.
@@ -68,7 +70,10 @@ class Follower:
         keep_last_good: bool = False,
         text_keys: bool = False,
         omits_invalid: bool = False,
+        allow_stale: bool = False,
     ) -> None:
+        self._allows_stale = allow_stale
+        self.is_stale = False
         self._omits_invalid = omits_invalid
         self.keys = keys
         self.snapshot: ViewSnapshot[Any, Any] = snapshot_of(0, {})
@@ -126,6 +131,9 @@ class Follower:
                 steps = self._load_steps_max
                 await self.changed.wait_for(lambda: bool(self.snapshot.revision) or self.has_ended, timeout)
                 self.check_open()
+            wait_s = self._caller.settings.dial_timeout
+            if not await self.changed.wait_for(lambda: not self.is_stale, wait_s):
+                _log.warning("the view of %r starts from a member's local data, and may be stale", self.keys)
         except BaseException:
             self.close()
             raise
@@ -253,6 +261,10 @@ class Follower:
         session = None
         try:
             session = self._begin_session()
+            # Without a quorum, a member may let the other requests time out, so read its own data first.
+            needs_local = self._allows_stale and not self.snapshot.revision
+            if needs_local and (pages := await session.read_local(self._count_load_step)):
+                self._publish(await self._snapshot_from(pages), None, is_stale=True)
             await session.open()
             await self._load(session)
             await self._follow(session)
@@ -276,7 +288,9 @@ class Follower:
 
     async def _load(self, session: Session) -> None:
         """Reload the snapshot from the store. Only changed values are decoded."""
-        pages = await session.read_all(self._count_load_step)
+        self._publish(await self._snapshot_from(await session.read_all(self._count_load_step)), None)
+
+    async def _snapshot_from(self, pages: list[RangeResponse]) -> ViewSnapshot[Any, Any]:
         revision = pages[0].header.revision
         old = self.snapshot._entries()
         entries: dict[bytes, Entry] = {}
@@ -292,7 +306,7 @@ class Follower:
                 self._count_load_step()
                 await self._caller.transport.sleep(0)
                 self.check_open()
-        self._publish(snapshot_of(revision, entries), None)
+        return snapshot_of(revision, entries)
 
     def _count_load_step(self) -> None:
         self._load_steps += 1
@@ -380,7 +394,13 @@ class Follower:
                 entry.has_value = previous.has_value
         return entry
 
-    def _publish(self, snapshot: ViewSnapshot[Any, Any], transitions: list[Transition] | None) -> None:
+    def _publish(
+        self,
+        snapshot: ViewSnapshot[Any, Any],
+        transitions: list[Transition] | None,
+        *,
+        is_stale: bool = False,
+    ) -> None:
         """Publish a snapshot. If `transitions` is None, each reader diffs it against the last one it saw."""
         if self._undecodable:
             first = self._undecodable[0]
@@ -393,7 +413,8 @@ class Follower:
         with self.lock:
             self.check_open()
             self.snapshot = snapshot
-            self._is_loaded = True
+            self.is_stale = is_stale
+            self._is_loaded = not is_stale
             self.error = None
             for reader in self.readers:
                 reader._add(transitions, size_bytes)

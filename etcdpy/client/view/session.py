@@ -149,6 +149,10 @@ class Session:
         self._sorted_keys = None
         return pages
 
+    async def read_local(self, on_page: Callable[[], None]) -> list[pb.RangeResponse] | None:
+        """Read all keys from a member's local data, which needs no quorum. None after a compaction."""
+        return await self._read_pages(1, on_page, is_local=True)
+
     async def next_batches(self, timeout: float) -> list[ReceivedBatch]:
         """Return all received batches. Wait up to `timeout` seconds for one, unless `wake` is called."""
         watch = self._watch
@@ -187,6 +191,7 @@ class Session:
         The read fails if that member is frozen, partitioned or far behind. It also detects a restore when a
         proxy has kept the stream open.
         """
+        self._caller.clusters.check(self.stream.endpoint)
         request = pb.RangeRequest(key=self._key, count_only=True)
         endpoint = self.stream.endpoint.text
         response = await self._caller.call(rpcs.RANGE, request, timeout=self._patience_s, endpoint=endpoint)
@@ -257,9 +262,12 @@ class Session:
             watch.error or self.stream.last_error or DeadlineExceeded(text, grpc.StatusCode.DEADLINE_EXCEEDED)
         )
 
-    async def _read_pages(self, boost: int, on_page: Callable[[], None]) -> list[pb.RangeResponse] | None:
+    async def _read_pages(
+        self, boost: int, on_page: Callable[[], None], *, is_local: bool = False
+    ) -> list[pb.RangeResponse] | None:
         """Read all keys in pages of `boost` times the usual size. Return None if a compaction interrupts."""
         request = pb.RangeRequest(key=self._key, range_end=self._range_end, limit=FIRST_PAGE_KEYS * boost)
+        request.serializable = is_local
         pages: list[pb.RangeResponse] = []
         keys_max = math.inf
 
