@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.client.keys import FIRST_KEY, prefix_end
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.state.usage.sums import NAME_BYTES_MAX
 lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 if TYPE_CHECKING:
@@ -20,6 +19,8 @@ PAGE_KEYS_MAX: Final = 256
 PAGE_BYTES: Final = 2 << 20
 # Narrow the requested key range if it contains more keys than this.
 RANGE_KEYS_MAX: Final = 4096
+# Widening takes a request for each byte, so narrow it by at most this many bytes after the prefix.
+NARROWED_BYTES_MAX: Final = 1024
 
 
 def read_pages(read: Read, prefix: bytes, keys_max: int = 0) -> Iterator[Sequence[KeyValue]]:
@@ -46,7 +47,7 @@ def read_pages(read: Read, prefix: bytes, keys_max: int = 0) -> Iterator[Sequenc
             start = last + b"\0"
             if response.count > RANGE_KEYS_MAX:
                 shared = shared_length(response.kvs[0].key, last)
-                width = min(max(shared, width + 1), len(last), NAME_BYTES_MAX)
+                width = min(max(shared, width + 1), len(last), len(prefix) + NARROWED_BYTES_MAX)
         elif end == final_end:
             return
         else:

@@ -7,6 +7,7 @@ from collections import Counter
 
 import pytest
 
+from etcdpy.client.keys import prefix_end
 from etcdpy.commands.ctl.range_pages import PAGE_BYTES, read_pages
 from etcdpy.commands.ctl.usage_text import report_text
 from etcdpy.proto import rpc_pb2 as pb
@@ -124,6 +125,20 @@ def test_pages_have_each_key_once(prefix, monkeypatch):
     monkeypatch.setattr("etcdpy.commands.ctl.range_pages.PAGE_KEYS_MAX", 3)
     keys = random_keys(random.Random(1), 1000)
     assert Ranges(keys).scan(prefix) == [key for key in keys if key.startswith(prefix)]
+
+
+@pytest.mark.parametrize("prefix", [b"/" + b"p" * 1100, b"/" + b"\xff" * 1100, b"/"], ids=len)
+def test_pages_of_long_keys_stay_in_their_prefix(prefix, monkeypatch):
+    monkeypatch.setattr("etcdpy.commands.ctl.range_pages.RANGE_KEYS_MAX", 4)
+    keys = [prefix + b"k" * 1100 + b"%02d" % number for number in range(20)]
+    ranges = Ranges([*keys, b"other"])
+
+    def read(page):
+        assert page.key.startswith(prefix)
+        assert b"\0" < page.range_end <= prefix_end(prefix)
+        return ranges.read(page)
+
+    assert [pair.key for page in read_pages(read, prefix) for pair in page] == keys
 
 
 def test_pages_do_not_make_etcd_count_all_keys_each_time():
