@@ -8,6 +8,7 @@ state in between safe.
     document    writes the file
     parsing     reads it, and the passwords that it names
     plan        finds the changes, orders them, and refuses a lockout
+    rights      compares the rights of users, for that order
     cluster     reads the accounts, and turns changes into requests
     report      prints the preview and the result
 """

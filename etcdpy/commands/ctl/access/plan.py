@@ -6,12 +6,15 @@ user that leaves a role must not get the role's new permission, nor one that joi
 """
 
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import accumulate, chain
+from operator import or_
 
-from etcdpy.commands.ctl.access.accounts import ALL_KEYS, READ, WRITE, Accounts, Change, Keys, name_label
+from etcdpy.commands.ctl.access.accounts import Accounts, Change, name_label
+from etcdpy.commands.ctl.access.rights import Rights, number_borders
 from etcdpy.commands.ctl.changes.problems import Problem
 from etcdpy.state.auth import ROOT
-from etcdpy.state.auth.ranges import KeyRanges, is_valid_range
+from etcdpy.state.auth.ranges import is_valid_range
 
 
 class NoSafeOrder(Exception):
@@ -65,100 +68,148 @@ def find_problems(current: Accounts, target: Accounts, callers: Collection[str])
 def order_changes(current: Accounts, target: Accounts, changes: Sequence[Change]) -> list[Change]:
     """Return the result of `find_changes` in a safe order. Raises NoSafeOrder."""
     rehearsal = _Rehearsal(current, target, changes)
-    grants = [change for change in changes if change.action in ("create", "grant")]
-    withdrawals = changes[len(grants) :]
-    from_users = [change for change in withdrawals if change.user]
-    from_roles = [change for change in withdrawals if change.keys]
-    while grants := rehearsal.attempt(grants):
-        rehearsal.note_waiting(grants)
-        count = len(rehearsal.done)
-        from_users = rehearsal.attempt(from_users)
-        if len(rehearsal.done) == count:  # these cost more, because a role can have many users
-            from_roles = rehearsal.attempt(from_roles)
-        if len(rehearsal.done) == count:
-            roles = ", ".join(map(name_label, sorted({grant.role for grant in grants})))
-            user = name_label(rehearsal.harmed_user)
+    to_roles, to_users, from_users, from_roles = rehearsal.stages
+    while True:
+        rehearsal.attempt(to_roles)
+        rehearsal.attempt(to_users)
+        if not (to_roles.pending or to_users.pending):
+            break
+        if not (rehearsal.attempt(from_users) or rehearsal.attempt(from_roles)):
+            user = name_label(min(to_users.pending or from_users.pending))
+            roles = sorted({grant.role for grant in to_roles.changes() + to_users.changes()})
             raise NoSafeOrder(
                 f"in any order, these changes would briefly give the user {user} too many or too few rights; "
-                f"in the file, give these roles new names: {roles}"
+                f"in the file, give these roles new names: {', '.join(map(name_label, roles))}"
             )
-    deleted_roles = [change for change in withdrawals if not (change.user or change.keys)]
-    return [*rehearsal.done, *from_users, *from_roles, *deleted_roles]
+    deleted_roles = [change for change in changes if change.action == "delete" and not change.user]
+    return [*rehearsal.done, *from_users.changes(), *from_roles.changes(), *deleted_roles]
+
+
+class _Stage:
+    """The changes of one kind that have not been made.
+
+    Attributes:
+        pending: the changes by the name of the user or role that they change.
+        due: the names whose changes may have become safe since their last attempt.
+    """
+
+    def __init__(self, changes: Iterable[Change], *, is_of_users: bool) -> None:
+        self.is_of_users = is_of_users
+        self.pending: dict[str, list[Change]] = defaultdict(list)
+        for change in changes:
+            if change.user if is_of_users else change.keys:
+                self.pending[change.user or change.role].append(change)
+        self.due = set(self.pending)
+
+    def changes(self) -> list[Change]:
+        return list(chain.from_iterable(self.pending.values()))
 
 
 class _Rehearsal:
-    """Makes changes in a copy of the accounts.
+    """Makes changes in a copy of the accounts, beginning with the creations.
 
     Attributes:
-        harmed_user: the user for whom the last refused change was unsafe.
+        stages: the grants to roles and to users, and the withdrawals from users and from roles.
     """
 
     def __init__(self, current: Accounts, target: Accounts, changes: Sequence[Change]) -> None:
-        self.done: list[Change] = []
-        self.harmed_user = ""
+        self.done = [change for change in changes if change.action == "create"]
+        grants = [change for change in changes if change.action == "grant"]
+        withdrawals = changes[len(self.done) + len(grants) :]
+        self.stages = (
+            _Stage(grants, is_of_users=False),
+            _Stage(grants, is_of_users=True),
+            _Stage(withdrawals, is_of_users=True),
+            _Stage(withdrawals, is_of_users=False),
+        )
         self._state = current.copy()
+        for change in self.done:
+            self._state.apply(change)
         self._target = target
-        self._shrinking = {change.role for change in changes if change.action == "revoke" and change.keys}
-        self._holders: dict[str, list[str]] = defaultdict(list)
-        self._leavers: dict[str, list[str]] = defaultdict(list)
-        self._waiting: set[str] = set()
-        for user in sorted(current.users.keys() | target.users.keys()):
-            kept = target.users.get(user, frozenset())
-            for role in kept.union(current.users.get(user, ())):
-                self._holders[role].append(user)
-                if role not in kept:
-                    self._leavers[role].append(user)
+        borders = number_borders(current, target)
+        self._has = Rights(self._state, borders)
+        self._should_have = Rights(target, borders)
+        self._shrinking = {change.role for change in withdrawals if change.keys}
+        # The users that have each role at some time, and the reverse.
+        self._holders: dict[str, set[str]] = defaultdict(set)
+        self._roles: dict[str, set[str]] = defaultdict(set)
+        for user, roles in chain(current.users.items(), target.users.items()):
+            self._roles[user] |= roles
+            for role in roles:
+                self._holders[role].add(user)
 
-    def note_waiting(self, grants: Sequence[Change]) -> None:
-        """Record the grants that have to wait. A withdrawal cannot harm a user that has all of its own."""
-        self._waiting = {grant.user for grant in grants if grant.user}
-        for role in {grant.role for grant in grants if grant.keys}:
-            self._waiting.update(self._holders[role])
+    def attempt(self, stage: _Stage) -> bool:
+        """Make the changes of a stage that are safe at their turn. Return whether there were any."""
+        count = len(self.done)
+        for name in sorted(stage.due & stage.pending.keys()):
+            changes = stage.pending[name]
+            is_grant = changes[0].action == "grant"
+            unsafe = self._unsafe_grants(changes) if is_grant else self._unsafe_withdrawals(changes)
+            safe = [change for change in changes if change not in unsafe]
+            for change in safe:
+                self._state.apply(change)
+            self.done += safe
+            stage.pending[name] = [change for change in changes if change in unsafe]
+            if not unsafe:
+                del stage.pending[name]
+            if not is_grant:  # the next role may have relied on this one
+                self._forget(safe)
+        stage.due.clear()
+        users = self._forget(self.done[count:])
+        roles = {role for user in users for role in self._roles[user]}
+        for other in self.stages:
+            other.due |= users if other.is_of_users else roles
+        return len(self.done) > count
 
-    def attempt(self, changes: Sequence[Change]) -> list[Change]:
-        """Make each change that is safe at its turn, and return the others."""
-        return [change for change in changes if not self._attempt(change)]
+    def _forget(self, changes: Sequence[Change]) -> set[str]:
+        """Drop the cached rights that some changes have outdated. Return the users that they affect."""
+        users = {change.user for change in changes if change.user}
+        for role in {change.role for change in changes if change.keys}:
+            self._has.cached_roles.pop(role, None)
+            users |= self._holders[role]
+        for user in users:
+            self._has.cached_users.pop(user, None)
+        return users
 
-    def _attempt(self, change: Change) -> bool:
-        for user in self._users_at_risk(change):
-            if not self._is_safe(change, user):
-                self.harmed_user = user
-                return False
-        self._state.apply(change)
-        self.done.append(change)
-        return True
+    def _unsafe_grants(self, grants: Sequence[Change]) -> set[Change]:
+        """Return those grants to one user or role that give a user what it neither has nor should have."""
+        _, user, role, *_ = grants[0]
+        if user:
+            users = [user] if any(grant.role in self._shrinking for grant in grants) else []
+        else:
+            users = [user for user in self._users_of(role) if role not in self._target.users.get(user, ())]
+        forbidden = 0
+        for user in users:
+            forbidden |= ~(self._has.of_user(user).once | self._should_have.of_user(user).once)
+        return {grant for grant in grants if forbidden and self._bits(grant) & forbidden}
 
-    def _users_at_risk(self, change: Change) -> Sequence[str]:
-        if change.action == "revoke":
-            users = self._holders[change.role] if change.keys else [change.user]
-            return [user for user in users if user in self._waiting]
-        if change.keys:
-            return self._leavers[change.role]
-        return [change.user] if change.action == "grant" and change.role in self._shrinking else ()
+    def _unsafe_withdrawals(self, withdrawals: Sequence[Change]) -> set[Change]:
+        """Return those withdrawals from one user or role that take what a user should have."""
+        _, user, role, *_ = withdrawals[0]
+        needed = 0
+        if user:
+            needed = self._should_have.of_user(user).once
+            for kept in self._target.users.get(user, frozenset()) & self._state.users[user]:
+                needed &= ~self._has.of_role(kept)
+        else:
+            for user in self._users_of(role):
+                needed |= self._should_have.of_user(user).once & ~self._has.of_user(user).twice
+            for keys, rights in self._state.roles[role].items():
+                needed &= ~self._has.of_permission(keys, rights & self._target.roles[role].get(keys, 0))
+        # Where several withdrawals cover a needed right, the last one has to wait.
+        taken = [needed and self._bits(withdrawal) & needed for withdrawal in withdrawals]
+        later = list(accumulate(reversed(taken[1:]), or_, initial=0))
+        unsafe = set()
+        for withdrawal, bits in zip(withdrawals, taken, strict=True):
+            if bits & needed & ~later.pop():
+                unsafe.add(withdrawal)
+                needed &= ~bits
+        return unsafe
 
-    def _is_safe(self, change: Change, user: str) -> bool:
-        if change.keys and change.role not in self._state.users.get(user, ()):
-            return True
-        before = _rights(self._state, user)
-        self._state.apply(change)
-        after = _rights(self._state, user)
-        self._state.apply(change._replace(action="revoke" if change.action == "grant" else "grant"))
-        for ranges in zip(before, after, _rights(self._target, user), strict=True):
-            unions = [KeyRanges(part) for part in ranges]
-            # Rights differ from one key to the next only where a range begins or ends.
-            for key in {
-                edge for part in ranges for start, end in part for edge in (start, end or start + b"\0")
-            }:
-                had, has, should_have = (union.covers(key, b"") for union in unions)
-                if had == should_have != has:
-                    return False
-        return True
+    def _users_of(self, role: str) -> list[str]:
+        return [user for user in self._holders[role] if role in self._state.users.get(user, ())]
 
-
-def _rights(accounts: Accounts, user: str) -> list[list[Keys]]:
-    """Return the ranges that a user may read, and those that it may write."""
-    roles = accounts.users.get(user, frozenset())
-    if ROOT in roles:
-        return [[ALL_KEYS], [ALL_KEYS]]
-    granted = [permission for role in roles for permission in accounts.roles.get(role, {}).items()]
-    return [[keys for keys, rights in granted if rights & right] for right in (READ, WRITE)]
+    def _bits(self, change: Change) -> int:
+        if change.keys is None:
+            return self._has.of_role(change.role)
+        return self._has.of_permission(change.keys, change.rights)
