@@ -6,6 +6,7 @@ This module avoids heavy imports, so that a command line can be parsed before th
 from dataclasses import dataclass
 from typing import Final
 
+from etcdpy.foundation.paths import read_small_file
 from etcdpy.foundation.text_input import QUOTES, bare_value
 lazy from etcdpy.client.settings import Tls
 
@@ -65,6 +66,6 @@ def _source(path: str) -> str | bytes:
     """Return the contents of a pipe. For a regular file, return its path so that it can be reloaded."""
     try:
         with open(path, "rb") as file:
-            return path if file.seekable() else file.read()
+            return path if file.seekable() else read_small_file(file)
     except OSError as error:
         raise type(error)(f"open {path}: {(error.strerror or '').lower()}") from error

@@ -18,8 +18,10 @@ from etcdpy.config.flags import FLAGS
 from etcdpy.config.hints import key_hint, meant_keys, value_hint
 from etcdpy.config.unmet import EMPTY_ASKS, Request, fitting
 from etcdpy.config.value_types import BOOL, DURATION, BadValue, ConfigError, WrongType, json_type
-from etcdpy.config.yaml_text import SYNTAX_HINT, UNDECODABLE, Document, parse_document, syntax_hint
+from etcdpy.config.yaml_text import UNDECODABLE, Document, parse_document
+from etcdpy.foundation.paths import read_small_file
 from etcdpy.foundation.text_input import decode_text
+from etcdpy.foundation.yaml_events import SYNTAX_HINT, syntax_hint
 lazy from etcdpy.config.value_types import ValueType
 
 # The Go type of each nested block in etcd, used in error messages.
@@ -31,7 +33,6 @@ BLOCKS = {
     "discovery-config/auth": "clientv3.AuthConfig",
     "socket-options": "transport.SocketOpts",
 }
-FILE_BYTES_MAX = 16 * 1024 * 1024
 DURATION_USUAL_MIN_S = 0.000_1
 IGNORED_PART = "ignored a part of the config file"
 
@@ -85,11 +86,9 @@ def _read_bytes(path: str) -> bytes:
     hint = "give --config-file the path of a YAML or JSON file that this user can read"
     try:
         with Path(path).open("rb") as file:
-            data = file.read(FILE_BYTES_MAX + 1)
+            data = read_small_file(file)
     except OSError as error:
         raise ConfigError(f"open {path}: {(error.strerror or str(error)).lower()}", hint=hint) from error
-    if len(data) > FILE_BYTES_MAX:
-        raise ConfigError(f"read {path}: larger than {FILE_BYTES_MAX} bytes", hint=hint)
     # An interrupted write leaves an empty file. With the defaults, a member would serve a new, open store.
     if not decode_text(data, "replace").strip():
         raise ConfigError("the config file is empty", hint="restore it, or write {} into it for the defaults")

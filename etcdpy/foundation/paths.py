@@ -5,10 +5,14 @@ look at a database would take it for missing, and create an empty one. Here, onl
 there is no such file means absent. Any other error is raised as an `OSError` with its path.
 """
 
+import errno
 import os
 import stat
 from fnmatch import fnmatchcase
+from typing import IO, Final
 lazy from pathlib import Path
+
+SMALL_FILE_BYTES_MAX: Final = 16 << 20
 
 
 def status_of(path: Path | str, *, follows_links: bool = True) -> os.stat_result | None:
@@ -56,6 +60,14 @@ def read_file(path: Path) -> bytes:
     except OSError as error:
         error.filename = str(path)
         raise
+
+
+def read_small_file(file: IO[bytes]) -> bytes:
+    """Read settings, a key or a password. Raises OSError for a device, a database or the like."""
+    data = file.read(SMALL_FILE_BYTES_MAX + 1)
+    if len(data) > SMALL_FILE_BYTES_MAX:
+        raise OSError(errno.EFBIG, f"larger than {SMALL_FILE_BYTES_MAX >> 20} MiB", file.name)
+    return data
 
 
 def list_directory(directory: Path, pattern: str = "*") -> list[Path]:

@@ -7,6 +7,8 @@ import os
 from collections.abc import Iterable
 from typing import Final
 
+from etcdpy.foundation.paths import read_small_file
+
 BOM: Final = "\ufeff"
 # Word processors and chat programs insert the curved ones.
 QUOTES: Final = "\"'\u201c\u201d\u2018\u2019"
@@ -28,7 +30,7 @@ def read_password_file(path: str) -> str:
     """Return the only line of a password file that is not blank. Raises a ValueError that names the file."""
     try:
         with open(path, "rb") as file:
-            text = decode_text(file.read())
+            text = decode_text(read_small_file(file))
     except OSError as error:
         raise ValueError(f"{path}: {error.strerror}") from error
     except UnicodeDecodeError:  # its message would quote the password

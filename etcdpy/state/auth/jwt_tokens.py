@@ -25,6 +25,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from jwt.algorithms import HMACAlgorithm
 
+from etcdpy.foundation.paths import read_small_file
 from etcdpy.state.auth.errors import BadTokenOptions, TokenNotSigned, VerifyOnlyKey
 from etcdpy.state.auth.tokens import AuthInfo, Tokens
 
@@ -168,7 +169,10 @@ def make_jwt_tokens(
 
 
 def _read(path: str | None) -> bytes:
-    return Path(path).read_bytes() if path else b""
+    if not path:
+        return b""
+    with Path(path).open("rb") as file:
+        return read_small_file(file)
 
 
 def _key_pair(types: tuple[type, type], private_pem: bytes, public_pem: bytes) -> Keys:

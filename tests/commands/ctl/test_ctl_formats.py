@@ -14,7 +14,8 @@ from etcdpy.commands.ctl.files.formats import env, folder, tree
 from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX, SizeLimit
 from etcdpy.commands.ctl.files.key_file import parse_key_file, read_key_file
 from etcdpy.commands.ctl.files.request import read_target
-from etcdpy.commands.ctl.files.tokens import LEVELS_MAX, FileError
+from etcdpy.commands.ctl.files.tokens import FileError
+from etcdpy.foundation.yaml_events import LEVELS_MAX
 from etcdpy.operations.invocation.errors import CommandError
 from tests.deploy.manifests import DEPLOY
 

@@ -9,9 +9,6 @@ from etcdpy.state.usage.labels import key_label
 
 # Maximum number of bytes of a key that an error quotes.
 _QUOTED_BYTES_MAX: Final = 200
-# Maximum depth of maps, lists or folders. Their readers are recursive.
-LEVELS_MAX: Final = 64
-DEPTH_PROBLEM: Final = f"the maps and lists are nested too deeply; the limit is {LEVELS_MAX} levels"
 _NULLS: Final = ("~", "null", "Null", "NULL")
 NULL_PROBLEM: Final = 'null is not a value; write "" or "null", or remove the key'
 LIST_PROBLEM: Final = "lists are not supported; put the value in quotes to store it as text"
@@ -40,7 +37,6 @@ class Token(NamedTuple):
     Attributes:
         line: 0 if it is unknown.
         anchor: the YAML anchor that the token defines, or that an alias refers to.
-        is_copy: whether an alias has produced the token. It has the line of the original.
     """
 
     kind: Kind
@@ -49,7 +45,6 @@ class Token(NamedTuple):
     is_unquoted: bool = False
     has_braces: bool = False
     anchor: str = ""
-    is_copy: bool = False
 
 
 class FileError(Exception):

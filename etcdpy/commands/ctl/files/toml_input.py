@@ -5,7 +5,8 @@ import tomllib
 from collections.abc import Iterator
 from typing import Final
 
-from etcdpy.commands.ctl.files.tokens import DEPTH_PROBLEM, LEVELS_MAX, FileError, Kind, Token, line_at
+from etcdpy.commands.ctl.files.tokens import FileError, Kind, Token, line_at
+from etcdpy.foundation.yaml_events import DEPTH_PROBLEM, LEVELS_MAX
 
 # Without the optional ends, each quote in a string that is not closed would start another search.
 _STRING_OR_COMMENT: Final = re.compile(

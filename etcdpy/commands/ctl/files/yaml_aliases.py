@@ -71,14 +71,12 @@ class _Expander:
         return tokens
 
     def _copy(self, alias: Token) -> list[Token]:
-        if alias.anchor not in self._anchors:
-            raise FileError(alias.line, "no anchor precedes this alias; " + _QUOTE_IT.format("*"))
-        tokens = self._anchors[alias.anchor]
+        tokens = self._anchors.get(alias.anchor)
         if tokens is None:
-            raise FileError(alias.line, "this alias is inside its own anchor, so it would repeat without end")
+            raise FileError(alias.line, "no anchor precedes this alias; " + _QUOTE_IT.format("*"))
         self._count(alias, tokens)
         self.unused_anchor_lines.pop(alias.anchor, None)
-        return [token if token.is_copy else token._replace(is_copy=True) for token in tokens]
+        return tokens
 
     def _count(self, start: Token, tokens: list[Token]) -> None:
         self._repeated += len(tokens)

@@ -6,17 +6,11 @@ from typing import Any, Final
 
 import yaml
 
-from etcdpy.commands.ctl.files.tokens import (
-    DEPTH_PROBLEM,
-    LEVELS_MAX,
-    LIST_PROBLEM,
-    FileError,
-    Kind,
-    Token,
-    line_at,
-)
-from etcdpy.config.yaml_text import syntax_hint
+from etcdpy.commands.ctl.files.tokens import LIST_PROBLEM, FileError, Kind, Token, line_at
+from etcdpy.foundation.yaml_events import YamlError, read_events
 
+# With only the limit for the whole input, a few lines could take several hundred MiB before they are refused.
+REPEATED_MIB_MAX: Final = 48
 # YAML forbids most of these. The parser would read U+0085, U+2028 and U+2029 as line breaks, which editors do
 # not show, and U+FEFF is left over where files were concatenated.
 _FORBIDDEN: Final = re.compile("[\0-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]")
@@ -39,15 +33,10 @@ def yaml_tokens(text: str, *, is_tree: bool = False, document: int = 0) -> Itera
         raise FileError(line_at(text, found.start()), problem)
     # Without the final newline, which some editors drop, a block at the end would have another value.
     text = text if text.endswith("\n") else text + "\n"
-    line = 1
     try:
-        for token in _convert_events(text, is_tree, document):
-            line = token.line
-            yield token
-    except yaml.MarkedYAMLError as error:
-        raise _syntax_error(error, text) from None
-    except ValueError, OverflowError:  # PyYAML raises these without a position
-        raise FileError(line, "invalid escape sequence, tag or directive in or after this line") from None
+        yield from _convert_events(text, is_tree, document)
+    except YamlError as error:
+        raise FileError(error.line, f"{error}; {error.hint}") from None
 
 
 def _convert_events(text: str, is_tree: bool, document: int) -> Iterator[Token]:
@@ -75,22 +64,14 @@ def _convert_events(text: str, is_tree: bool, document: int) -> Iterator[Token]:
 def _numbered_events(text: str) -> Iterator[tuple[int, Any]]:
     """Yield the events of nodes with the number of their document. Empty documents do not count."""
     number = 0
-    depth = 0
-    events: Iterator[Any] = yaml.parse(text, yaml.CSafeLoader if yaml.__with_libyaml__ else yaml.SafeLoader)
-    for event in events:
-        if not depth:
+    is_root = False
+    for event in read_events(text, REPEATED_MIB_MAX):
+        if isinstance(event, (yaml.NodeEvent, yaml.CollectionEndEvent)):
             is_empty = isinstance(event, yaml.ScalarEvent) and not (event.value or event.style)
-            if is_empty or not isinstance(event, yaml.NodeEvent):
-                continue
-            number += 1
-        if isinstance(event, yaml.CollectionStartEvent):
-            depth += 1
-        elif isinstance(event, yaml.CollectionEndEvent):
-            depth -= 1
-        # The parser's time grows with the square of the depth, also in a document that is skipped.
-        if depth > LEVELS_MAX:
-            raise FileError(event.start_mark.line + 1, DEPTH_PROBLEM)
-        yield number, event
+            if not (is_root and is_empty):
+                number += is_root
+                yield number, event
+        is_root = isinstance(event, yaml.DocumentStartEvent)
 
 
 def _node_token(event: Any, line: int) -> Token:
@@ -117,18 +98,3 @@ def _lines_with_comment_as_value(text: str) -> Iterator[int]:
             line += text.count("\n", position, start)
             position = start
             yield line
-
-
-def _syntax_error(error: yaml.MarkedYAMLError, text: str) -> FileError:
-    problem = error.problem or "invalid YAML"
-    mark = error.problem_mark
-    # The parser notices a missing colon or closing quote only in a later line.
-    if "expected ':'" in problem or "end of stream" in problem:
-        mark = error.context_mark or mark
-    index = min(mark.line if mark else 0, text.count("\n") - 1)
-    if "nesting depth" in problem:  # libyaml reads ahead, so it can reach its own limit before ours
-        return FileError(index + 1, DEPTH_PROBLEM)
-    hint = syntax_hint(text.split("\n", index + 1)[index])
-    if "end of stream" in problem:
-        hint = "close the quotes"
-    return FileError(index + 1, f"{problem}; {hint}")

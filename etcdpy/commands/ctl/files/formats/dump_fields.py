@@ -18,7 +18,7 @@ from etcdpy.commands.ctl.files.tokens import (
 )
 from etcdpy.commands.ctl.files.yaml_input import yaml_tokens
 from etcdpy.commands.ctl.files.yaml_output import BEGIN_MARK, END_MARK
-from etcdpy.config.yaml_text import syntax_hint
+from etcdpy.foundation.yaml_events import syntax_hint
 
 _FIELDS: Final = ("prefix", "keys", "base64_keys")
 _NESTED: Final = (

@@ -8,8 +8,6 @@ from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX, KeyFile, S
 from etcdpy.commands.ctl.files.json_input import json_tokens
 from etcdpy.commands.ctl.files.tokens import (
     BRANCHES,
-    DEPTH_PROBLEM,
-    LEVELS_MAX,
     FileError,
     Kind,
     Token,
@@ -21,11 +19,8 @@ from etcdpy.commands.ctl.files.tokens import (
 from etcdpy.commands.ctl.files.toml_input import toml_tokens
 from etcdpy.commands.ctl.files.yaml_aliases import expand_aliases
 from etcdpy.commands.ctl.files.yaml_input import yaml_tokens
-from etcdpy.config.yaml_text import syntax_hint
+from etcdpy.foundation.yaml_events import DEPTH_PROBLEM, LEVELS_MAX, syntax_hint
 
-# Maximum size of the names and values that aliases produce. With only the limit for the whole input, a file
-# of a few lines could take several hundred MiB before it is refused.
-COPIED_BYTES_MAX: Final = 32 << 20
 # Traefik needs a key for `tls: {}`, and sorts the items of a list as text: 0, 1, 10, 2.
 _TRAEFIK_SETTING: Final = re.compile(rb"(?i)(http|tcp|udp)/(routers|middlewares|services)/[^/]+/")
 # The exports of etcdctl and Consul are valid trees, but have formats of their own.
@@ -133,15 +128,12 @@ def _check_not_traefik(node: Node) -> None:
 
 def _within_limits(nodes: Iterator[Node], show_line: Callable[[int], None]) -> Iterator[Node]:
     limit = SizeLimit("the joined names and the values", FILE_BYTES_MAX)
-    copies = SizeLimit("what aliases repeat", COPIED_BYTES_MAX)
+    line = 0
     for node in nodes:
         # A long name of a map or list is repeated in each of its keys.
-        size = len(node.name) + len(token_bytes(node.start))
-        limit.add(size)
-        if node.start.is_copy:
-            copies.add(size)
-        else:
-            show_line(node.line)
+        limit.add(len(node.name) + len(token_bytes(node.start)))
+        line = max(line, node.line)  # what an alias repeats has the line of its anchor
+        show_line(line)
         yield node
 
 
