@@ -64,10 +64,28 @@ def kind(request):
 
 
 @pytest.fixture
-def scene(kind, tmp_path, capfd, monkeypatch):
+def flags():
+    return ()
+
+
+@pytest.fixture
+def scene(kind, flags, tmp_path, capfd, monkeypatch):
     monkeypatch.setenv("PW", "secret")
-    with Server(kind, tmp_path, QUICK) as server, Client(server.endpoint, timeout=30) as client:
+    with Server(kind, tmp_path, (*QUICK, *flags)) as server, Client(server.endpoint, timeout=30) as client:
         yield AccessScene(server.endpoint, client, tmp_path, capfd, monkeypatch)
+
+
+@pytest.mark.parametrize("flags", [("--max-request-bytes=4000",)])
+def test_a_permission_above_the_request_limit_changes_nothing(scene):
+    def roles(length):
+        return TEAM | {"wide": [{"allow": "read", "key": "k" * length}]}
+
+    report = json.loads(scene.deploy(roles(4000), ALICE, "-y", "-wjson", code=1))
+    (problem,) = report["problems"]
+    assert problem["text"].startswith("role wide: read, key kkk")
+    assert "too large for a request" in problem["text"]
+    assert scene.accounts == {"roles": {}, "users": {}}
+    assert json.loads(scene.deploy(roles(3900), ALICE, "-y", "-wjson"))["status"] == "done"
 
 
 def test_a_team_gets_its_prefix(scene, monkeypatch):

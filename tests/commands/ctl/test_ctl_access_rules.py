@@ -1,15 +1,18 @@
 """The file of `auth apply`, and the order of its changes, without a server."""
 
 import random
+import sys
 
 import pytest
 
 from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.ctl.access import parsing
 from etcdpy.commands.ctl.access.accounts import ALL_KEYS, READ, WRITE, Accounts, Keys
 from etcdpy.commands.ctl.access.cluster import Reading, build_requests
 from etcdpy.commands.ctl.access.document import yaml_lines
 from etcdpy.commands.ctl.access.parsing import AccessFile
 from etcdpy.commands.ctl.access.plan import NoSafeOrder, find_changes, order_changes
+from etcdpy.foundation.paths import SMALL_FILE_BYTES_MAX
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.auth import AuthInfo, PermissionDenied
 from etcdpy.state.auth.store import AuthStore
@@ -66,6 +69,7 @@ def test_a_file_as_people_write_it(read, encoding):
         ("users: {a: {roles: [], password:secret}}", 'unknown field "password:"'),
         ("users: {a: {roles: [], no_password: false}}", "no_password needs the value true"),
         ("users: {a: {roles: [], password_env: A, password_file: a}}", "only one of"),
+        ('users: {a: {roles: [], password_file: "a\\0"}}', "password_file needs the path"),
         ("users: {}\n---\nroles: {}", "second document"),
     ],
 )
@@ -73,6 +77,38 @@ def test_an_invalid_file_is_refused(read, text, problem):
     with pytest.raises(CommandError, match=problem) as error:
         read(text)
     assert (error.value.code, "secret" in str(error.value)) == (3, False)
+
+
+LONG = "x" * 30_000
+ALIASES = {
+    "keys": f"roles: {{a: [&a {{allow: read, key: {LONG}}}{', *a' * 2000}]}}",
+    "name of a role": f"roles:\n  ? {LONG}\n  : [&a {{allow: read, key: a}}{', *a' * 2000}]",
+    "roles of a user": f"users: {{a: {{roles: [&a {LONG}{', *a' * 2000}]}}}}",
+}
+
+
+@pytest.mark.parametrize("name", ALIASES)
+def test_aliases_that_repeat_too_much_are_refused(read, name):
+    with pytest.raises(CommandError, match="the limit for what aliases repeat"):
+        read(ALIASES[name])
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["roles: {NAME: [{allow: read, key: a}, {allow: read, key: b}]}", "users: {NAME: {roles: [a, b]}}"],
+)
+def test_a_name_counts_for_each_of_its_grants(read, text, monkeypatch):
+    monkeypatch.setattr(parsing, "FILE_BYTES_MAX", 1500)
+    with pytest.raises(CommandError, match="the input is too large"):
+        read(text.replace("NAME", "x" * 1000))
+
+
+def test_a_huge_password_file_is_not_read_whole(tmp_path):
+    with (tmp_path / "huge").open("wb") as huge:
+        huge.truncate(SMALL_FILE_BYTES_MAX + 1)
+    (tmp_path / "access.yaml").write_text("users: {a: {roles: [], password_file: huge}}")
+    with pytest.raises(CommandError, match=r"line 1: the user a: .*huge: larger than 16 MiB"):
+        AccessFile(str(tmp_path / "access.yaml"), prunes=False).read_passwords(["a"])
 
 
 def test_no_truncated_dump_is_accepted(read):
@@ -107,6 +143,47 @@ def test_changes_without_a_safe_order_are_refused():
     target = Accounts({"y": {A: READ}, "x": {B: READ}}, {"u": frozenset("y"), "v": frozenset("x")})
     with pytest.raises(NoSafeOrder, match=r"new names: x, y$"):
         plan(current, target)
+
+
+def prefixes(numbers):
+    return {Keys(b"/%04d/" % number, b"/%04d0" % number): READ for number in numbers}
+
+
+def split_role(size, is_new):
+    """A role grows while half of its users leave it. Each user also has a role of its own."""
+    roles = {f"own{number}": prefixes([size + number]) for number in range(size)}
+    roles |= {"dev": prefixes(range(size if is_new else size // 2)), "ops": prefixes(range(size))}
+    users = {f"u{n}": frozenset({f"own{n}", "ops" if is_new and n % 2 else "dev"}) for n in range(size)}
+    return Accounts(roles, users)
+
+
+def replace_permissions(size, is_new):
+    """A role loses all its permissions, and only then may its new users join."""
+    users = {f"u{number}": frozenset({"dev"} if is_new or number % 2 else ()) for number in range(size)}
+    return Accounts({"dev": prefixes(range(is_new, 2 * size, 2))}, users)
+
+
+def shift_roles(size, is_new):
+    """Each user keeps its prefix through the next role, so each step waits for another."""
+    roles = {f"r{number + is_new}": prefixes([number]) for number in range(size)}
+    return Accounts(roles, {f"u{number}": frozenset({f"r{number + is_new}"}) for number in range(size)})
+
+
+@pytest.mark.parametrize("accounts", [split_role, replace_permissions, shift_roles])
+def test_the_work_of_a_plan_grows_as_the_file_does(accounts):
+    def count_calls(size):
+        current, target = accounts(size, False), accounts(size, True)
+        calls = []
+        previous = sys.getprofile()
+        sys.setprofile(lambda *_: calls.append(None))
+        try:
+            steps = plan(current, target)
+        finally:
+            sys.setprofile(previous)
+        assert sorted(steps, key=repr) == sorted(find_changes(current, target), key=repr)
+        return len(calls)
+
+    assert count_calls(40) < 5 * count_calls(10)
 
 
 def random_accounts(rng):

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_UNREADABLE, AuthFailed, EtcdError, FailedPrecondition, PermissionDenied
+from etcdpy.client.transport.retry import exceeds_limit
 from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.access.accounts import RIGHTS, RIGHTS_NAMES, Accounts, Change, Keys, name_label
 from etcdpy.commands.ctl.access.plan import NoSafeOrder
@@ -30,6 +31,10 @@ ATTEMPTS_MAX: Final = 3
 CONCURRENT_READS: Final = 32
 # Each login costs the member a password hash.
 CONCURRENT_LOGINS: Final = 4
+# Smaller requests are not probed, because etcd logs each probe as a failed request.
+PROBED_BYTES_MIN: Final = 512
+# A member adds a password's hash to the request before it checks the size.
+_HASH_BYTES: Final = 96
 _NO_PASSWORD: Final = "password was given for no password user"
 _NOT_UTF8: Final = (
     "the name of a user or role is not UTF-8; find it with `etcdctl user list` and `etcdctl role list`, and "
@@ -175,6 +180,31 @@ def build_requests(
             yield _narrow(change, keys, granted)
         else:
             yield [_grant(role, keys, granted[keys])]
+
+
+def find_oversized_change(
+    client: CommandClient, changes: Sequence[Change], requests: Sequence[list[Request]]
+) -> Change | None:
+    """Return the change with the largest request if a member would refuse its size. Raises CommandError."""
+    sizes = [
+        max(request.ByteSize() + _HASH_BYTES * bool(getattr(request, "password", "")) for _, request in group)
+        for group in requests
+    ]
+    size = max(sizes, default=0)
+    if size < PROBED_BYTES_MIN:
+        return None
+    # Reading a role goes through Raft too, so it has the same limit.
+    probe = pb.AuthRoleGetRequest(role="-" * size)
+    probe.role = "-" * (2 * size - probe.ByteSize())
+    with command_errors():
+        try:
+            client.try_call(rpcs.ROLE_GET, probe)
+        except EtcdError as error:
+            if exceeds_limit(error):
+                return changes[sizes.index(size)]
+            if not isinstance(error, FailedPrecondition):  # there is no such role
+                raise
+    return None
 
 
 def _narrow(change: Change, keys: Keys, granted: Mapping[Keys, int]) -> list[Request]:

@@ -15,6 +15,7 @@ from etcdpy.commands.ctl.access.cluster import (
     build_requests,
     find_callers,
     find_other_passwords,
+    find_oversized_change,
     is_current,
     read_accounts,
 )
@@ -55,6 +56,7 @@ _CONTINUE: Final = "The file is not in force. Run the command again to continue"
 # long enough for a login and a request.
 BURST_S: Final = 0.5
 PAUSE_S: Final = 0.5
+LABEL_LETTERS_MAX: Final = 200
 
 
 def dump(arguments: Sequence[str], options: Options) -> None:
@@ -117,7 +119,7 @@ class _Run:
         self._changes = find_changes(current, self._target)
         named = [user for user in sorted(file.password_sources) if user in current.users]
         self._passwords = file.read_passwords(filter(file.has_password_here, named))
-        without = [user for user in named if file.password_sources[user][0] == "no_password"]
+        without = {user: None for user in named if file.password_sources[user][0] == "no_password"}
         self._password_changes = [Change("change", user) for user in self._find_other_passwords(without)]
         self.report = AccessReport(client, [*self._password_changes, *self._changes])
         if unread := [user for user in named if user not in self._passwords and user not in without]:
@@ -128,10 +130,10 @@ class _Run:
         if self._passwords and not self._reading.status.enabled:
             self.report.notes.append("Passwords cannot be compared until `auth enable`, so a run sets them.")
 
-    def _find_other_passwords(self, without_password: list[str]) -> list[str]:
+    def _find_other_passwords(self, without_password: dict[str, None]) -> list[str]:
         """Return the existing users who need the file's password. Only a login can compare a password."""
         if self._reading.status.enabled:
-            return find_other_passwords(self._client, {**dict.fromkeys(without_password), **self._passwords})
+            return find_other_passwords(self._client, {**without_password, **self._passwords})
         return [] if self._client.options.is_set("check") else list(self._passwords)
 
     def check(self) -> None:
@@ -154,9 +156,14 @@ class _Run:
         try:
             # Passwords come first, so that a leaked one never gets the new rights.
             report.changes = [*self._password_changes, *order_changes(current, self._target, self._changes)]
-            return list(build_requests(self._reading, report.changes, self._passwords | passwords))
+            requests = list(build_requests(self._reading, report.changes, self._passwords | passwords))
         except NoSafeOrder as error:
             self._refuse([Problem("order", str(error))])
+        if change := find_oversized_change(self._client, report.changes, requests):
+            label = change.label[:LABEL_LETTERS_MAX]
+            remedy = "shorten it, or raise --max-request-bytes of the members"
+            self._refuse([Problem("size", f"{label}... is too large for a request; {remedy}")])
+        return requests
 
     def _find_wide_prefixes(self) -> Iterator[Problem]:
         """Object to each new grant whose prefix covers more than a folder, as a slip in a template does."""

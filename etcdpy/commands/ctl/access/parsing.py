@@ -7,6 +7,7 @@ from typing import Final
 from etcdpy.client.keys import UNBOUNDED, prefix_end
 from etcdpy.commands.ctl.access.accounts import ALL_KEYS, RIGHTS, Accounts, Keys, name_label
 from etcdpy.commands.ctl.access.document import BEGIN_MARK
+from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX, SizeLimit
 from etcdpy.commands.ctl.files.formats.dump_fields import check_complete
 from etcdpy.commands.ctl.files.formats.tree import nested_tokens
 from etcdpy.commands.ctl.files.key_file import syntax_of, syntax_of_dump
@@ -54,6 +55,8 @@ class AccessFile:
         self.prefixes: set[tuple[str, Keys]] = set()
         self._path = path
         self._prunes = prunes
+        # The preview and the requests repeat a name for each of its permissions or roles.
+        self._names = SizeLimit("the names of all grants", FILE_BYTES_MAX)
         with file_errors(path):
             text = decode_source(read_source(path))
             check_complete(text, BEGIN_MARK)
@@ -114,6 +117,7 @@ class AccessFile:
         for item in self._items(start, "a role's permissions"):
             if role == ROOT:
                 raise FileError(item.line, "the role root allows everything; write root: []")
+            self._names.add(len(role))
             keys, rights = self._read_permission(role, item)
             granted[keys] = granted.get(keys, 0) | rights
 
@@ -143,9 +147,10 @@ class AccessFile:
         for name, value in self._entries(start, "a user", ("roles", *_PASSWORD_FIELDS)):
             if name == "roles":
                 self.accounts.users[user] = frozenset(map(_name, self._items(value, "a user's roles")))
+                self._names.add(len(user) * len(self.accounts.users[user]))
             elif user in self.password_sources:
                 raise FileError(value.line, f"a user has only one of {', '.join(_PASSWORD_FIELDS)}")
-            elif not (text := _text(name, value)) or (name == "no_password" and text.lower() != "true"):
+            elif not _is_password_source(name, _text(name, value)):
                 raise FileError(value.line, f"{name} needs {_PASSWORD_FIELDS[name]}")
             else:
                 self.password_sources[user] = (name, value)
@@ -185,6 +190,10 @@ class AccessFile:
             )
         while (item := next(self._tokens)).kind is not Kind.END:
             yield item
+
+
+def _is_password_source(field: str, text: str) -> bool:
+    return text.lower() == "true" if field == "no_password" else bool(text) and "\0" not in text
 
 
 def _password_path(text: str, folder: str) -> str:
