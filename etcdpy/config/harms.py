@@ -101,9 +101,21 @@ def _first_start(config: Config) -> Iterator[ConfigError]:
     for request in () if config.join else config.requests("initial-cluster-state"):
         if request.value == "existing":
             yield request.refusal("this member would create a separate cluster instead of joining")
-    for request in config.requests("backup-recipient" if config.backup_url else "backup-url"):
-        if config.backup_url or request.value:
-            yield request.refusal(f"the backup would not be {'encrypted' if config.backup_url else 'made'}")
+    yield from _lost_backup(config)
+
+
+def _lost_backup(config: Config) -> Iterator[ConfigError]:
+    if config.backup_url:
+        for request in config.requests("backup-recipient"):
+            yield request.refusal("the backup would not be encrypted")
+        return
+    # A template without a backup leaves all of its settings empty. Any value shows that one was meant.
+    slips = config.requests("backup-url", "backup-recipient", "backup-retention")
+    is_meant = (
+        config.backup_recipient or config.is_set("backup-retention") or any(slip.value for slip in slips)
+    )
+    for request in config.requests("backup-url") if is_meant else ():
+        yield request.refusal("the backup would not be made")
 
 
 def _first_set(config: Config, *names: str) -> str | None:

@@ -138,6 +138,10 @@ def test_the_variables_of_clients_and_of_kubernetes_ask_for_nothing(harm):
         (REMOTE, "initial-cluster", SEPARATE),
         (REMOTE, "join", SEPARATE),
         (REMOTE, "discovery-srv", SEPARATE),
+        ({"backup-recipient": "age1x"}, "backup-url", "would not be made"),
+        ({"backup-retention": "48h"}, "backup-url", "would not be made"),
+        ({"backup-recipient": "none"}, "backup-url", ""),
+        ({}, "backup-url", ""),
         ({}, "backup-recipient", ""),
         ({}, "initial-cluster", ""),
         ({}, "join", ""),
@@ -160,6 +164,13 @@ def test_empty_means_the_same_in_a_flag_a_variable_and_the_file(harm, others, na
         refusal = harm(**slip)
         assert consequence in refusal if consequence else not refusal, slip
         assert not harm(**slip, has_data=True)
+
+
+def test_an_empty_backup_url_is_refused_only_if_another_setting_asks_for_a_backup(harm):
+    empty = {"ETCD_BACKUP_URL": "", "ETCD_BACKUP_RECIPIENT": "", "ETCD_BACKUP_RETENTION": ""}
+    assert not harm(variables=empty)
+    assert "ETCD_BACKUP_URL is empty" in harm(variables=empty | {"ETCD_BACKUP_RECIPIENTS": "age1x"})
+    assert not harm(variables=empty | {"ETCD_BACKUP_URL": "none", "ETCD_BACKUP_RECIPIENT": "age1x"})
 
 
 @pytest.mark.parametrize("value", ["[]", "['']", "' '", "','"])
