@@ -13,7 +13,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from etcdpy.operations.backup.encryption import generate_identity
+from tests.support.backups import generate_identity
 from tests.support.client import Client
 from tests.support.programs import Kind, candidate_kind
 from tests.support.scrape import scrape

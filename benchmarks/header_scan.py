@@ -24,6 +24,7 @@ from etcdpy.raft.messages import Entry
 from tests.operations.backup.s3_mock import serving
 from tests.operations.backup.s3_server import use_made_up_keys
 from tests.simulation.memory_store import MemoryStore
+from tests.support.backups import write_base
 
 from .tools import machine, report
 
@@ -36,7 +37,7 @@ def write_files(segments: int, marks: int) -> dict[str, bytes]:
     archive = Archive(store)
     archive.create_timeline(TIMELINE)
     state = BaseState(index=0, term=1, revision=0, time_ns=time_ns, release="", lease_ttl_min_s=2)
-    archive.write_base(TIMELINE, state, [b"not read"])
+    write_base(archive, TIMELINE, state, [b"not read"])
     for first in range(1, segments * marks + 1, marks):
         indexes = range(first, first + marks)
         header = archive.write_segment(

@@ -35,6 +35,7 @@ from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.raft.messages import Entry, EntryType
 from etcdpy.server.apply.requests import encode_request
+from tests.support.backups import write_base
 
 from .store_files import key, write_snapshot
 from .tools import machine, memory_bytes, report
@@ -73,7 +74,7 @@ def write_archive(directory: Path, keys: int, count: int, segment_entries: int =
     write_snapshot(snapshot, keys, 1, VALUE_BYTES)
     state = BaseState(index=1, term=1, revision=keys + 1, time_ns=0, release="", lease_ttl_min_s=2)
     with snapshot.open("rb") as file:
-        archive.write_base(TIMELINE, state, iter(partial(file.read, 1 << 20), b""))
+        write_base(archive, TIMELINE, state, iter(partial(file.read, 1 << 20), b""))
     snapshot.unlink()
     header, log = None, log_entries(keys, count)
     while part := list(islice(log, segment_entries)):

@@ -14,7 +14,6 @@ from pathlib import Path
 import pytest
 
 from etcdpy.client import Client
-from etcdpy.operations.backup.encryption import generate_identity
 from etcdpy.operations.offline.backup_file import open_backup
 from etcdpy.operations.offline.revision_bump import REVISION_MARGIN
 from etcdpy.storage.backend import Bucket
@@ -26,7 +25,7 @@ from tests.deploy.interrupting import INTERRUPTER
 from tests.deploy.manifests import DEPLOY
 from tests.operations.doctor.conftest import ctl, own_stage  # noqa: F401 - fixtures
 from tests.operations.doctor.stage import PATIENT
-from tests.support.backups import sample_snapshot
+from tests.support.backups import generate_identity, sample_snapshot
 from tests.support.console import PASSWORD, enable_auth
 
 pytestmark = pytest.mark.land

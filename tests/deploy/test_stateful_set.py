@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.client import Client, Tls
-from etcdpy.operations.backup.encryption import generate_identity
 from tests.deploy.manifests import DEPLOY
 from tests.deploy.pods import CONTAINER, NEEDS_MOUNTS, NO_POD, PODS, Pod, prepared_pods, write_hosts
 from tests.operations.backup import drill
 from tests.support.application import Application
+from tests.support.backups import generate_identity
 from tests.support.scrape import fetch
 from tests.support.waiting import eventually
 

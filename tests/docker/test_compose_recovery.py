@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from etcdpy.operations.backup.encryption import generate_identity
 from tests.deploy.interrupting import INTERRUPTER
 from tests.docker.clone import AS_ROOT, ETCDPYCTL, PORTS, RECOVER, START, STOP, TURN_ON_BACKUP, WITH_CA, Clone
 from tests.docker.engine import missing_requirement
 from tests.operations.backup import drill
+from tests.support.backups import generate_identity
 from tests.support.tiers import needs
 from tests.support.waiting import eventually
 

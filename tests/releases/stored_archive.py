@@ -10,11 +10,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.client import Client, op
-from etcdpy.operations.backup.encryption import generate_identity
 from etcdpy.operations.backup.format import FORMAT
 from tests.operations.backup import drill
 from tests.releases import stored_data
 from tests.releases.stored_data import EVERYTHING, ROOT, fields, text
+from tests.support.backups import generate_identity
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:

@@ -2,7 +2,10 @@
 
 import io
 import random
+from contextlib import closing
 from functools import cache
+
+lazy import pyrage
 
 from etcdpy.proto.wire.key_values import encode_key_value
 from etcdpy.state.mvcc.records import encode_revision
@@ -22,3 +25,17 @@ def sample_snapshot() -> bytes:
     file = io.BytesIO()
     write_snapshot(file, {b"key": lambda: records, b"meta": list, b"authRoles": lambda: [(b"r" * 1000, b"")]})
     return file.getvalue()
+
+
+def generate_identity() -> tuple[str, str]:
+    """Return a new private key and its recipient."""
+    key = pyrage.x25519.Identity.generate()
+    return str(key), str(key.to_public())
+
+
+def write_base(archive, timeline, state, snapshot, v2_data=b""):
+    """Store the pieces of a snapshot, and return the manifest."""
+    with closing(archive.begin_base(timeline, state)) as writer:
+        for piece in snapshot:
+            writer.write(piece)
+        return writer.finish(v2_data)

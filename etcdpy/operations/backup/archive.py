@@ -229,18 +229,6 @@ class Archive:
         """Begin to store a snapshot that arrives in pieces. `upload_id` is random by default."""
         return BaseWriter(self, timeline, state, upload_id or os.urandom(8).hex())
 
-    def write_base(
-        self, timeline: Timeline, state: BaseState, snapshot: Iterable[bytes], v2_data: bytes = b""
-    ) -> BaseManifest:
-        """Store a snapshot; see `BaseWriter.finish`."""
-        writer = self.begin_base(timeline, state)
-        try:
-            for piece in snapshot:
-                writer.write(piece)
-            return writer.finish(v2_data)
-        finally:
-            writer.close()
-
     def read_manifest(self, timeline_id: str, index: int) -> BaseManifest:
         name = names.manifest_name(timeline_id, index)
         manifest = decode_document(BaseManifest, name, self.store.read(name, 0, DOCUMENT_BYTES_MAX))

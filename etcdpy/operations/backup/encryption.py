@@ -65,12 +65,6 @@ class Identities:
         _Streams(pieces, write).run(_pyrage().decrypt_io, self._keys)
 
 
-def generate_identity() -> tuple[str, str]:
-    """Return a new private key and its recipient."""
-    key = _pyrage().x25519.Identity.generate()
-    return str(key), str(key.to_public())
-
-
 class _Streams:
     """The input and output stream for `pyrage`. Keeps exceptions, because `pyrage` turns them into text."""
 

@@ -11,7 +11,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from etcdpy.operations.backup.encryption import generate_identity
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.operations.offline.data_directory import resolve_layout
 from etcdpy.operations.offline.revision_bump import REVISION_MARGIN
@@ -24,7 +23,7 @@ from tests.commands.utl.interrupting import SCRIPT
 from tests.commands.utl.outages import Outage, digest_of_files, recover, stored_keys
 from tests.commands.utl.salvaging import DATABASE, append, copy, put, replace_in, request, segment
 from tests.support.application import Application
-from tests.support.backups import sample_snapshot
+from tests.support.backups import generate_identity, sample_snapshot
 from tests.support.tiers import sized
 from tests.support.waiting import eventually
 

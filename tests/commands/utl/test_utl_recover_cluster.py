@@ -6,12 +6,12 @@ import shlex
 import pytest
 
 from etcdpy.client import Client
-from etcdpy.operations.backup.encryption import generate_identity
 from tests.commands.utl.lost_cluster import cluster_of, lost  # noqa: F401 - a fixture
 from tests.commands.utl.outages import stored_keys
 from tests.commands.utl.salvaging import DATABASE, copy
 from tests.operations.doctor.conftest import ctl, own_stage  # noqa: F401 - fixtures
 from tests.operations.doctor.stage import PATIENT
+from tests.support.backups import generate_identity
 from tests.support.console import PASSWORD, enable_auth
 
 pytestmark = pytest.mark.land

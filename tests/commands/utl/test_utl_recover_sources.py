@@ -43,7 +43,7 @@ from tests.commands.utl.stopped_source import (
     shrink_log,
 )
 from tests.operations.backup.archives import SECOND, TIMELINE_ID, History, base_state
-from tests.support.backups import sample_snapshot
+from tests.support.backups import sample_snapshot, write_base
 
 pytestmark = pytest.mark.land
 
@@ -122,7 +122,7 @@ def add_child(archive, last, **start):
 
 def add_base(history, entry):
     state = replace(base_state(entry.index), term=entry.term, revision=3, anchor=Anchor.of(entry))
-    history.archive.write_base(history.timeline, state, [b"made up"], b"")
+    write_base(history.archive, history.timeline, state, [b"made up"], b"")
 
 
 def preview(utl, *words):

@@ -12,6 +12,7 @@ from etcdpy.operations.backup.format import BaseState, Mark, Timeline
 from etcdpy.operations.backup.retention import Retention
 from etcdpy.raft.messages import Entry
 from tests.simulation.memory_store import MemoryStore
+from tests.support.backups import write_base
 
 SECOND = 10**9
 TIMELINE_ID = "00000000000000aa"
@@ -51,7 +52,7 @@ class History:
 
     def base(self, index, gap=None, content=None, v2_data=b""):
         pieces = content or [b"snapshot %b %d" % (self._salt, index)]
-        return self.archive.write_base(self.timeline, base_state(index, gap), pieces, v2_data)
+        return write_base(self.archive, self.timeline, base_state(index, gap), pieces, v2_data)
 
     def catalog(self):
         return TimelineCatalog(self.archive, self.id)

@@ -17,6 +17,7 @@ from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.raft.messages import Entry, EntryType
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import Bucket
+from tests.support.backups import write_base
 from tests.support.client import Client
 from tests.support.server import Server
 from tests.support.v2_client import V2Client
@@ -111,7 +112,7 @@ class Recording:
                     lease_ttl_min_s=2,
                     gap=gap if name == BASES[-1] else None,
                 )
-                archive.write_base(timeline, state, [point.snapshot])
+                write_base(archive, timeline, state, [point.snapshot])
             before = mark
             if name == until:
                 break

@@ -15,7 +15,7 @@ from etcdpy.operations.backup import documents, names
 from etcdpy.operations.backup.archive import PIECE_ENTRIES, Archive
 from etcdpy.operations.backup.archiver.backlog import BATCH_BYTES, ENTRY_BYTES
 from etcdpy.operations.backup.archiver.environment import ArchiverLimits
-from etcdpy.operations.backup.encryption import Identities, Recipients, generate_identity
+from etcdpy.operations.backup.encryption import Identities, Recipients
 from etcdpy.operations.backup.errors import (
     DamagedError,
     NewerFormatError,
@@ -29,6 +29,7 @@ from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import raft_internal_pb2, rpc_pb2
 from etcdpy.raft.messages import Entry, EntryType
 from tests.operations.backup.archives import History, back_to, with_checksum
+from tests.support.backups import generate_identity
 from tests.support.tiers import sized
 
 PRIVATE, PUBLIC = generate_identity()

@@ -21,12 +21,13 @@ from etcdpy.operations.backup.archiver import bases, service
 from etcdpy.operations.backup.archiver.backlog import Backlog
 from etcdpy.operations.backup.catalog import Catalog
 from etcdpy.operations.backup.directory_store import DirectoryStore
-from etcdpy.operations.backup.encryption import Identities, generate_identity
+from etcdpy.operations.backup.encryption import Identities
 from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.storage import bolt
 from etcdpy.storage.backend.volume import Volume
 from tests.operations.backup.drill import put_through_elections
+from tests.support.backups import generate_identity
 from tests.support.client import Client
 from tests.support.forking import ForkingCluster
 from tests.support.scrape import scrape

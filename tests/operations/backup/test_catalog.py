@@ -16,6 +16,7 @@ from etcdpy.operations.backup.retention import Retention, prune
 from etcdpy.operations.backup.store import open_store
 from tests.operations.backup.archives import SECOND, History, back_to, base_state, ranges, read_moment
 from tests.simulation.memory_store import MemoryStore
+from tests.support.backups import write_base
 from tests.support.tiers import sized
 
 pytestmark = pytest.mark.land
@@ -169,7 +170,7 @@ def test_two_clusters_under_one_id_of_release_0_1_get_a_warning(has_later_base):
         old.base(35)
     assert "may mix" not in old.catalog().describe()
     new = History(timeline_id=old.id, salt=b"new")
-    new.archive.write_base(new.timeline, replace(base_state(5), time_ns=1000 * SECOND), [b"new"])
+    write_base(new.archive, new.timeline, replace(base_state(5), time_ns=1000 * SECOND), [b"new"])
     old.store.contents |= new.store.contents
     assert "may mix two clusters" in old.catalog().describe()
 
@@ -274,7 +275,7 @@ def test_a_base_from_a_clock_that_is_behind_does_not_replace_those_within_the_re
     history = History()
     history.base(10)
     history.base(100)
-    history.archive.write_base(history.timeline, replace(base_state(101), time_ns=0), [b"snapshot"])
+    write_base(history.archive, history.timeline, replace(base_state(101), time_ns=0), [b"snapshot"])
     assert prune(history.archive, history.id, back_to(50)) == 0
 
 

@@ -6,11 +6,11 @@ import time
 import pytest
 
 from etcdpy.client import prefix
-from etcdpy.operations.backup.encryption import generate_identity
 from etcdpy.operations.backup.store import open_store
 from tests.operations.backup import drill
 from tests.operations.backup.s3_server import ACCESS_KEY, SECRET_KEY, running_s3_server
 from tests.support.application import Application
+from tests.support.backups import generate_identity
 from tests.support.programs import Kind, reference_program
 from tests.support.quorum import MixedCluster
 from tests.support.scrape import scrape

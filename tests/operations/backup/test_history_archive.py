@@ -15,7 +15,6 @@ from etcdpy.operations.backup import change_replay
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog
 from etcdpy.operations.backup.documents import encode_document
-from etcdpy.operations.backup.encryption import generate_identity
 from etcdpy.operations.backup.format import Gap
 from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import rpc_pb2 as pb
@@ -23,6 +22,7 @@ from tests.operations.backup.histories import history, history_text
 from tests.operations.backup.rolling_back import OFTEN, PATIENT, QUICK, Scene, wait_until_archived
 from tests.releases import stored_data
 from tests.releases.stored_archive import KEY, OF_RELEASES, name_of
+from tests.support.backups import generate_identity
 from tests.support.server import Server
 from tests.support.terminal import terminal
 

@@ -10,6 +10,7 @@ from etcdpy.operations.backup.errors import NotRestorableError
 from etcdpy.operations.backup.format import Timeline
 from tests.operations.backup.archives import SECOND, TIMELINE_ID, History, base_state
 from tests.operations.backup.simulated import ArchivedCluster
+from tests.support.backups import write_base
 
 pytestmark = pytest.mark.land
 
@@ -31,7 +32,7 @@ def begin(archive, timeline_id, second, parent="", *, has_base=True):
     )
     archive.create_timeline(timeline)
     if has_base:
-        archive.write_base(timeline, base_state(second), [b"snapshot"], b"")
+        write_base(archive, timeline, base_state(second), [b"snapshot"], b"")
 
 
 def latest(archive):

@@ -6,11 +6,11 @@ import pytest
 
 from etcdpy.client import Client
 from etcdpy.commands.cli import main
-from etcdpy.operations.backup.encryption import generate_identity
 from tests.operations.backup import drill
 from tests.operations.doctor.conftest import ctl  # noqa: F401 - a fixture
 from tests.operations.doctor.stage import PATIENT
 from tests.operations.join.members import Members
+from tests.support.backups import generate_identity
 from tests.support.console import PASSWORD, enable_auth
 from tests.support.scrape import scrape
 from tests.support.server import Server

@@ -5,9 +5,10 @@ import pytest
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.sources import load
 from etcdpy.operations.backup.archive import Archive
-from etcdpy.operations.backup.encryption import Recipients, generate_identity
+from etcdpy.operations.backup.encryption import Recipients
 from tests.operations.backup.simulated import ArchivedCluster
 from tests.simulation import backups
+from tests.support.backups import generate_identity
 
 pytestmark = pytest.mark.land
 

@@ -17,7 +17,7 @@ from etcdpy.operations.backup import names
 from etcdpy.operations.backup.applying import offline_state
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import time_text
-from etcdpy.operations.backup.encryption import Recipients, generate_identity
+from etcdpy.operations.backup.encryption import Recipients
 from etcdpy.operations.backup.format import Gap, Timeline
 from etcdpy.operations.backup.store import open_store
 from etcdpy.operations.offline import revision_bump
@@ -28,6 +28,7 @@ from etcdpy.storage.backend import Bucket
 from tests.operations.backup.archives import with_checksum
 from tests.operations.backup.drill import backup_json, run_utl
 from tests.operations.backup.recording import TIMELINE, Content
+from tests.support.backups import generate_identity
 from tests.support.client import Client
 from tests.support.programs import clean_environment, reference_program
 from tests.support.server import Server

@@ -12,10 +12,10 @@ from etcdpy.commands.ctl.rollback import archive
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
 from etcdpy.operations.backup.directory_store import TEMPORARY_MARK
-from etcdpy.operations.backup.encryption import generate_identity
 from etcdpy.operations.backup.store import open_store
 from etcdpy.proto import rpc_pb2 as pb
 from tests.operations.backup.rolling_back import OFTEN, PATIENT, QUICK, Scene, wait_until_archived
+from tests.support.backups import generate_identity
 from tests.support.programs import reference_program
 from tests.support.server import Server
 from tests.support.waiting import eventually

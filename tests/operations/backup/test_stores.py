@@ -20,7 +20,7 @@ import pytest
 from etcdpy.foundation import fsync
 from etcdpy.operations.backup import names
 from etcdpy.operations.backup.catalog import Catalog
-from etcdpy.operations.backup.encryption import Identities, Recipients, generate_identity
+from etcdpy.operations.backup.encryption import Identities, Recipients
 from etcdpy.operations.backup.errors import MissingError, SettingError, StoreError
 from etcdpy.operations.backup.location import parse_url
 from etcdpy.operations.backup.object_store import PART_BYTES
@@ -29,6 +29,7 @@ from etcdpy.operations.backup.store import check_conditional_creation, open_stor
 from tests.operations.backup.archives import History, back_to, ranges, read_moment
 from tests.operations.backup.s3_server import ACCESS_KEY, SECRET_KEY, running_s3_server, use_made_up_keys
 from tests.simulation.memory_store import MemoryStore
+from tests.support.backups import generate_identity
 
 pytestmark = pytest.mark.release
 
