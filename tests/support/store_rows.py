@@ -1,6 +1,7 @@
 """Rows of a store without the data that only speeds up look-ups, so that tests can compare two stores."""
 
-from typing import TYPE_CHECKING, Protocol
+import struct
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from etcdpy.state.mvcc.key_index import DEPTH_BYTES, LEASED_BYTES, LIVE_BYTES, TOMBSTONE_BYTES
 from etcdpy.state.mvcc.records import REVISION_BYTES
@@ -37,3 +38,15 @@ def comparable(backend: Buckets) -> dict[Bucket, list[Row]]:
         Bucket.INDEX: [(key, plain_entry(entry)) for key, entry in backend.items(Bucket.INDEX)],
         Bucket.LINKS: [(row, entry) for row, entry in links if entry[:REVISION_BYTES] in existing],
     }
+
+
+class Revision(NamedTuple):
+    """The revision of one change: `main` numbers the transaction, `sub` the change within it."""
+
+    main: int
+    sub: int = 0
+
+
+def decode_revision(data: bytes) -> Revision:
+    """Decode the revision at the start of a record's key or an index entry."""
+    return Revision(*struct.unpack_from(">QxQ", data))

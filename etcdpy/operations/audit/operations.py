@@ -216,20 +216,12 @@ _BY_SERVICE: Final[dict[str, dict[str, Operation]]] = {
     "etcdpy.Top": {"Count": Operation("top", ALL)},
     "etcdpy.Overload": {"SlowedClients": Operation("slowed_clients", ALL)},
 }
+# Keep-alives and health checks have no entry, because clients repeat them all the time.
 BY_PATH: Final = {
     f"/{service}/{method}": operation
     for service, methods in _BY_SERVICE.items()
     for method, operation in methods.items()
 }
-# Clients repeat these all the time.
-EXEMPT: Final = frozenset(
-    (
-        "/etcdserverpb.Lease/LeaseKeepAlive",
-        "/grpc.health.v1.Health/Check",
-        "/grpc.health.v1.Health/List",
-        "/grpc.health.v1.Health/Watch",
-    )
-)
 
 
 def with_action(operation: Operation, request: Any) -> Operation:

@@ -42,7 +42,7 @@ from etcdpy.state.mvcc.errors import Compacted, CorruptStore, FutureRevision, Mv
 from etcdpy.state.mvcc.hash import HashAllJob, HashJob, HashKV
 from etcdpy.state.mvcc.key_index import KeyMeta
 from etcdpy.state.mvcc.range_reader import RangeReader, RangeResult
-from etcdpy.state.mvcc.records import Event, EventType, Revision
+from etcdpy.state.mvcc.records import Event, EventType
 from etcdpy.state.mvcc.store import Store
 from etcdpy.state.mvcc.txn import WriteTxn
 from etcdpy.state.mvcc.watch import WatchHub
@@ -59,7 +59,6 @@ __all__ = [
     "KeyMeta",
     "Event",
     "EventType",
-    "Revision",
     "MvccError",
     "Compacted",
     "FutureRevision",

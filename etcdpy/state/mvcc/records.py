@@ -6,7 +6,7 @@ A record is one change to one key: a revision and a serialized `mvccpb.KeyValue`
 from dataclasses import dataclass
 from enum import IntEnum
 from struct import Struct
-from typing import Final, NamedTuple
+from typing import Final
 
 from etcdpy.proto.wire.integers import read_u64
 
@@ -18,13 +18,6 @@ _REVISION: Final = Struct(">QBQ")
 _MAIN: Final = Struct(">Q")
 _FIRST_SUB: Final = b"_" + bytes(8)
 _ENDINGS: Final = [bytes([low]) + _FIRST_SUB for low in range(256)]
-
-
-class Revision(NamedTuple):
-    """The revision of one change: `main` numbers the transaction, `sub` the change within it."""
-
-    main: int
-    sub: int = 0
 
 
 class EventType(IntEnum):
@@ -97,12 +90,6 @@ class RevisionEncoder:
             self._high = main >> 8
             self._prefix = self._high.to_bytes(7, "big")
         return self._prefix + _ENDINGS[main & 255]
-
-
-def decode_revision(data: bytes) -> Revision:
-    """Decode the revision at the start of a record's key or an index entry."""
-    main, _, sub = _REVISION.unpack_from(data)
-    return Revision(main, sub)
 
 
 def encode_main(main: int) -> bytes:

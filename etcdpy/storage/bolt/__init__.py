@@ -16,7 +16,6 @@ from etcdpy.storage.bolt.snapshot_file import (
     append_digest,
     check_digest,
     has_digest,
-    read_status,
     summarize,
     write_snapshot,
 )
@@ -47,7 +46,6 @@ __all__ = [
     "DIGEST_BYTES",
     "MISSING_DIGEST",
     "Status",
-    "read_status",
     "summarize",
     "BoltError",
     "CorruptFile",

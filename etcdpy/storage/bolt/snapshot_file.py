@@ -5,7 +5,6 @@ A database's size is a multiple of 512 bytes, so a file with 32 bytes more than 
 
 import hashlib
 from collections.abc import Callable, Iterable, Iterator
-from functools import partial
 from typing import BinaryIO, Final, NamedTuple, Protocol
 lazy from pathlib import Path
 
@@ -15,7 +14,6 @@ from google_crc32c import extend
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.storage.bolt.errors import CorruptFile
 from etcdpy.storage.bolt.writer import measure, stream_pages
-lazy from etcdpy.storage.bolt.reader import BoltFile
 lazy from etcdpy.storage.bolt.writer import Buckets, DatabaseLayout
 
 DIGEST_BYTES: Final = 32
@@ -99,17 +97,6 @@ def check_digest(path: Path, on_read: Callable[[int], None] | None = None) -> in
 def _go_bytes(data: bytes) -> str:
     """Format bytes as Go prints a slice, so that the message matches etcdutl's."""
     return "[" + " ".join(str(byte) for byte in data) + "]"
-
-
-def read_status(reader: BoltFile) -> Status:
-    """Verify a database and return its status.
-
-    Raises:
-        CorruptFile: a page or a record is damaged.
-    """
-    reader.check()
-    sources = {name: partial(reader.items, name) for name in reader.buckets()}
-    return summarize(sources, reader.size_bytes)
 
 
 def summarize(buckets: Buckets, size_bytes: int, keys: KeySet | None = None) -> Status:

@@ -25,6 +25,15 @@ from tests.support.inprocess import configurations, run
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.land
+# Clients repeat these all the time, so they are not recorded.
+EXEMPT = frozenset(
+    (
+        "/etcdserverpb.Lease/LeaseKeepAlive",
+        "/grpc.health.v1.Health/Check",
+        "/grpc.health.v1.Health/List",
+        "/grpc.health.v1.Health/Watch",
+    )
+)
 
 
 class Log:
@@ -74,7 +83,7 @@ def test_every_rpc_is_recorded_or_exempt(tmp_path):
         server = await embed.start(config, Logger.silent())
         paths = server._listeners.port.router.paths
         await server.stop()
-        assert sorted(paths) == sorted([*operations.BY_PATH, *operations.EXEMPT])
+        assert sorted(paths) == sorted([*operations.BY_PATH, *EXEMPT])
 
     run(scenario())
 

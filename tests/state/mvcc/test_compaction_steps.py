@@ -5,8 +5,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from etcdpy.state.mvcc import Compacted, FutureRevision
-from etcdpy.state.mvcc.records import Revision, decode_revision
 from etcdpy.storage.backend import Bucket
+from tests.support.store_rows import Revision, decode_revision
 
 if TYPE_CHECKING:
     from tests.state.mvcc.conftest import Disk

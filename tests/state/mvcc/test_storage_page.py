@@ -9,8 +9,9 @@ import pytest
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.state.mvcc import Compacted
 from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES, decode_meta, split_link
-from etcdpy.state.mvcc.records import decode_revision, is_tombstone
+from etcdpy.state.mvcc.records import is_tombstone
 from etcdpy.storage.backend import Bucket
+from tests.support.store_rows import decode_revision
 
 if TYPE_CHECKING:
     from tests.state.mvcc.conftest import Disk

@@ -10,8 +10,9 @@ import pytest
 
 from etcdpy.proto import kv_pb2, raft_pb2
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.storage.bolt import BoltFile, Buckets, check_digest, read_status, write_file, write_snapshot
+from etcdpy.storage.bolt import BoltFile, Buckets, check_digest, write_file, write_snapshot
 from etcdpy.storage.wal import Log, SnapshotFiles, SnapshotRecord
+from tests.storage.bolt.status import read_status
 from tests.support.client import Client
 from tests.support.programs import reference_program
 from tests.support.server import Server

@@ -22,12 +22,12 @@ from etcdpy.storage.bolt import (
     append_digest,
     check_digest,
     measure,
-    read_status,
     stream_pages,
     write_file,
     write_snapshot,
 )
 from etcdpy.storage.bolt.page import BRANCH, FREELIST, HEADER, LEAF, decode_meta, encode_meta
+from tests.storage.bolt.status import read_status
 from tests.support.tiers import examples
 
 if TYPE_CHECKING:

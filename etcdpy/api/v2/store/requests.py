@@ -6,7 +6,6 @@ lazy from etcdpy.proto.etcdserver_pb2 import Request
 
 # The directory of the clients' keys.
 KEYS_ROOT = "/1"
-SYNC = "SYNC"
 
 
 def apply_request(store: V2Store, request: Request) -> V2Event | None:
