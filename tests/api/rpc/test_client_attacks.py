@@ -31,6 +31,7 @@ from tests.api.rpc.listening import (
     port_member,
 )
 from tests.net.http2 import wire
+from tests.support.connections import open_calls, open_streams
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -191,12 +192,12 @@ async def test_streams_above_the_limit_are_refused_and_streams_need_little_memor
         (connection,) = connections(listeners)
         memory, _ = tracemalloc.get_traced_memory()
         tracemalloc.stop()
-        assert connection.open_streams == connection.open_calls == streams_max
+        assert open_streams(connection) == open_calls(connection) == streams_max
         assert memory < streams_max * 4096, memory
         assert await is_serving(url)
         peer.abort()
         await wait_until(lambda: not listeners.port.connections)
-        assert (connection.open_streams, connection.open_calls) == (0, 0)
+        assert (open_streams(connection), open_calls(connection)) == (0, 0)
         await wait_until(lambda: not listeners.port.request_bytes)
 
 
@@ -332,8 +333,8 @@ async def test_endless_requests_are_limited(tmp_path: Path) -> None:
             await peer.writer.drain()
         assert (await peer.response(streams[-1])).status[0] == 8
         assert await is_serving(url)
-        (connection,) = [one for one in connections(listeners) if one.open_calls]
-        assert connection.open_calls == bound // len(incomplete)
+        (connection,) = [one for one in connections(listeners) if open_calls(one)]
+        assert open_calls(connection) == bound // len(incomplete)
 
 
 @on_both_loops

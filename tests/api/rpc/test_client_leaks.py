@@ -22,6 +22,7 @@ from etcdpy.state.mvcc.watch import Watcher
 from tests.api.rpc.grpc_wire import pack_message
 from tests.api.rpc.listening import STATUS, WATCH, GrpcPeer, Peer, client_port, on_both_loops, port_member
 from tests.net.http2 import wire
+from tests.support.connections import open_calls, open_streams
 from tests.support.live_objects import live_objects
 from tests.support.pki import Authority
 from tests.support.waiting import wait_until
@@ -125,7 +126,7 @@ class ServerUnderTest:
         hub = member.state.hub
         assert (hub.synced_watchers, hub.slow_watchers, hub.has_unsynced) == (0, 0, False)
         open_here = [one for one in listeners.port.connections if isinstance(one, Connection)]
-        assert [(one.open_calls, one.open_streams, one.queued_bytes) for one in open_here] == [
+        assert [(open_calls(one), open_streams(one), one.queued_bytes) for one in open_here] == [
             (0, 0, 0)
         ] * connections
         assert not listeners.http.connections

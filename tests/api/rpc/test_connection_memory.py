@@ -18,6 +18,7 @@ from tests.api.rpc.listening import Peer, client_port, on_both_loops
 from tests.api.rpc.ticking_port import ECHO, HOLD, MIB, STREAM, Server, Socket
 from tests.attacks.first_bytes import HANDSHAKES, LOADS, POST, UPGRADE
 from tests.net.http2 import wire
+from tests.support.connections import open_calls
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -211,8 +212,8 @@ def test_requests_of_strangers_leave_room_for_those_of_a_user() -> None:
     server = Server(MIB)
     connect(server, 100)
     server.clock.advance(1)
-    assert connect(server, 40, "alice").connection.open_calls == 40
-    assert connect(server, 40).connection.open_calls < 40
+    assert open_calls(connect(server, 40, "alice").connection) == 40
+    assert open_calls(connect(server, 40).connection) < 40
 
 
 @pytest.mark.explore

@@ -27,6 +27,7 @@ from tests.api.rpc.large_lists import (
 )
 from tests.api.rpc.listening import connections, open_peer
 from tests.net.http2 import wire
+from tests.support.connections import open_streams
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.land
@@ -84,7 +85,7 @@ async def test_flood_of_large_lists_stays_within_the_budget(tmp_path):
         peers = [await open_peer(scene.url, window=100) for _ in range(5)]
         for peer in peers:
             send_lists(peer, 40)
-        await wait_until(lambda: sum(one.open_streams for one in connections(scene.listeners)) == 200)
+        await wait_until(lambda: sum(open_streams(one) for one in connections(scene.listeners)) == 200)
         await wait_until(lambda: not any(work.size for work in scene.member.work.kinds))
         assert scene.peak < BUDGET * 3 // 4
 

@@ -16,6 +16,7 @@ from etcdpy.net.http2 import PREFACE, Limits
 from tests.api.rpc.grpc_wire import pack_message
 from tests.api.rpc.ticking_port import CALL_S, ECHO, HOLD, MIB, STREAM, Server, Socket
 from tests.net.http2 import wire
+from tests.support.connections import open_streams
 
 pytestmark = pytest.mark.land
 
@@ -179,7 +180,7 @@ def test_streams_with_small_unread_responses_count_as_request_memory() -> None:
     for _ in range(10):
         client.calls(ECHO, 200)
         server.clock.advance(1.0)
-    assert client.connection.open_streams <= MIB // CALL_BYTES + 200
+    assert open_streams(client.connection) <= MIB // CALL_BYTES + 200
     client.connection.connection_lost(None)
     assert server.port.request_bytes == 0
 
@@ -213,7 +214,7 @@ def test_client_that_reads_its_response_headers_late_stays_connected(server: Ser
     client.connection.pause_writing()
     last = client.calls(ECHO, 1000)
     server.clock.advance(30.0)
-    assert client.connection.open_streams < 1000
+    assert open_streams(client.connection) < 1000
     client.connection.resume_writing()
     server.clock.advance(60.0)
     assert wire.data_of(client.frames, last)

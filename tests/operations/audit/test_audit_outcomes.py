@@ -15,6 +15,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.server.base.errors import Timeout
 from tests.operations.audit.auditing import brief, get, never, put, read_lines
 from tests.support.client import OPTIONS, UNARY
+from tests.support.connections import open_calls
 from tests.support.inprocess import cluster, configurations, isolate, leader_of, run
 from tests.support.waiting import wait_until
 
@@ -107,7 +108,7 @@ def test_cancelled_write_is_recorded_when_it_commits_and_a_lost_one_is_unknown(t
                 await wait_until(lambda: held)
                 call.cancel()
                 await wait_until(
-                    lambda: not any(one.open_calls for one in leader._listeners.port.connections)
+                    lambda: not any(open_calls(one) for one in leader._listeners.port.connections)
                 )
                 propose(*held[0][:-1])  # as if Raft had accepted it before the cancellation
                 await wait_until(lambda: leader.member.state.store.revision == 2)

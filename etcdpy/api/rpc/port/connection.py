@@ -571,16 +571,6 @@ class Connection(asyncio.Protocol):
         self.transport.abort()
 
     @property
-    def open_calls(self) -> int:
-        """Number of running calls."""
-        return 0 if self.grpc is None else len(self.grpc.calls)
-
-    @property
-    def open_streams(self) -> int:
-        """Number of streams without a complete response."""
-        return 0 if self._engine is None else self._engine.open_streams
-
-    @property
     def queued_bytes(self) -> int:
         """Bytes of responses that the client has not read."""
         return 0 if self._engine is None else self._engine.sender.queued_bytes
