@@ -3,15 +3,16 @@
 import re
 from collections.abc import Collection, Iterable
 from typing import Any
-lazy import difflib
 
 from etcdpy.config import removed_flags
 from etcdpy.config.flags import FLAGS
 from etcdpy.config.unmet import ROOT_PASSWORD
 from etcdpy.config.value_types import BOOL, DURATION, MILLISECONDS
 from etcdpy.foundation.durations import NANOSECONDS, parse_duration
+from etcdpy.foundation.similar_names import SUGGESTIONS_MAX, closest_name
 lazy from etcdpy.config.value_types import ValueType
 
+# A match can refuse a start, so this is stricter than for the flags of a command.
 SIMILARITY_MIN = 0.8
 # Keys that appear in the sample config files of older etcd releases, with a hint for each.
 OBSOLETE_KEYS = {
@@ -43,8 +44,6 @@ FOREIGN_FLAGS = {
     ("cacert", "ca-file"): "did you mean --trusted-ca-file?",
     ("endpoint", "endpoints", "user", "write-out"): "this is the server; the client is etcdpyctl",
 }
-# More flags than this are no suggestion.
-SUGGESTIONS_MAX = 3
 TYPE_HINTS = {
     "string": "put the value in quotes",
     "[]string": 'write a list of strings: ["a", "b"]',
@@ -54,9 +53,7 @@ TYPE_HINTS = {
 
 def closest(written: str, names: Iterable[str]) -> str | None:
     """Return the name that was probably meant, ignoring case, separators and the prefix `ETCD_`."""
-    by_letters = {_letters(name): name for name in names}
-    found = difflib.get_close_matches(_letters(written), by_letters, 1, SIMILARITY_MIN)
-    return by_letters[found[0]] if found else None
+    return closest_name(written, names, SIMILARITY_MIN, _letters)
 
 
 def flag_hint(written: str, names: Collection[str]) -> str:

@@ -13,6 +13,7 @@
     yaml_events     the parser of all YAML, its limits, and the remedies for its errors
     advice          what errors say about data that cannot be used
     escaping        makes untrusted text safe to print
+    similar_names   the name that a mistyped one stands for
     redaction       removes passwords from URLs and messages
     addresses       the host in a client's address
     repeats         limits how often an event is logged

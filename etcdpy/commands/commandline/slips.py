@@ -2,14 +2,12 @@
 
 from collections.abc import Collection, Sequence
 from typing import Final
-lazy import difflib
 
 from etcdpy.commands.commandline.programs import ETCD_COMMANDS, OWN_COMMANDS, SYNONYMS
+lazy from etcdpy.foundation.similar_names import SUGGESTIONS_MAX, closest_name
 
 # The least ratio of difflib for a suggestion. Two swapped letters in a word of four give 0.75.
 SIMILARITY_MIN: Final = 0.75
-# More names than this are no suggestion.
-SUGGESTIONS_MAX: Final = 3
 # Names that people try, although they are not spelled like the flag or subcommand.
 _OTHER_NAMES: Final = {
     "endpoints": ("host", "port", "url", "server", "address", "peers"),
@@ -85,7 +83,7 @@ def _similar(typed: str, names: Collection[str]) -> list[str]:
     longer = [name for name in names if name.startswith(typed) or typed in name.split("-")]
     if len(typed) > 1 and 0 < len(longer) <= SUGGESTIONS_MAX:
         return longer
-    return difflib.get_close_matches(typed, names, 1, SIMILARITY_MIN)
+    return [meant] if (meant := closest_name(typed, names, SIMILARITY_MIN)) else []
 
 
 def _question(choices: Sequence[str]) -> str:
