@@ -9,6 +9,7 @@
     name_lookups        DNS lookups that cannot delay each other
     revoked_connections closes the open connections whose certificates are revoked
     srv_records         SRV records in DNS
+    tasks               starts and cancels the background tasks of an object
     web_proxy           connections through the proxy in `HTTPS_PROXY`
 
 Every buffer, queue and wait that the other end can influence has a named limit; see the two `limits.py`.

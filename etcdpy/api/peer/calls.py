@@ -8,12 +8,12 @@ import json
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import Any
 
 from google.protobuf.message import DecodeError
 
 from etcdpy.api.peer.headers import HISTORY_ID_MISMATCH, identity_headers
 from etcdpy.api.peer.leader_requests import LeaderRequests, parse_hash, serve_request
+from etcdpy.net.tasks import Tasks, cancel_all
 from etcdpy.server.base.comparison_messages import COMPARE_PATH, Answer
 from etcdpy.server.base.damage import DAMAGE_PATH, REPAIR_PATH, Health
 from etcdpy.server.base.peers import PeerHealth
@@ -48,7 +48,7 @@ class PeerCalls(LeaderRequests):
         self._client = client
         self._local_member = local_member
         self._loop = asyncio.get_running_loop()
-        self._tasks: dict[asyncio.Task[Any], None] = {}  # an ordered set keeps simulations deterministic
+        self._tasks = Tasks()
         self._is_stopped = False
 
     @property
@@ -84,7 +84,7 @@ class PeerCalls(LeaderRequests):
             )
             done(await try_urls(self._client, urls, ask, parse))
 
-        return self._spawn(send()).cancel
+        return self._tasks.start(self._loop, send()).cancel
 
     async def _serve_here[T](
         self, request: Post, parse: Callable[[int, bytes], T | None], timeout_s: float
@@ -116,7 +116,7 @@ class PeerCalls(LeaderRequests):
 
     def fetch_versions(self, done: Callable[[Mapping[int, Version | None]], None]) -> None:
         """Request /version from each other member."""
-        self._spawn(self._collect(lambda peer: self._fetch_version(peer.peer_urls), done))
+        self._tasks.start(self._loop, self._collect(lambda peer: self._fetch_version(peer.peer_urls), done))
 
     def fetch_hashes(
         self,
@@ -125,7 +125,10 @@ class PeerCalls(LeaderRequests):
         member_ids: Collection[int] | None = None,
     ) -> None:
         """Request /members/hashkv from each other member, or from some of them."""
-        self._spawn(self._collect(lambda peer: self._fetch_hash(peer.peer_urls, revision), done, member_ids))
+        self._tasks.start(
+            self._loop,
+            self._collect(lambda peer: self._fetch_hash(peer.peer_urls, revision), done, member_ids),
+        )
 
     def compare(self, member_id: int, question: Question, done: Callable[[Answer | None], None]) -> None:
         """Post to /etcdpy/compare."""
@@ -143,19 +146,22 @@ class PeerCalls(LeaderRequests):
             # Another member may listen at this URL by now.
             return None if answer and answer.report and answer.report.member_id != member_id else answer
 
-        self._spawn(self._collect(fetch, lambda answers: done(answers.get(member_id)), [member_id]))
+        self._tasks.start(
+            self._loop, self._collect(fetch, lambda answers: done(answers.get(member_id)), [member_id])
+        )
 
     def fetch_space(
         self, done: Callable[[Mapping[int, SpaceReport | None]], None], *, needs_size: bool
     ) -> None:
         """Request /etcdpy/space from each peer. With `needs_size`, fall back to /metrics for the size."""
-        self._spawn(self._collect(lambda peer: self._fetch_space(peer, needs_size), done))
+        self._tasks.start(self._loop, self._collect(lambda peer: self._fetch_space(peer, needs_size), done))
 
     def fetch_health(self, index: int, done: Callable[[Mapping[int, PeerHealth | None]], None]) -> None:
         """Request /etcdpy/damage from each peer."""
         ask = self._repair_request("GET", DAMAGE_PATH, index)
-        self._spawn(
-            self._collect(lambda peer: try_urls(self._client, peer.peer_urls, ask, _parse_health), done)
+        self._tasks.start(
+            self._loop,
+            self._collect(lambda peer: try_urls(self._client, peer.peer_urls, ask, _parse_health), done),
         )
 
     def request_database(self, member_id: int, index: int, refused: Callable[[], None]) -> None:
@@ -168,7 +174,7 @@ class PeerCalls(LeaderRequests):
                 self._member.run(refused)
 
         if source is not None:
-            self._spawn(request(self._with_urls(source).peer_urls))
+            self._tasks.start(self._loop, request(self._with_urls(source).peer_urls))
 
     def _repair_request(
         self, method: str, path: str, index: int
@@ -224,19 +230,10 @@ class PeerCalls(LeaderRequests):
         ask = partial(get, path="/metrics", bytes_max=METRICS_BYTES_MAX)
         return await try_urls(self._client, peer.client_urls, ask, SpaceReport.from_metrics) or report
 
-    def _spawn[T](self, work: Coroutine[object, object, T]) -> asyncio.Task[T]:
-        task = self._loop.create_task(work)
-        self._tasks[task] = None
-        task.add_done_callback(self._tasks.pop)
-        return task
-
     async def stop(self) -> None:
         """Cancel all pending requests."""
         self._is_stopped = True
-        tasks = list(self._tasks)
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all(self._tasks)
 
 
 def _parse_health(status: int, body: bytes) -> PeerHealth | None:

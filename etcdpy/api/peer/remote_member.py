@@ -35,6 +35,7 @@ from etcdpy.api.peer.streams import (
     open_writer,
     write_messages,
 )
+from etcdpy.net.tasks import Tasks, cancel_all
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import Message, MessageType
 from etcdpy.server.core.origin import UNKNOWN_LINEAGE
@@ -108,7 +109,7 @@ class RemoteMember:
         self._pipeline_workers = 0
         self._next_snapshot_at = 0.0
         self._snapshot_pause_s = 0.0
-        self._tasks: dict[asyncio.Task[None], None] = {}  # an ordered set keeps simulations deterministic
+        self._tasks = Tasks()
         self._loop = asyncio.get_running_loop()
         self._read_timeout_s = read_timeout_s
         self._prober = Prober(member_id, self._url, client, log, self._metrics, headers, self._check_response)
@@ -125,14 +126,14 @@ class RemoteMember:
         """Send messages through the streams or the pipeline. If a queue is full, report them as unsent."""
         for message in write_messages(self.writers, messages, self.report_unsent):
             if message.type is MessageType.SNAP:
-                self._spawn(self._send_snapshot(message))
+                self._tasks.start(self._loop, self._send_snapshot(message))
             elif len(self._pipeline) >= PIPELINE_MESSAGES_MAX:
                 self.report_unsent()
             else:
                 self._pipeline.append(message)
                 if self._pipeline_workers < PIPELINE_WORKERS:
                     self._pipeline_workers += 1
-                    self._spawn(self._drain_pipeline())
+                    self._tasks.start(self._loop, self._drain_pipeline())
 
     def report_unsent(self) -> None:
         """Count a message that was dropped, and tell Raft."""
@@ -165,7 +166,7 @@ class RemoteMember:
             elif writer.is_open:
                 writer.keep_alive()
         if self._prober.check(now, self.active_since if self._readers else None):
-            self._spawn(self._prober.probe())
+            self._tasks.start(self._loop, self._prober.probe())
 
     async def _drain_pipeline(self) -> None:
         try:
@@ -269,7 +270,9 @@ class RemoteMember:
         """Open both incoming streams, closing any that are already open."""
         for task in self._reader_tasks:
             task.cancel()
-        self._reader_tasks = [self._spawn(self._read_forever(kind)) for kind in STREAM_KINDS]
+        self._reader_tasks = [
+            self._tasks.start(self._loop, self._read_forever(kind)) for kind in STREAM_KINDS
+        ]
 
     async def _read_forever(self, kind: str) -> None:
         while True:
@@ -360,7 +363,7 @@ class RemoteMember:
     def recheck_history_id(self) -> None:
         """Recheck the peer's lineage now that ours has changed. Also probe, in case it is out of date."""
         if self.check_history_id(self._lineage) and self.active_since is not None:
-            self._spawn(self._prober.probe())
+            self._tasks.start(self._loop, self._prober.probe())
 
     # URLs and state of the connection.
 
@@ -428,12 +431,6 @@ class RemoteMember:
             self._metrics.disconnects += 1
             self._log.warn("peer became inactive", **{"peer-id": f"{self.member_id:x}", "reason": reason})
 
-    def _spawn(self, work: Coroutine[object, object, None]) -> asyncio.Task[None]:
-        task = self._loop.create_task(work)
-        self._tasks[task] = None
-        task.add_done_callback(self._tasks.pop)
-        return task
-
     async def stop(self) -> None:
         """Close the streams and cancel all tasks."""
         self._reader_tasks = []
@@ -441,7 +438,4 @@ class RemoteMember:
         self._local_member.history_id.report_peer(self.member_id, UNKNOWN_LINEAGE)
         for kind in list(self.writers):
             self.detach(kind)
-        tasks = list(self._tasks)
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all(self._tasks)

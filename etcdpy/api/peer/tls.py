@@ -15,6 +15,7 @@ from etcdpy.foundation.systems.sockets import detach, serve_tls
 from etcdpy.net.http1.listening import join_host_port
 from etcdpy.net.name_lookups import find_addresses, find_names
 from etcdpy.net.revoked_connections import close_revoked
+from etcdpy.net.tasks import cancel_all
 from etcdpy.net.tls.certificates import BadCertificate
 from etcdpy.net.tls.contexts import Connection, ReloadingContext, remote_address
 from etcdpy.net.tls.host_names import is_host_name
@@ -151,9 +152,7 @@ class PeerTls:
     async def cancel_handshakes(self) -> None:
         """Close accepted connections that have not finished the TLS handshake."""
         await asyncio.sleep(0)  # let new tasks start, or cancelling them would leak their sockets
-        for task in self._handshakes:
-            task.cancel()
-        await asyncio.gather(*self._handshakes, return_exceptions=True)
+        await cancel_all(self._handshakes)
 
     async def is_address_allowed(self, transport: asyncio.BaseTransport) -> bool:
         """Return whether a client's address matches its certificate. A certificate without names passes."""

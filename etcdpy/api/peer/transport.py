@@ -9,6 +9,7 @@ from etcdpy.api.peer.remote_member import LINK_CHECK_S, READ_TIMEOUT_S, WRITE_TI
 from etcdpy.api.peer.streams import stream_messages
 from etcdpy.foundation.periodic import PeriodicActions
 from etcdpy.net.http1.client import HttpClient
+from etcdpy.net.tasks import Tasks
 lazy from etcdpy.api.peer.local_member import LocalMember
 lazy from etcdpy.api.peer.recovery import RecoveryGuard
 lazy from etcdpy.config.logs.logger import Logger
@@ -47,7 +48,7 @@ class PeerTransport:
         # Members that send requests to us but are not in our configuration yet.
         self._unconfigured: dict[int, RemoteMember] = {}
         # Tasks that close the connections to members that have been removed.
-        self._stopping: set[asyncio.Task[None]] = set()
+        self._stopping = Tasks()
         self._read_timeout_s = read_timeout_s
         self.client = client or HttpClient()
         self._loop = asyncio.get_running_loop()
@@ -160,9 +161,7 @@ class PeerTransport:
 
     def _stop_later(self, remote: RemoteMember) -> None:
         # Use a new task, because the caller may be one of `remote`'s reader tasks, which cannot await itself.
-        task = self._loop.create_task(remote.stop())
-        self._stopping.add(task)
-        task.add_done_callback(self._stopping.discard)
+        self._stopping.start(self._loop, remote.stop())
 
     async def stop(self) -> None:
         """Close all connections."""

@@ -9,7 +9,7 @@ Unlike etcd's gateway, this one limits the time to connect, and supports half-cl
 
 import asyncio
 import errno
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
@@ -22,6 +22,7 @@ from etcdpy.config.logs.logger import error_text
 from etcdpy.net.dialing import dial
 from etcdpy.net.hang_ups import CHECK_INTERVAL_S, has_given_up
 from etcdpy.net.http1.listening import bind, enable_keepalive, start_listeners
+from etcdpy.net.tasks import Tasks
 lazy from etcdpy.config.logs.logger import Logger
 
 CONNECT_TIMEOUT_S: Final = 5.0
@@ -62,7 +63,7 @@ class Forwarder:
         self._log = log
         self._rng = rng
         self._next = 0
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks = Tasks()
 
     async def listen(self, host: str, port: int) -> asyncio.Server:
         """Accept clients at an address. Raises OSError."""
@@ -71,12 +72,7 @@ class Forwarder:
         return listener
 
     def _accept(self, client: _ClientConnection) -> None:
-        self._run(self._connect(client))
-
-    def _run(self, work: Coroutine[None, None, None]) -> None:
-        task = asyncio.get_running_loop().create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+        self._tasks.start(asyncio.get_running_loop(), self._connect(client))
 
     async def _connect(self, client: _ClientConnection) -> None:
         """Connect a client to the first target that accepts, or close the client if none does.
@@ -114,7 +110,7 @@ class Forwarder:
         self._log.warn("deactivated endpoint", address=str(target), **fields)
         if not any(other.is_active for other in self._targets):
             self._log.warn("no endpoint is active; connections of clients are closed")
-        self._run(self._reactivate(target))
+        self._tasks.start(asyncio.get_running_loop(), self._reactivate(target))
 
     async def _reactivate(self, target: Target) -> None:
         """Probe the target periodically, and reactivate it once it accepts a connection."""

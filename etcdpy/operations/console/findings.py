@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable, Iterable
 from typing import Final
 
+from etcdpy.net.tasks import cancel_all
 from etcdpy.operations.console.member_calls import client_tls
 from etcdpy.operations.doctor import threads
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
@@ -55,10 +56,7 @@ class Findings:
 
     async def close(self) -> None:
         """Stop waiting for running checks. Their threads exit when their timeouts expire."""
-        tasks = list(self._running.values())
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all(self._running.values())
 
     async def _run(self, token: str | None) -> dict[str, object]:
         async with self._slots:

@@ -29,6 +29,7 @@ from etcdpy.commands.proxy.grpc.probes import (
 )
 from etcdpy.commands.proxy.grpc.watches import JoinedWatches
 from etcdpy.foundation.metrics.process import process_families
+from etcdpy.net.tasks import cancel_all
 from etcdpy.server.base.damage import Damage
 from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.server.repair.damage_guard import Guard
@@ -215,7 +216,5 @@ class Proxy:
     async def stop(self) -> None:
         """Reject new RPCs, give running ones a short grace period, and disconnect from the cluster."""
         await self._listeners.stop()
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await cancel_all(self._tasks)
         await self._cluster.close()
