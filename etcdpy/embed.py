@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.api.callbacks import result_of
+from etcdpy.api.listen_urls import check_listen_urls
 from etcdpy.api.peer.initial_cluster import find_cluster
 from etcdpy.api.peer.local_member import LocalMemberAdapter
 from etcdpy.api.peer.port import PeerPort, local_address_of
@@ -42,7 +43,6 @@ from etcdpy.foundation.metrics.process import process_families
 from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
 from etcdpy.foundation.systems.limits import raise_descriptor_limit
 from etcdpy.foundation.systems.signals import on_hangup
-from etcdpy.net.http1.listening import check_listen_urls
 from etcdpy.operations import root_user
 from etcdpy.operations.console.console import Console, routes_when_off
 from etcdpy.operations.fencing.first_start import check_set_aside

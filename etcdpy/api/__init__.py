@@ -4,7 +4,7 @@
     v2      the optional v2 API on the client port, with its own store
     peer    the peer port: Raft messages, snapshots and forwarded requests, in etcd's protocol
 
-HTTP handlers await the member's operations through `callbacks`.
+Both bind their addresses with `listen_urls`. HTTP handlers await the member's operations through `callbacks`.
 
 Everything that arrives is untrusted, and is validated here before the member sees it. The ports never change
 the replicated state themselves: a write is proposed to the log, and its response is sent once the entry has

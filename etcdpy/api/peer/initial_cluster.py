@@ -12,6 +12,7 @@ import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
+from etcdpy.api.listen_urls import holding_client_ports
 from etcdpy.api.peer.calls import fetch_version_fields, parse_version
 from etcdpy.api.peer.discovery import find_by_discovery
 from etcdpy.api.peer.headers import CLUSTER_ID, parse_id, replaced_ids
@@ -20,7 +21,7 @@ from etcdpy.config.removed_flags import DISCOVERY_REPLACEMENT
 from etcdpy.config.unsupported import NotSupported
 from etcdpy.config.validation import check_initial_cluster
 from etcdpy.net.http1.client import HttpClient
-from etcdpy.net.http1.listening import holding_client_ports, join_host_port
+from etcdpy.net.http1.listening import join_host_port
 from etcdpy.net.srv_records import DnsResolver
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.server.startup.advice import was_replaced

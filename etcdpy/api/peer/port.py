@@ -10,12 +10,13 @@ import ipaddress
 from collections.abc import Iterable, Sequence
 from typing import Any
 
+from etcdpy.api.listen_urls import bind_url
 from etcdpy.api.peer.calls import PeerCalls
 from etcdpy.api.peer.listener import PeerListener
 from etcdpy.api.peer.rollout import RolloutWait
 from etcdpy.api.peer.transport import PeerTransport
 from etcdpy.net.http1.client import HttpClient
-from etcdpy.net.http1.listening import bind_url, close_listeners, start_listeners
+from etcdpy.net.http1.listening import close_listeners, start_listeners
 lazy from etcdpy.api.peer.local_member import LocalMember
 lazy from etcdpy.api.peer.tls import PeerTls
 lazy from etcdpy.config.logs.logger import Logger

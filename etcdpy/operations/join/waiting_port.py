@@ -11,10 +11,11 @@ from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from urllib.parse import unquote
 
+from etcdpy.api.listen_urls import bind_url, is_unix_socket_served
 from etcdpy.api.peer.headers import CLUSTER_ID, RAFT_TO, SERVER_FROM, parse_id
 from etcdpy.api.peer.port import STREAMS_CLOSE_TIMEOUT_S, bind_peer_url
 from etcdpy.net.http1.limits import HttpLimits
-from etcdpy.net.http1.listening import bind_url, close_listeners, is_unix_socket_served, start_listeners
+from etcdpy.net.http1.listening import close_listeners, start_listeners
 from etcdpy.net.http1.messages import Response
 from etcdpy.net.http1.responses import JSON
 from etcdpy.net.http1.server import HttpServer

@@ -7,8 +7,9 @@ from importlib import import_module
 
 import pytest
 
+from etcdpy.api.listen_urls import bind_url
 from etcdpy.config.settings import Config
-from etcdpy.net.http1.listening import bind, bind_url, close_listeners, is_local, start_listeners
+from etcdpy.net.http1.listening import bind, close_listeners, is_local, start_listeners
 from etcdpy.state.cluster.urls import Url
 from etcdpy.testing.ports import free_ports
 

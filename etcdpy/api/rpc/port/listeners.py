@@ -13,6 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from etcdpy.api.listen_urls import bind_url
 from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
 from etcdpy.api.rpc.port.connection import Connection, ServedProtocols
 from etcdpy.api.rpc.port.overload_report import OverloadReport
@@ -22,7 +23,7 @@ from etcdpy.api.rpc.port.timer_wheel import TimerWheel
 from etcdpy.foundation.memory import memory_bytes
 from etcdpy.foundation.periodic import PeriodicActions
 from etcdpy.foundation.systems.sockets import limit_unsent
-from etcdpy.net.http1.listening import bind_url, close_listeners, join_host_port, listen, start_listeners
+from etcdpy.net.http1.listening import close_listeners, join_host_port, listen, start_listeners
 from etcdpy.net.http1.server import HttpServer
 from etcdpy.net.http2 import Limits
 from etcdpy.server.process.descriptors import client_connections_max
