@@ -14,12 +14,12 @@ from unittest.mock import Mock, patch
 import pytest
 
 from etcdpy import embed
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.utl import main as utl
-from etcdpy.commands.utl.unflushed import UNCHECKED, check_against_log
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.systems.files import posix_files
+from etcdpy.operations.invocation.errors import CommandError
+from etcdpy.operations.offline.unflushed import UNCHECKED, check_against_log
 from etcdpy.operations.root_user import read_switch
 from etcdpy.server.repair.repair_log import RepairLog
 from etcdpy.server.startup.bootstrap import STAGING_NAME

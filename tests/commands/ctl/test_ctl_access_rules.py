@@ -5,7 +5,6 @@ import sys
 
 import pytest
 
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.access import parsing
 from etcdpy.commands.ctl.access.accounts import ALL_KEYS, READ, WRITE, Accounts, Keys
 from etcdpy.commands.ctl.access.cluster import Reading, build_requests
@@ -13,6 +12,7 @@ from etcdpy.commands.ctl.access.document import yaml_lines
 from etcdpy.commands.ctl.access.parsing import AccessFile
 from etcdpy.commands.ctl.access.plan import NoSafeOrder, find_changes, order_changes
 from etcdpy.foundation.paths import SMALL_FILE_BYTES_MAX
+from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.auth import AuthInfo, PermissionDenied
 from etcdpy.state.auth.store import AuthStore

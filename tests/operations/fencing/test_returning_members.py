@@ -7,8 +7,8 @@ import shutil
 import pytest
 
 from etcdpy.commands.utl.main import main as etcdpyutl
-from etcdpy.commands.utl.recover import scope
 from etcdpy.operations.fencing.files import read_notes
+from etcdpy.operations.recover import scope
 from tests.operations.fencing.hosts import (
     NO_BOOTSTRAP,
     PATIENT,

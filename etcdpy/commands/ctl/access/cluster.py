@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any, Final
 from etcdpy.client import rpcs
 from etcdpy.client.errors import TEXT_UNREADABLE, AuthFailed, EtcdError, FailedPrecondition, PermissionDenied
 from etcdpy.client.transport.retry import exceeds_limit
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.access.accounts import RIGHTS, RIGHTS_NAMES, Accounts, Change, Keys, name_label
 from etcdpy.commands.ctl.access.plan import NoSafeOrder
 from etcdpy.commands.ctl.client import command_errors
 from etcdpy.net.tls.der import decode_pem
+from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto import auth_pb2 as auth
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.auth import ROOT

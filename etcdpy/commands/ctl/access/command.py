@@ -8,8 +8,6 @@ from dataclasses import replace
 from typing import Final, NoReturn
 
 from etcdpy.client.errors import EtcdError
-from etcdpy.commands.commandline.errors import EXIT_INTERRUPTED, CommandError, check_argument_count
-from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.access.accounts import ALL_KEYS, Change, name_label
 from etcdpy.commands.ctl.access.cluster import (
     build_requests,
@@ -47,9 +45,11 @@ from etcdpy.commands.ctl.files.request import check_needs_no_input
 from etcdpy.commands.ctl.files.source import STANDARD_INPUT
 from etcdpy.commands.ctl.flags import ANY_PREFIX
 from etcdpy.commands.ctl.printer import write
+from etcdpy.operations.invocation.errors import EXIT_INTERRUPTED, CommandError, check_argument_count
+from etcdpy.operations.invocation.progress import Progress
 from etcdpy.state.usage.labels import key_label
-lazy from etcdpy.commands.commandline.parser import Options
 lazy from etcdpy.commands.ctl.access.cluster import Request
+lazy from etcdpy.operations.invocation.options import Options
 
 _CONTINUE: Final = "The file is not in force. Run the command again to continue"
 # Each change makes all JWTs stale, so a steady series would starve their clients. A pause after each burst is
