@@ -152,6 +152,8 @@ def load_settings(arguments: Sequence[str], messages: list[DeferredLog]) -> tupl
     config.allows_open = image_variables.allows_open(auth_variables)
     password, unmet = image_variables.read_root_password(auth_variables)
     config.unmet += unmet
+    if image_variables.ALLOW_NONE not in auth_variables and not password:
+        config.unmet += tuple(image_variables.misspelt_demands(os.environ))
     extra = find_wrapping(password)
     warnings = [image_variables.WRAPPED_PASSWORD.format(extra)] if extra else []
     if image_variables.wants_debug(os.environ):

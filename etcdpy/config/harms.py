@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from etcdpy.config.flags import FLAGS
-from etcdpy.config.image_variables import ALLOW_NONE, NO_OPEN_STORE, PASSWORD
+from etcdpy.config.image_variables import ALLOW_NONE, PASSWORD
 from etcdpy.config.unmet import CLUSTER_SOURCES, ROOT_PASSWORD
 from etcdpy.config.value_types import ConfigError
 lazy from etcdpy.config.settings import Config
@@ -76,7 +76,7 @@ def _open_store(config: Config, *, has_data: bool, is_known: bool) -> Iterator[C
     requests = config.requests(ROOT_PASSWORD)
     for request in requests:
         # In Bitnami's image, only the first founder has the password, and enables the login for all.
-        is_left_to_others = request is NO_OPEN_STORE and not config.is_alone
+        is_left_to_others = request.is_shared and not config.is_alone
         if is_known or not (has_data or config.join or config.is_joining or is_left_to_others):
             yield request.refusal("everyone would have full access to a store without a login")
     if "listen-client-urls" in config.image_defaults and not (has_data or requests or config.allows_open):

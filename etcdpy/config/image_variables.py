@@ -8,10 +8,11 @@ BITNAMI_DEBUG
     `true` makes `debug` the default log level
 """
 
-from collections.abc import Mapping, MutableMapping
+from collections.abc import Iterator, Mapping, MutableMapping
 
 from etcdpy.config.unmet import ROOT_PASSWORD, Request
 from etcdpy.config.value_types import ConfigError
+from etcdpy.foundation.similar_names import closest_name
 from etcdpy.foundation.text_input import BOM, QUOTES, bare_value, read_password_file
 from etcdpy.state.auth.passwords import PASSWORD_BYTES_MAX
 
@@ -23,10 +24,13 @@ DEBUG = "BITNAMI_DEBUG"
 YES = frozenset(("yes", "true", "1"))
 NO = frozenset(("no", "false", "0"))
 WRAPPED_PASSWORD = "the root password has {}, and logins must match that"
+# The names of other programs have no common prefix, and `ALLOW_BASIC_AUTHENTICATION` must not match.
+_SIMILARITY_MIN = 0.9
 NO_OPEN_STORE = Request(
     (ROOT_PASSWORD,),
     f"{ALLOW_NONE} is no, but there is no root password",
     f"set {PASSWORD}, or {ALLOW_NONE}=yes",
+    is_shared=True,
 )
 
 
@@ -47,6 +51,19 @@ def allows_open(variables: Mapping[str, str]) -> bool:
     if word not in YES | NO:
         raise ConfigError(f"{ALLOW_NONE} is {word!r}; it must be yes or no, without quotes")
     return word in YES
+
+
+def misspelt_demands(environment: Mapping[str, str]) -> Iterator[Request]:
+    """Yield a request for a login for each near miss of `ALLOW_NONE` that is `no`.
+
+    One that is `yes` does no harm, because the default is never more open.
+    """
+    for variable, text in environment.items():
+        name = variable.upper().removeprefix("ETCDPY_").removeprefix("ETCD_")
+        is_demand = text.strip().strip(QUOTES).lower() in NO and ("ALLOW" in name or "NONE" in name)
+        if is_demand and closest_name(name, (ALLOW_NONE, "ALLOW_NONE_AUTH"), _SIMILARITY_MIN):
+            hint = f"did you mean {ALLOW_NONE}? Then also set {PASSWORD}. Otherwise unset it"
+            yield Request((ROOT_PASSWORD,), f"{variable} is not a known variable", hint, is_shared=True)
 
 
 def read_root_password(variables: Mapping[str, str]) -> tuple[str, tuple[Request, ...]]:

@@ -28,6 +28,7 @@ class Request:
         cause, hint: what is wrong with it, and how to correct it. They never have the value.
         value: the text of its value, which is "" if it is empty.
         path, line: its place in a config file.
+        is_shared: whether another member of the cluster can meet it.
     """
 
     names: tuple[str, ...]
@@ -36,6 +37,7 @@ class Request:
     value: str = field(default="", repr=False)
     path: str = ""
     line: int = 0
+    is_shared: bool = False
 
     def refusal(self, harm: str) -> ConfigError:
         error = ConfigError(f"{self.cause}, so {harm}", hint=self.hint, line=self.line)

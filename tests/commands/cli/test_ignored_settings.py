@@ -125,6 +125,30 @@ def test_a_misplaced_root_password_opens_no_store(harm, slip):
     assert not harm(**slip | {"variables": {**slip.get("variables", {}), "ETCD_ROOT_PASSWORD": "a"}})
 
 
+@pytest.mark.parametrize(
+    "name",
+    [
+        "ALLOW_NONE_AUTHENTIFICATION",
+        "ALLOW_NO_AUTHENTICATION",
+        "ALLOW_NONE_AUTH",
+        "ETCD_ALLOW_NONE_AUTHENTICATION",
+        "allow_none_authentication",
+    ],
+)
+def test_a_misspelt_demand_for_a_login_opens_no_store(harm, name):
+    assert OPEN in harm(variables={name: "no"})
+    assert OPEN in harm(variables={name: "yes", "ETCD_ROOT_PASSWORD": ""})
+    assert not harm(variables={name: "yes"})
+    assert not harm(variables={name: "no", "ETCD_ROOT_PASSWORD": "a"})
+    assert not harm(variables={name: "no", "ALLOW_NONE_AUTHENTICATION": "yes"})
+    assert not harm({"initial-cluster": CLUSTER}, {name: "no"})  # another founder may have the password
+
+
+def test_the_switches_of_other_programs_demand_no_login(harm):
+    names = ("ALLOW_BASIC_AUTHENTICATION", "ALLOW_EMPTY_PASSWORD", "ALLOW_ANONYMOUS_LOGIN", "ALLOW_OAUTH")
+    assert not harm(variables=dict.fromkeys(names, "no"))
+
+
 def test_the_variables_of_clients_and_of_kubernetes_ask_for_nothing(harm):
     names = "PASSWORD PASSWORD_FILE USER ENDPOINTS HOST PORT CACERT DISCOVERY_PORT BACKUP_DIR BACKUP_PORT"
     variables = {f"ETCD_{name}": "a" for name in names.split()}
