@@ -22,7 +22,7 @@ from etcdpy.operations.backup.errors import (
     NotRestorableError,
     StoreError,
 )
-from etcdpy.operations.backup.format import COPY, Mark, Timeline
+from etcdpy.operations.backup.format import MAYBE_DRILL, Mark, Timeline
 from etcdpy.operations.backup.log import ArchivedLog
 from etcdpy.operations.backup.progress import no_progress
 lazy from etcdpy.operations.backup.archive import Archive
@@ -484,8 +484,8 @@ def doubt_about_latest(timelines: Sequence[TimelineCatalog]) -> str:
     earlier = [catalog for catalog in earlier if not catalog.is_empty]
     if earlier and not latest.timeline.parent:
         return "continues no other one, so its cluster may have been bootstrapped on empty volumes"
-    if earlier and latest.timeline.reason == COPY:
-        return f"belongs to {COPY}, as in a drill"
+    if earlier and latest.timeline.reason in MAYBE_DRILL:
+        return f"belongs to {latest.timeline.reason}, as in a drill"
     for other in earlier:
         end = other.newest()
         if end is None and names.timeline_name(other.id) in other.problems:

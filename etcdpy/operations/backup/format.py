@@ -16,8 +16,10 @@ lazy from etcdpy.raft.messages import Entry
 FORMAT: Final = 1
 # The `reason` of a claim; see `Timeline.is_claim`.
 CLAIM: Final = "reserved while the members begin its parent"
-# The `reason` of a timeline that may belong to a drill; see `archiver.copies`.
+# The `reason`s of a timeline that may belong to a drill; see `archiver.copies`.
 COPY: Final = "a copy of a cluster that was still in use"
+MOVED: Final = "a restore at other peer URLs"
+MAYBE_DRILL: Final = (COPY, MOVED)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -271,12 +271,18 @@ def test_a_copy_that_uploads_on_request_is_recovered_only_by_choice(machine, utl
     assert recover(utl, machine.url, f"--timeline={machine.timelines()[0].id}").keys == {b"a", b"b"}
 
 
-def test_a_restore_at_new_addresses_backs_up_once_its_source_has_stopped(machine, utl):
+def test_a_restore_at_new_addresses_backs_up_but_is_recovered_only_by_choice(machine, utl):
+    """It may be the successor, or a drill that cannot reach its idle source."""
     with machine.running(timelines=1):
-        successor = restore_copy(machine, "recover", machine.url)
-    machine.server = successor
+        moved = restore_copy(machine, "recover", machine.url)
+    machine.server = moved
     machine.write("b", timelines=2)
-    assert recover(utl, machine.url).keys == {b"a", b"b"}
+    for words in ([], ["--timeline=latest"], ["--time=0s"]):
+        fields = recover(utl, machine.url, *words).fields
+        assert (fields["code"], fields["recommended"]) == ("timeline", None)
+    for timeline, keys in zip(machine.timelines(), ({b"a"}, {b"a", b"b"}), strict=True):
+        assert recover(utl, machine.url, f"--timeline={timeline.id}").keys == keys
+    assert recover(utl, moved.data_directory, machine.url).keys == {b"a", b"b"}
 
 
 def test_a_timeline_without_files_has_not_grown_since_a_recovery(machine):

@@ -5,11 +5,15 @@ recovery would restore the drill's writes. The command line does not show whethe
 member looks for evidence before it creates its first timeline. A member at one of the old peer URLs has taken
 the old cluster's place. Any other member is a copy if an old peer URL accepts connections, or if the old
 timeline has grown since the restore.
+
+Without such evidence, a drill that cannot reach an idle source looks like a successor at new addresses. That
+one needs its backup, so the member uploads. Its timeline is marked, and a recovery asks before it takes it.
 """
 
 from etcdpy.api.peer.addresses import find_listening, share_address
 from etcdpy.operations.backup.archiver.survey import find_revisions
 from etcdpy.operations.backup.errors import BackupError
+from etcdpy.operations.backup.format import COPY, MOVED
 from etcdpy.state.cluster.urls import valid_urls
 lazy from etcdpy.operations.backup.archiver.environment import Environment
 lazy from etcdpy.operations.backup.archiver.notes import Notes
@@ -33,32 +37,32 @@ class CopyGuard:
         self._notes = notes
         self.is_overruled = False
 
-    async def check(self, listing: TimelineListing) -> bool:
-        """Return whether a new timeline is that of a copy. Raises BackupError if it must not be created."""
+    async def check(self, listing: TimelineListing) -> str:
+        """Return why a new timeline may be a drill's, or "". Raises BackupError if it must not be created."""
         environment = self._environment
         notes = self._notes
         source = notes.source
         if source is None or notes.place is not None or not self._has_source(listing):
-            return False
+            return ""
         if not source.was_in_use:
             revisions = await environment.in_thread(find_revisions, environment.archive, source.archived)
             has_grown = any(revision > source.archived[name] for name, revision in revisions.items())
             if await environment.in_thread(share_address, source.peer_urls, self._own_urls()):
-                return has_grown and not source.is_rewound
+                return COPY if has_grown and not source.is_rewound else ""
             if not has_grown and not await environment.in_thread(find_listening, source.peer_urls):
-                return False
+                return MOVED
             # The copy must not take over the archive when its source is down for a moment.
             notes.source = source._replace(was_in_use=True)
             notes.save()
         if not self.is_overruled:
             raise BackupError(PAUSED)
-        return True
+        return COPY
 
     def show_activity(self, own: Survey, listing: TimelineListing) -> None:
         """Extend this member's timeline if another one has begun since its end.
 
-        A copy that cannot reach an idle cluster takes it for lost. A recovery notices that mistake only if
-        the two timelines overlap in time.
+        A copy on another network may have this cluster's peer URLs, and so pass for its successor. A recovery
+        notices that mistake only if the two timelines overlap in time.
         """
         ended_ns = max(own.newest_time_ns, own.timeline.created_ns)
         if any(timeline.created_ns > ended_ns for timeline in listing.all):

@@ -21,7 +21,7 @@ from etcdpy.operations.backup.archiver.survey import (
     look,
 )
 from etcdpy.operations.backup.errors import BackupError
-from etcdpy.operations.backup.format import CLAIM, COPY, Anchor, Timeline
+from etcdpy.operations.backup.format import CLAIM, Anchor, Timeline
 from etcdpy.operations.backup.store import check_conditional_creation
 lazy from etcdpy.operations.backup.archive import Archive
 lazy from etcdpy.operations.backup.archiver.backlog import Backlog
@@ -276,12 +276,12 @@ class Timelines:
         environment = self._environment
         member = self._member
         self._plain_text.check()
-        is_copy = await self.copies.check(listing)
+        drill_reason = await self.copies.check(listing)
         await self.probe()
         # A request that failed may still take effect, so a retry uses the same timeline.
         if self.created is None or not self._is_creating:
             await self._compare_settings(listing.all)
-            self.created = self._new_timeline(listing, start, is_copy=is_copy)
+            self.created = self._new_timeline(listing, start, drill_reason)
             self._is_creating = True
         timeline = self.created
         if self._claim not in listing.claims and len(member.state.membership.members) > 1:
@@ -304,7 +304,7 @@ class Timelines:
                 self._backlog.notes.inherit_retention(found.retention_s)
                 self._report.compare_recipients(found)
 
-    def _new_timeline(self, listing: TimelineListing, start: End | None, *, is_copy: bool) -> Timeline:
+    def _new_timeline(self, listing: TimelineListing, start: End | None, drill_reason: str) -> Timeline:
         platform = self._environment.platform
         member = self._member
         backlog = self._backlog
@@ -317,8 +317,8 @@ class Timelines:
         place = backlog.notes.place
         origin = backlog.notes.origin
         parent, parent_index = (place.timeline_id, place.archived_index) if place else origin or ("", 0)
-        if is_copy:
-            reason = COPY
+        if drill_reason:
+            reason = drill_reason
         elif self._is_forced:
             reason = FORCED
         elif self._lost_id:
