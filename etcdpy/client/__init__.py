@@ -6,7 +6,8 @@ failover and retries, and `results` converts the response.
     client                  the two clients, assembled from API groups whose base class is in `base`
     kv, auth, cluster       the methods of the KV, Auth, Cluster and Maintenance services
     op, compare, keys       build requests, transaction conditions and key ranges
-    paging, key_reads       read large ranges in pages; read many single keys in batches
+    paging                  reads large ranges in pages
+    bulk, batch_limits      read and write many single keys in batches; the size of a batch
     catching_up             the linearizable read before a snapshot
     lease, lease_stream     leases; their background renewal, and the rule for when a lease is held
     renewal_stream          single renewals, which share a stream if many run at once
@@ -45,6 +46,7 @@ lazy from etcdpy.client.cluster import HashKv as HashKv
 lazy from etcdpy.client.cluster import Member as Member
 lazy from etcdpy.client.cluster import Status as Status
 lazy from etcdpy.client.errors import AuthFailed as AuthFailed
+lazy from etcdpy.client.errors import BulkWriteError as BulkWriteError
 lazy from etcdpy.client.errors import Cancelled as Cancelled
 lazy from etcdpy.client.errors import Closed as Closed
 lazy from etcdpy.client.errors import CompactedError as CompactedError
@@ -97,6 +99,7 @@ lazy from etcdpy.client.recipes.transaction import Transaction as Transaction
 lazy from etcdpy.client.recipes.work_queue import AsyncWorkQueue as AsyncWorkQueue
 lazy from etcdpy.client.recipes.work_queue import WorkQueue as WorkQueue
 lazy from etcdpy.client.results import Batch as Batch
+lazy from etcdpy.client.results import BulkResult as BulkResult
 lazy from etcdpy.client.results import DeleteResult as DeleteResult
 lazy from etcdpy.client.results import Event as Event
 lazy from etcdpy.client.results import GetResult as GetResult

@@ -149,6 +149,28 @@ class Conflict(EtcdError):
         super().__init__(text, Code.ABORTED)
 
 
+class BulkWriteError(EtcdError):
+    """`put_many` or `delete_many` has failed. Its cause is the first error, whose `code` and `text` it has.
+
+    Attributes:
+        written: the keys that were written or deleted.
+        not_written: the keys that were left as they were.
+        unknown: the keys whose request may or may not have taken effect.
+    """
+
+    def __init__(
+        self, cause: EtcdError, written: list[bytes], not_written: list[bytes], unknown: list[bytes]
+    ) -> None:
+        super().__init__(cause.text, cause.code, maybe_applied=bool(written or unknown))
+        self.written = written
+        self.not_written = not_written
+        self.unknown = unknown
+
+    def __str__(self) -> str:
+        counts = f"{len(self.written)} written, {len(self.not_written)} not, {len(self.unknown)} unknown"
+        return f"{self.text or self.code.name} (keys: {counts})"
+
+
 class InvalidValue(EtcdError, ValueError):
     """A view's key exists, but its value could not be decoded. The cause is the exception of `decode`."""
 

@@ -2,8 +2,9 @@
 
 import contextlib
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable, Mapping
 from functools import partial
+from typing import Any
 
 import grpc
 
@@ -11,12 +12,13 @@ from etcdpy.client import op, rpcs
 from etcdpy.client.arguments import checked_ttl
 from etcdpy.client.base import Calls, operation_method
 from etcdpy.client.errors import EtcdError
+from etcdpy.client.keys import Key, Keys, as_bytes
 from etcdpy.client.paging import read_pages
-from etcdpy.client.results import KeyValue, PutResult, key_value
+from etcdpy.client.results import BulkResult, GetResult, KeyValue, PutResult, key_value
 from etcdpy.client.sync_async import sync_or_async, sync_or_async_iterator
 from etcdpy.client.transport.retry import is_stream_interrupted
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.client.keys import Key, Keys
+lazy from etcdpy.client.bulk import checked_keys, read_keys, write_keys
 
 PAGE_KEYS = 1000
 
@@ -75,6 +77,44 @@ class KvCalls(Calls):
                 with contextlib.suppress(EtcdError):
                     await self._send(rpcs.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=granted), timeout=left())
             raise
+
+    @sync_or_async
+    async def put_many(
+        self,
+        items: Mapping[str, str | bytes] | Mapping[bytes, str | bytes] | Iterable[tuple[Key, str | bytes]],
+        *,
+        lease: op.SupportsLease | int | None = None,
+    ) -> BulkResult:
+        """Write any number of keys, in several transactions and in no particular order.
+
+        Args:
+            items: a mapping, or pairs of key and value. If a key is repeated, its last value is written.
+            lease: the lease to attach all keys to.
+
+        Raises:
+            BulkWriteError: a request has failed. The error lists the keys by their outcome.
+        """
+        pairs = items.items() if isinstance(items, Mapping) else map(_checked_pair, items)
+        values = {as_bytes(key): as_bytes(value) for key, value in pairs}
+        lease_id = 0 if lease is None else op.lease_id(lease)
+        return await write_keys(self, checked_keys(values), list(values.values()), lease_id)
+
+    @sync_or_async
+    async def get_many(self, keys: Iterable[Key], *, revision: int = 0) -> list[GetResult]:
+        """Return what `get` returns for each key. All are read at one revision, which is in their headers.
+
+        Args:
+            revision: as for `get`.
+
+        Raises:
+            CompactedError: the revision was compacted before the last request.
+        """
+        return (await read_keys(self, checked_keys(keys), revision=revision))[1]
+
+    @sync_or_async
+    async def delete_many(self, keys: Iterable[Key]) -> BulkResult:
+        """Delete any number of single keys, in several transactions. Raises BulkWriteError."""
+        return await write_keys(self, list(dict.fromkeys(checked_keys(keys))))
 
     @sync_or_async_iterator
     def pages(
@@ -141,3 +181,10 @@ class KvCalls(Calls):
         async for page in read_pages(partial(self._send, rpcs.RANGE), request):
             for message in page.kvs:
                 yield key_value(message)
+
+
+def _checked_pair(item: Any) -> tuple[Key, str | bytes]:
+    if isinstance(item, str | bytes):  # a text of two letters would pass for a key and a value
+        raise TypeError("`items` is a mapping, or pairs of key and value")
+    key, value = item
+    return key, value

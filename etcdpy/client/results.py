@@ -100,6 +100,19 @@ class DeleteResult:
 
 
 @dataclass(slots=True)
+class BulkResult:
+    """The result of `put_many` or `delete_many`.
+
+    Attributes:
+        revision: the first revision that has all the changes; 0 if no key was given.
+        count: the number of keys that were written or deleted.
+    """
+
+    revision: int
+    count: int
+
+
+@dataclass(slots=True)
 class TxnResult:
     """The result of a transaction. Iterating yields its `results`.
 

@@ -10,8 +10,8 @@ from collections.abc import Iterable
 from typing import Self
 
 from etcdpy.client import compare, op
+from etcdpy.client.bulk import read_keys
 from etcdpy.client.errors import Conflict
-from etcdpy.client.key_reads import read_keys
 from etcdpy.client.keys import Key, as_bytes
 from etcdpy.client.sync_async import AsyncMixin, SyncMixin, sync_or_async
 lazy from etcdpy.client.base import Calls

@@ -10,8 +10,8 @@ from functools import partial
 from typing import Final
 
 from etcdpy.client import op, rpcs
+from etcdpy.client.bulk import read_keys
 from etcdpy.client.errors import EtcdError, LeaseNotFound, NotSent
-from etcdpy.client.key_reads import read_keys
 from etcdpy.client.keys import Key, as_bytes, prefix
 from etcdpy.client.paging import read_pages
 from etcdpy.client.recipes.queue_item import AsyncQueueItem, QueueItem

@@ -1,20 +1,18 @@
 """Writes the changes of `make-mirror` to the destination, in order and with few round trips."""
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from etcdpy.client import rpcs
+from etcdpy.client.batch_limits import BYTES_MAX, Limits
 from etcdpy.client.errors import EtcdError
-from etcdpy.client.transport.retry import TEXT_TOO_MANY_OPERATIONS, exceeds_limit
+from etcdpy.client.transport.retry import exceeds_limit
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.commands.ctl.client import CommandClient
 
 if TYPE_CHECKING:
     # Operations that must be applied in one transaction.
     Group = Sequence[pb.RequestOp]
-
-# Below a server's default request limit, and small enough not to delay other clients' writes for long.
-MERGED_BYTES_MAX: Final = 1 << 20
 
 
 class MirrorWriter:
@@ -27,8 +25,7 @@ class MirrorWriter:
     def __init__(self, target: CommandClient, ops_max: int) -> None:
         self.written = 0
         self._target = target
-        self._ops_max = ops_max
-        self._bytes_max = MERGED_BYTES_MAX
+        self._limits = Limits(ops_max, BYTES_MAX)
 
     def write(self, groups: Sequence[Group]) -> None:
         """Apply the groups in order. Raises EtcdError."""
@@ -41,10 +38,8 @@ class MirrorWriter:
             except EtcdError as error:
                 if end - start == 1 or error.maybe_applied or not exceeds_limit(error):
                     raise
-                if TEXT_TOO_MANY_OPERATIONS in error.text:
-                    self._ops_max = len(request.success) // 2
-                else:
-                    self._bytes_max = sum(operation.ByteSize() for operation in request.success) // 2
+                size = sum(operation.ByteSize() for operation in request.success)
+                self._limits = self._limits.reduced(error, len(request.success), size)
             else:
                 self.written += len(request.success)
                 start = end
@@ -57,7 +52,7 @@ class MirrorWriter:
             group = groups[index]
             added = {operation.request_put.key or operation.request_delete_range.key for operation in group}
             size += sum(operation.ByteSize() for operation in group)
-            is_full = len(keys) + len(group) > self._ops_max or size > self._bytes_max
+            is_full = len(keys) + len(group) > self._limits.operations or size > self._limits.size
             # A transaction cannot write a key twice.
             if index > start and (is_full or not keys.isdisjoint(added)):
                 return index

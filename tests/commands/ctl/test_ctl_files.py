@@ -12,12 +12,12 @@ from contextlib import ExitStack, suppress
 import pytest
 
 from etcdpy.client import Client
+from etcdpy.client.batch_limits import Limits
 from etcdpy.client.errors import Code, DeadlineExceeded
 from etcdpy.client.keys import prefix
 from etcdpy.commands.ctl import listing, scan
 from etcdpy.commands.ctl.changes import steps, writer
 from etcdpy.commands.ctl.changes.history import History
-from etcdpy.commands.ctl.changes.limits import Limits
 from etcdpy.commands.ctl.client import CommandClient
 from etcdpy.commands.ctl.files import apply, key_file
 from etcdpy.commands.ctl.streams import RETRY_SECONDS

@@ -14,6 +14,7 @@ from contextlib import ExitStack, suppress
 import pytest
 
 from etcdpy.client import Client, rpcs
+from etcdpy.client.batch_limits import Limits
 from etcdpy.client.errors import Code, DeadlineExceeded, NoSpace, Unavailable
 from etcdpy.client.keys import prefix
 from etcdpy.client.settings import Settings
@@ -23,7 +24,6 @@ from etcdpy.commands.ctl import client as ctl_client
 from etcdpy.commands.ctl import streams
 from etcdpy.commands.ctl.changes import plan_watch, steps, writer
 from etcdpy.commands.ctl.changes.history import History, Selection
-from etcdpy.commands.ctl.changes.limits import Limits
 from etcdpy.commands.ctl.main import ROOT
 from etcdpy.commands.ctl.rollback.request import Target, continuing_command
 from etcdpy.commands.ctl.streams import RETRY_SECONDS

@@ -5,12 +5,11 @@ whose condition is never true. The server still checks their size and permission
 """
 
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
 from etcdpy.client import rpcs
+from etcdpy.client.batch_limits import BYTES_MAX, Limits
 from etcdpy.client.errors import EtcdError, PermissionDenied
 from etcdpy.client.sync_async import run_sync
 from etcdpy.client.transport.retry import exceeds_limit
@@ -23,32 +22,6 @@ lazy from etcdpy.commands.ctl.changes.plan import Plan
 # Largest plan (operations and bytes) that is attempted as a single transaction.
 OPERATIONS_MAX: Final = 4096
 SINGLE_BYTES_MAX: Final = 8 << 20
-# Size limit per transaction when several are needed, so that other clients' writes are not delayed for long.
-BYTES_MAX: Final = 1 << 20
-
-
-@dataclass(frozen=True, slots=True)
-class Limits:
-    """The maximum operations and bytes per transaction. A change larger than `size` is sent alone."""
-
-    operations: int
-    size: int
-
-    def divide(self, sizes: Iterable[int]) -> Iterator[int]:
-        """Split changes with the given sizes into transactions, and yield the number of changes in each."""
-        count = 0
-        total = 0
-        for size in sizes:
-            if count and (count == self.operations or total + size > self.size):
-                yield count
-                count = 0
-                total = 0
-            count = count + 1
-            total = total + size
-        if count:
-            yield count
-
-
 ONE_BY_ONE: Final = Limits(1, 0)
 
 

@@ -11,8 +11,8 @@ from etcdpy.commands.ctl.flags import SKIP_SPACE_CHECK
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.state.usage.labels import key_label
+lazy from etcdpy.client.batch_limits import Limits
 lazy from etcdpy.commands.ctl.changes.history import History
-lazy from etcdpy.commands.ctl.changes.limits import Limits
 lazy from etcdpy.commands.ctl.changes.plan import Plan
 lazy from etcdpy.commands.ctl.client import CommandClient
 

@@ -9,7 +9,7 @@ from typing import Final
 
 from etcdpy.client.errors import CompactedError, EtcdError, NoSpace
 from etcdpy.commands.ctl.changes.history import Selection
-from etcdpy.commands.ctl.changes.limits import ONE_BY_ONE, Limits, find_limits, find_oversized_change
+from etcdpy.commands.ctl.changes.limits import ONE_BY_ONE, find_limits, find_oversized_change
 from etcdpy.commands.ctl.changes.plan import KeyState
 from etcdpy.commands.ctl.changes.problems import SPACE_ADVICE, find_problems
 from etcdpy.commands.ctl.changes.signals import stopping_on_signals
@@ -19,6 +19,7 @@ from etcdpy.commands.ctl.standard_input import read_line
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, EXIT_INTERRUPTED, CommandError
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.state.usage.labels import key_label
+lazy from etcdpy.client.batch_limits import Limits
 lazy from etcdpy.commands.ctl.changes.history import History
 lazy from etcdpy.commands.ctl.changes.plan import Change, Plan
 lazy from etcdpy.commands.ctl.changes.plan_watch import PlanWatch

@@ -12,9 +12,9 @@ from itertools import islice, tee
 from typing import Final
 
 from etcdpy.client import rpcs
+from etcdpy.client.batch_limits import Limits
 from etcdpy.client.errors import EtcdError, NoSpace, Unavailable
 from etcdpy.client.transport.retry import exceeds_limit
-from etcdpy.commands.ctl.changes.limits import Limits
 from etcdpy.commands.ctl.changes.plan import Change, KeyState, WriteKind, transaction
 from etcdpy.commands.ctl.changes.plan_watch import Attempt
 from etcdpy.commands.ctl.streams import RETRY_SECONDS

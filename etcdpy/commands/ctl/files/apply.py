@@ -31,7 +31,7 @@ from etcdpy.commands.ctl.files.request import read_target
 from etcdpy.commands.ctl.range_pages import shared_length
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.operations.invocation.progress import Progress
-lazy from etcdpy.commands.ctl.changes.limits import Limits
+lazy from etcdpy.client.batch_limits import Limits
 lazy from etcdpy.commands.ctl.files.file_plan import FileTarget
 lazy from etcdpy.operations.invocation.options import Options
 

@@ -15,8 +15,8 @@ from etcdpy.commands.ctl.transfer.plan import MISSING_KEYS_MAX
 from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.state.usage.labels import hex_label, key_label
+lazy from etcdpy.client.batch_limits import Limits
 lazy from etcdpy.commands.ctl.changes.history import History
-lazy from etcdpy.commands.ctl.changes.limits import Limits
 lazy from etcdpy.commands.ctl.transfer.plan import TransferPlan
 
 _REPEATED_FLAGS: Final = ("include-locks", "skip-leased", "allow-any-prefix", "skip-space-check", "yes")
