@@ -112,7 +112,7 @@ def test_learner_limit_is_configurable(buckets: MemoryBuckets) -> None:
     for id_ in (1, 2):
         membership.apply(add(id_, learner=True))
     with pytest.raises(TooManyLearners):
-        membership.check_learner_limit()
+        membership.check(add(3, learner=True))
 
 
 def test_attributes_of_unknown_members_are_ignored(membership: Membership) -> None:

@@ -6,6 +6,7 @@ from functools import partial
 from typing import Any
 
 from etcdpy.api.callbacks import result_of
+from etcdpy.api.peer.member_list_check import check_member_list
 from etcdpy.api.peer.url_check import PeerUrlCheck
 from etcdpy.server.background.corruption_check import check_before_start
 from etcdpy.server.space.defragmentation import defragment, is_worthwhile
@@ -36,6 +37,13 @@ class Startup:
         self._published: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._tasks: list[asyncio.Task[None]] = []
         self.url_check = PeerUrlCheck(runtime.member)
+        membership = self._member.state.membership
+        own = membership.get(self._member.member_id)
+        is_joining = self._config.is_joining if cluster is not None else own is None or not own.is_started
+        # A learner that was refused stays one, so its next start has to be refused too.
+        self._compares_members = is_joining or self._member.is_learner
+        if cluster is not None and is_joining:
+            membership.expect(cluster.local.id, (member.id for member in cluster.members))
 
     async def prepare_raft(self) -> None:
         """Check the data and open the peer port."""
@@ -61,8 +69,18 @@ class Startup:
             self._published.set_result(None)
 
     async def wait_until_published(self) -> None:
-        """Wait until `on_published` is called, or the member fails."""
+        """Wait until `on_published` is called, or the member fails.
+
+        Raises:
+            BootstrapError: the member has joined, but its member list differs from that of its peers.
+        """
         await self._wait_for(self._published)
+        if self._compares_members and not self._failed.done():
+            comparison = asyncio.create_task(check_member_list(self._member, self._peers.transport.client))
+            self._tasks.append(comparison)
+            await self._wait_for(comparison)
+            if not self._failed.done():
+                comparison.result()
 
     def cancel(self) -> None:
         """Stop waiting for the peers, because the member stops."""

@@ -6,6 +6,9 @@ change as a no-op. Checks that need local state, such as which members are conne
 proposes the change. `can_add_voter` and similar methods provide the part of those that needs only
 replicated state.
 
+A new member replays changes that the others have judged long ago, perhaps with another limit. So it takes
+their outcome from the others' member list instead of its own flag (`expect`).
+
 Changes are written to the buckets `members`, `members_removed` and `cluster`, in the same backend batch as
 the entry that is being applied.
 """
@@ -133,6 +136,9 @@ class Membership:
         self._removed: set[int] = set()
         self.cluster_version: Version | None = None
         self.downgrade: Downgrade | None = None
+        self._joining_id = 0
+        self._expected_ids: frozenset[int] = frozenset()
+        self._deferred: dict[int, MemberRecord] = {}
         self.reload()
 
     @property
@@ -183,6 +189,16 @@ class Membership:
 
     # Changes from the log.
 
+    def expect(self, joining_id: int, member_ids: Iterable[int]) -> None:
+        """Prepare a new member for the replay of the log. `member_ids` are those that the others list.
+
+        They have accepted each of those, so the limit does not apply to it. Any other learner that precedes
+        the new member was either refused or has been removed. If the limit may have decided that, the learner
+        is *deferred*: it is added only when a later entry promotes or removes it.
+        """
+        self._joining_id = joining_id
+        self._expected_ids = frozenset(member_ids)
+
     def check(self, change: ConfChange) -> None:
         """Check whether a change can be applied. Raises MembershipError."""
         if change.node_id in self._removed:
@@ -201,11 +217,31 @@ class Membership:
 
     def apply(self, change: ConfChange) -> MemberRecord:
         """Check and apply a change. Return the changed or removed member. Raises MembershipError."""
-        self.check(change)
+        if change.node_id in self._deferred and self._promotes_or_removes(change):
+            self._save(self._deferred.pop(change.node_id))
+        try:
+            self.check(change)
+        except TooManyLearners:
+            if self._is_before_join:
+                self._defer(change)
+            raise
         member = self._apply(change)
         if self.observer is not None:
             self.observer.configuration_changed(change)
         return member
+
+    @property
+    def _is_before_join(self) -> bool:
+        return bool(self._joining_id) and self._joining_id not in self._members.keys() | self._removed
+
+    def _promotes_or_removes(self, change: ConfChange) -> bool:
+        return change.type == ConfChangeType.REMOVE_NODE or self._context_of(change).is_promote
+
+    def _defer(self, change: ConfChange) -> None:
+        # The v2 store's index counts each change, so it cannot wait. The flag is the best guess for it.
+        if self.observer is not None and len(self.learners) + len(self._deferred) < self.learners_max:
+            self.observer.configuration_changed(change)
+        self._deferred[change.node_id] = self._context_of(change).member
 
     def _apply(self, change: ConfChange) -> MemberRecord:
         if change.type == ConfChangeType.REMOVE_NODE:
@@ -221,10 +257,11 @@ class Membership:
     def publish_attributes(self, member_id: int, name: str, client_urls: Iterable[str]) -> bool:
         """Store a member's published name and client URLs. Return False if the member is unknown."""
         member = self._members.get(member_id)
-        if member is None:
+        if member is not None:
+            urls = tuple(map(printable_name, client_urls))
+            self._save(replace(member, name=printable_name(name), client_urls=urls))
+        elif member_id not in self._deferred:
             return False
-        urls = tuple(map(printable_name, client_urls))
-        self._save(replace(member, name=printable_name(name), client_urls=urls))
         if self.observer is not None:
             self.observer.attributes_published(member_id)
         return True
@@ -330,11 +367,10 @@ class Membership:
         if member.id in self._members:
             raise MemberExists
         self._check_urls(member.peer_urls)
-        if kind == ConfChangeType.ADD_LEARNER_NODE and member.is_learner:
-            self.check_learner_limit()
-
-    def check_learner_limit(self) -> None:
-        if len(self.learners) + 1 > self.learners_max:
+        if kind != ConfChangeType.ADD_LEARNER_NODE or not member.is_learner:
+            return
+        limit = min(self.learners_max, LEARNERS_MAX_DEFAULT) if self._is_before_join else self.learners_max
+        if len(self.learners) >= limit and member.id not in self._expected_ids:
             raise TooManyLearners
 
     def _check_promote(self, member_id: int) -> None:
