@@ -48,6 +48,7 @@ from etcdpy.operations.console.console import Console, routes_when_off
 from etcdpy.operations.fencing.first_start import check_set_aside
 from etcdpy.operations.fencing.guard import Guard
 from etcdpy.operations.join.login_check import CHECK_INTERVAL_S, LoginCheck
+from etcdpy.operations.join.lost_vote import forget_vote, wants_vote
 from etcdpy.raft.errors import MalformedMessage
 from etcdpy.server.background.corruption_check import DataInconsistent
 from etcdpy.server.background.tasks import TaskHooks
@@ -296,7 +297,7 @@ class Server:
             self._guard.confirm_joined()
         if not self.root_password and not self.failed.done():
             await self._unless_failed(root_user.require_login(self.member))
-        if self.config.join and self.member.is_learner and not self.failed.done():
+        if self.config.join and not self.failed.done():
             await self._become_voter()
         if self.root_password and not self.failed.done():
             await self._unless_failed(root_user.enable_authentication(self.member, self.root_password))
@@ -323,8 +324,14 @@ class Server:
             )
 
     async def _become_voter(self) -> None:
-        """Wait for promotion to voter. Clients are answered afterwards, so only voters appear healthy."""
-        await self._unless_failed(promote(self.member, self.log, self.root_password))
+        """Wait for the promotion, unless this member is meant to stay a read replica.
+
+        Clients are answered afterwards, so that a member appears healthy only in its final role.
+        """
+        if self.member.is_learner and wants_vote(self.config):
+            await self._unless_failed(promote(self.member, self.log, self.root_password))
+        if not self.member.is_learner:
+            forget_vote(self.config)
 
     async def _unless_failed(self, step: Coroutine[Any, Any, None]) -> None:
         """Run a step of the start, and cancel it if the member fails."""

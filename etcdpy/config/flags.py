@@ -238,7 +238,9 @@ class ClusteringFlags:
     )
     join_key: str = flag(STRING, "", "Path to the key of --join-cert.")
     learner_serves_clients: bool = flag(
-        BOOL, False, "Serve all client requests while this member is a learner, as a read replica."
+        BOOL,
+        False,
+        "Serve all client requests as a learner (a read replica). With --join, stay a learner.",
     )
     discovery: str = flag(STRING, "", "URL of a v2 discovery service.")
     discovery_fallback: str = flag(

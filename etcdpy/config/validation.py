@@ -259,7 +259,6 @@ def _check_bootstrap_choice(config: Config) -> None:
 def _check_join(config: Config) -> None:
     if config.join and (config.discovery_endpoints or config.discovery_srv or config.discovery):
         raise ConfigError("--join cannot be combined with discovery")
-    check_replica(config)
     if config.join_optional_urls and not config.join:
         raise ConfigError("--join-optional-urls needs --join")
     if ":" in config.join_user:
@@ -268,15 +267,6 @@ def _check_join(config: Config) -> None:
         raise ConfigError("ETCD_JOIN_PASSWORD and --join-password-file are both set; set only one of them")
     if bool(config.join_cert) != bool(config.join_key):
         raise ConfigError("--join-cert and --join-key must both be set")
-
-
-def check_replica(config: Config) -> None:
-    """Raise ConfigError if `--join` would promote a read replica. An embedded member checks this too."""
-    if config.join and config.learner_serves_clients:
-        raise ConfigError(
-            "--learner-serves-clients cannot be combined with --join, which promotes the member to a voter; "
-            "add it with `member add --learner`, and unset --join and ETCD_JOIN"
-        )
 
 
 def _check_timing(config: Config) -> None:

@@ -216,7 +216,10 @@ class PeerApi:
             and node.last_index == len(member.state.membership)
         )
         stage = Stage.FOUNDED if is_unused else Stage.USED
-        return FoundingReport(stage, self.cluster_id, self.member_id, member.config.client_urls).encode()
+        config = member.config
+        return FoundingReport(
+            stage, self.cluster_id, self.member_id, config.client_urls, learners_max=config.max_learners
+        ).encode()
 
     def space_json(self) -> bytes:
         """Return the body of GET /etcdpy/space."""

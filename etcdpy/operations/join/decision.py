@@ -10,6 +10,8 @@ The state of a join is this member's entry in the cluster's member list, found b
     unstarted   ... and is a voter   Adopt    voter       all other voters are healthy and dial us
     learner     a running learner    promote  voter       the leader accepts the request (`joiner.promote`)
 
+A read replica never bootstraps, and skips the last step unless it replaces a voter (`lost_vote`).
+
 If the evidence is missing, the step is Wait. If the settings conflict with the cluster, the step is Refuse.
 
 A missing response never justifies a step: the silent member may be running, and may hold the only copy of the
@@ -59,6 +61,7 @@ class Applicant:
     founding: Cluster | None = None
     client_urls: tuple[str, ...] = ()
     quota_bytes: int = -1
+    is_replica: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,6 +106,7 @@ class Seen:
         is_denied: whether that failure is a rejection of our credentials.
         space: the sizes and quotas of the members that reported them.
         remote_url: a peer URL of a voter on another machine.
+        learner_limits: the `--max-learners` of the other members that report it, by member id.
     """
 
     reports: Mapping[int, FoundingReport] = field(default_factory=dict)
@@ -117,6 +121,7 @@ class Seen:
     is_denied: bool = False
     space: tuple[DiskUse, ...] = ()
     remote_url: str = ""
+    learner_limits: Mapping[int, int] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -203,11 +208,20 @@ def has_smaller_quota(applicant: Applicant, space: Iterable[DiskUse]) -> bool:
     return own >= 0 and any(usage.quota_bytes < 0 or usage.quota_bytes > own for usage in space)
 
 
+def describe_raising(applicant: Applicant, learners: int) -> str:
+    """Return how to make a place for the applicant beside this number of learners."""
+    needed = max(applicant.learners_max, learners + 1)
+    advice = f"restart this member and all others with --max-learners={needed}"
+    more = " or more: one for each replica, and one so that a voter can replace itself"
+    return advice + more if applicant.is_replica else advice
+
+
 def _without_cluster(applicant: Applicant, seen: Seen) -> Step:
     if seen.is_denied:
         return Refuse(seen.failure)
     if applicant.founding is None:
-        return Wait(f"no member answers at the URLs of --join: {seen.failure}")
+        rule = ", and --learner-serves-clients never founds a cluster" if applicant.is_replica else ""
+        return Wait(f"no member answers at the URLs of --join{rule}: {seen.failure}")
     obstacle = _find_founding_obstacle(applicant.founding, seen)
     return (
         Wait(f"no cluster answers, and none is founded: {obstacle}")
@@ -309,7 +323,7 @@ def _is_second_voter(view: MemberList, own: MemberRecord | None) -> bool:
 def _add(applicant: Applicant, seen: Seen, view: MemberList) -> Step:
     return (
         _check_peer_urls(applicant, seen)
-        or _wait_for_place(applicant, view, None)
+        or _wait_for_place(applicant, seen, view, None)
         or _wait_for_size(applicant, seen)
         or Add(view)
     )
@@ -321,7 +335,7 @@ def _replace(applicant: Applicant, seen: Seen, view: MemberList, old: MemberReco
         _check_peer_urls(applicant, seen)  # check first, so that adding cannot fail after the removal
         or _wait_for_health(seen, voters)
         or _wait_for_dials(seen, view, old, voters)
-        or _wait_for_place(applicant, view, old)
+        or _wait_for_place(applicant, seen, view, old)
         or _wait_for_size(applicant, seen)
         or Remove(view, old)
     )
@@ -357,12 +371,20 @@ def _wait_for_dials(
     )
 
 
-def _wait_for_place(applicant: Applicant, view: MemberList, old: MemberRecord | None) -> Wait | None:
+def _wait_for_place(
+    applicant: Applicant, seen: Seen, view: MemberList, old: MemberRecord | None
+) -> Wait | None:
+    """Wait until every member would accept one more learner. One that refuses it would keep another list."""
     learners = [member for member in view.members if member.is_learner and member is not old]
-    if len(learners) < applicant.learners_max:
-        return None
-    reached = f"--max-learners={applicant.learners_max} is reached; learners: {_names(learners) or 'none'}"
-    raising = f"restart this member and all others with --max-learners={len(learners) + 1}"
+    limits = {peer: seen.learner_limits[peer.id] for peer in view.members if peer.id in seen.learner_limits}
+    lowest = min([applicant.learners_max, *limits.values()])
+    if len(learners) < lowest:
+        # Replicas are often started together. Each then sees a free place, but all of them stay.
+        return _wait_for_equal_limits(limits) if applicant.is_replica and old is None else None
+    full = [peer for peer, limit in limits.items() if limit == lowest < applicant.learners_max]
+    place = f" at {_names(full)}" if full else ""
+    reached = f"--max-learners={lowest} is reached{place}; learners: {_names(learners) or 'none'}"
+    raising = describe_raising(applicant, len(learners))
     if not learners:
         return Wait(f"{reached}. To continue, {raising}")
     removals = " or ".join(f"`etcdpyctl member remove {learner.id:x}`" for learner in learners)
@@ -370,6 +392,13 @@ def _wait_for_place(applicant: Applicant, view: MemberList, old: MemberRecord | 
         f"{reached}. A learner that is joining frees its place soon, but a read replica or a backup learner "
         f"never does: remove it with {removals}, or {raising}"
     )
+
+
+def _wait_for_equal_limits(limits: Mapping[MemberRecord, int]) -> Wait | None:
+    highest = max(limits.values(), default=0)
+    lower = [peer for peer, limit in limits.items() if limit < highest]
+    advice = f"restart {_names(lower)} with --max-learners={highest}"
+    return Wait(f"the members have different limits of learners: {advice}") if lower else None
 
 
 def _wait_for_size(applicant: Applicant, seen: Seen) -> Step | None:

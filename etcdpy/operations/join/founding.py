@@ -12,7 +12,7 @@ def founding_cluster(config: Config) -> Cluster | None:
     Raises:
         BootstrapError, ConfigError: the flag is invalid.
     """
-    if not config.has_initial_cluster or config.is_joining:
+    if not config.has_initial_cluster or config.is_joining or config.learner_serves_clients:
         return None
     urls_by_name = check_initial_cluster(config)
     if config.name not in urls_by_name:

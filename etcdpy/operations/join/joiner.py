@@ -8,7 +8,7 @@ from dataclasses import replace
 from etcdpy.api.peer.initial_cluster import is_version_reported, resolve_url
 from etcdpy.api.peer.port import peer_client
 from etcdpy.client.errors import EtcdError
-from etcdpy.config.validation import check_initial_cluster, check_replica
+from etcdpy.config.validation import check_initial_cluster
 from etcdpy.foundation.advice import SEE_RECOVERY
 from etcdpy.operations.fencing.files import is_set_aside
 from etcdpy.operations.join.archive_check import find_obstacle, wait_or_refuse
@@ -22,9 +22,11 @@ from etcdpy.operations.join.decision import (
     Remove,
     Wait,
     decide,
+    describe_raising,
     has_smaller_quota,
 )
 from etcdpy.operations.join.founding import founding_cluster
+from etcdpy.operations.join.lost_vote import remember_vote
 from etcdpy.operations.join.survey import Survey
 from etcdpy.operations.join.waiting_port import WaitingPort
 from etcdpy.server.apply.quota import QUOTA_BYTES_DEFAULT
@@ -43,6 +45,7 @@ lazy from etcdpy.state.cluster.bootstrap import Cluster
 PAUSE_S_MIN = 0.05
 PAUSE_S_MAX = 0.5
 REPEAT_LOG_S = 30.0
+TEXT_TOO_MANY_LEARNERS = "etcdserver: too many learner members in cluster"
 
 
 async def find_place(
@@ -57,7 +60,6 @@ async def find_place(
         BootstrapError, ConfigError: the settings conflict with each other or with the cluster.
         OSError: one of the member's addresses cannot be bound.
     """
-    check_replica(config)
     applicant, listed = await _read_settings(config)
     if is_set_aside(layout(config)):
         applicant = replace(applicant, founding=None)
@@ -70,7 +72,7 @@ async def find_place(
         http = peer_client(config, tls)
         stack.push_async_callback(http.close)
         await stack.enter_async_context(port.serving(config))
-        steps = _Steps(applicant, Survey(applicant, listed, api, http, port), api, http, log)
+        steps = _Steps(config, applicant, Survey(applicant, listed, api, http, port), api, http, log)
         place = await steps.run()
         while isinstance(place, Found) and find_data is not None:
             obstacle = await find_obstacle(config, log, find_data)
@@ -99,9 +101,8 @@ async def promote(member: Member, log: Logger, root_password: str) -> None:
     """Keep requesting this learner's promotion until it is a voter. An operator may also promote it.
 
     Raises:
-        ConfigError: a credentials file cannot be read, or the member is a read replica.
+        ConfigError: a credentials file cannot be read.
     """
-    check_replica(member.config)
     waiting = _Waiting(log, "waiting for the promotion to a voter")
     api = ClusterApi(member.config, root_password, log)
     # This member's own port accepts connections, but answers only after the promotion.
@@ -137,7 +138,13 @@ async def _read_settings(config: Config) -> tuple[Applicant, list[tuple[str, ...
     listed: list[tuple[str, ...]] = [urls for name, urls in urls_by_name.items() if name != config.name]
     quota_bytes = config.quota_backend_bytes or QUOTA_BYTES_DEFAULT
     applicant = Applicant(
-        config.name, peer_urls, config.max_learners, founding, config.advertise_client_urls, quota_bytes
+        config.name,
+        peer_urls,
+        config.max_learners,
+        founding,
+        config.advertise_client_urls,
+        quota_bytes,
+        config.learner_serves_clients,
     )
     return applicant, listed
 
@@ -146,8 +153,15 @@ class _Steps:
     """The loop that surveys the cluster, decides and acts. Each change is followed by a new survey."""
 
     def __init__(
-        self, applicant: Applicant, survey: Survey, api: ClusterApi, http: HttpClient, log: Logger
+        self,
+        config: Config,
+        applicant: Applicant,
+        survey: Survey,
+        api: ClusterApi,
+        http: HttpClient,
+        log: Logger,
     ) -> None:
+        self._config = config
         self._applicant = applicant
         self._survey = survey
         self._api = api
@@ -202,6 +216,8 @@ class _Steps:
         try:
             client = self._api.client_for(step.view.cluster_id, self._survey.listings)
             if isinstance(step, Remove):
+                if not step.member.is_learner:
+                    remember_vote(self._config)
                 await client.member_remove(step.member.id)
                 self._log.warn("removed the member that has lost its data", member_id=f"{step.member.id:x}")
             else:
@@ -211,7 +227,11 @@ class _Steps:
             if is_denial(error):
                 raise BootstrapError(describe_denial(error)) from None
             change = "remove the former member" if isinstance(step, Remove) else "add a learner"
-            await self._waiting.pause(f"the cluster does not {change} yet: {error}")
+            reason = f"the cluster does not {change} yet: {error}"
+            if error.text == TEXT_TOO_MANY_LEARNERS:  # etcd does not report its limit
+                learners = sum(member.is_learner for member in step.view.members)
+                reason += f". If that lasts, {describe_raising(self._applicant, learners)}"
+            await self._waiting.pause(reason)
         else:
             self._waiting.reset()
 

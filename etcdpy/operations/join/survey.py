@@ -86,9 +86,11 @@ class Survey:
             member for member in known if not member.is_learner and own_urls.isdisjoint(member.peer_urls)
         ]
         peers = list(dict.fromkeys([*self._listed, *(voter.peer_urls for voter in voters)]))
-        (self.listings, answers), taken = await asyncio.gather(
+        learners = [member for member in known if member.is_learner and own_urls.isdisjoint(member.peer_urls)]
+        (self.listings, answers), taken, of_learners = await asyncio.gather(
             self._ask_ports([*self._api.join_urls, *self._api.usable_urls(known)], peers),
             asyncio.gather(*map(self._is_taken, self._applicant.peer_urls)),
+            asyncio.gather(*(self._fetch_report(learner.peer_urls) for learner in learners)),
         )
         by_urls = dict(zip(peers, answers, strict=True))
         founders = () if self._applicant.founding is None else self._applicant.founding.others
@@ -118,6 +120,11 @@ class Survey:
             is_denied=denial is not None,
             space=space,
             remote_url=remote_url,
+            learner_limits={
+                report.member_id: report.learners_max
+                for report in (*reports.values(), *of_learners)
+                if report is not None and report.learners_max is not None
+            },
         )
 
     async def _ask_ports(self, urls: Sequence[Url], peers: list[Urls]) -> tuple[list[Listing], list[_Answer]]:

@@ -32,6 +32,7 @@ class FoundingReport:
         client_urls: the client URLs that the member advertises and listens on.
         process: a random string that lets an empty member recognise its own response.
         was_called: whether a member of an earlier cluster has contacted this empty member.
+        learners_max: the `--max-learners` of a member that has data; None if it is not reported.
     """
 
     stage: Stage
@@ -40,6 +41,7 @@ class FoundingReport:
     client_urls: tuple[str, ...] = ()
     process: str = ""
     was_called: bool = False
+    learners_max: int | None = None
 
     def encode(self) -> bytes:
         return json.dumps(asdict(self)).encode()
@@ -56,6 +58,7 @@ class FoundingReport:
                 string_list(fields, "client_urls"),
                 str(fields["process"]),
                 fields.get("was_called") is True,
+                limit if isinstance(limit := fields.get("learners_max"), int) else None,
             )
         except KeyError, ValueError:
             return cls(Stage.USED)

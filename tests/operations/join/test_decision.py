@@ -304,3 +304,24 @@ def test_a_member_without_a_learners_place_names_the_ways_out(members):
     reason = decide(JOINER, running(*members, LEARNER)).reason
     assert f"`etcdpyctl member remove {LEARNER.id:x}`" in reason
     assert reason.endswith("restart this member and all others with --max-learners=2")
+
+
+REPLICA = replace(JOINER, learners_max=4, is_replica=True)
+
+
+@pytest.mark.parametrize(
+    ("learners", "limits", "text"),
+    [
+        ((LEARNER,), {2: 4, 3: 1}, "--max-learners=1 is reached at m3 "),
+        ((LEARNER,), {2: 4, 3: 4, 9: 1}, "--max-learners=1 is reached at m9 "),
+        ((LEARNER,), {2: 1, 3: 1}, "all others with --max-learners=4 or more: one for each replica"),
+        ((), {2: 4, 3: 1}, "restart m3 (http://m3:2380) with --max-learners=4"),
+    ],
+)
+def test_no_learner_is_added_that_another_member_could_refuse(learners, limits, text):
+    assert text in decide(REPLICA, running(M2, M3, *learners, learner_limits=limits)).reason
+    assert type(decide(REPLICA, running(M2, M3, *learners, learner_limits=dict.fromkeys(limits, 2)))) is Add
+
+
+def test_different_limits_do_not_delay_a_replacement_that_all_accept():
+    assert type(decide(REPLICA, running(M1, M2, M3, learner_limits={2: 4, 3: 1}))) is Remove

@@ -4,7 +4,6 @@ import asyncio
 import re
 import shutil
 from dataclasses import replace
-from types import SimpleNamespace
 
 import pytest
 
@@ -17,7 +16,6 @@ from etcdpy.config.validation import check
 from etcdpy.config.value_types import ConfigError
 from etcdpy.operations.join.cluster_api import ClusterApi
 from etcdpy.operations.join.founding import founding_cluster
-from etcdpy.operations.join.joiner import promote
 from etcdpy.server.startup.bootstrap import DataDirectoryError
 from etcdpy.state.cluster import MemberRecord, Url
 from etcdpy.state.cluster.bootstrap import BootstrapError
@@ -40,7 +38,6 @@ JOIN = "--join=http://127.0.0.1:1"
         ([JOIN, "--join-optional-urls=http://root:s3cret@127.0.0.1:1"], "must not contain credentials"),
         (["--join-optional-urls=http://127.0.0.1:1"], "needs --join"),
         ([JOIN, "--discovery-srv=localhost"], "cannot be combined with discovery"),
-        ([JOIN, "--learner-serves-clients"], "cannot be combined with --join, which promotes"),
     ],
 )
 def test_bad_settings_are_refused_without_showing_secrets(flags, error):
@@ -148,16 +145,6 @@ def test_embedded_member_joins_but_not_with_a_database_whose_log_is_missing(tmp_
                 await embed.start(config, Logger.silent())
 
     asyncio.run(scenario())
-
-
-def test_an_embedded_read_replica_neither_joins_nor_requests_its_promotion(tmp_path):
-    config = replace(
-        Config.for_test(tmp_path), join=(Url("http://127.0.0.1:1"),), learner_serves_clients=True
-    )
-    restarted = SimpleNamespace(config=config, is_learner=True)
-    for step in (embed.start(config, Logger.silent()), promote(restarted, Logger.silent(), "")):
-        with pytest.raises(ConfigError, match="cannot be combined with --join"):
-            asyncio.run(asyncio.wait_for(step, 30))
 
 
 def test_an_empty_variable_is_ignored_beside_a_config_file(tmp_path):
