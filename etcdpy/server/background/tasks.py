@@ -22,6 +22,7 @@ from etcdpy.server.background.hashing import Hashing
 from etcdpy.server.background.lease_expiry import LeaseExpiry
 from etcdpy.server.background.publishing import Publishing
 from etcdpy.server.background.raft_snapshots import RaftSnapshots
+from etcdpy.server.background.replica_lag import ReplicaLag
 from etcdpy.server.background.watch_delivery import WatchDelivery
 from etcdpy.server.base.proposals import ignore_result
 from etcdpy.server.repair.repair import Repair
@@ -113,6 +114,7 @@ class BackgroundTasks:
         self.corruption = CorruptionMonitor(member, peers.calls, self.hashing)
         self.space = Space(member, storage, peers, self.transfers, platform, hooks.on_action)
         self.publishing = Publishing(member, hooks.on_published)
+        self.replica_lag = ReplicaLag(member, platform.boot_clock)
         self.scrubber = Scrubber(member, platform)
         self.compactions = Compactions(member, self.space.volumes, timer, self.scrubber.restart)
         self.watch_delivery = WatchDelivery(

@@ -224,6 +224,7 @@ class RaftLoop:
         # then look healthy, and its watchers would not move to another member.
         if member.is_read_replica:
             member.node.forget_silent_leader()
+            self._background.replica_lag.tick()
         self._background.tick(now)
         if self._flush.needs_check or self._background.has_changes:
             self._check_flush()

@@ -102,6 +102,7 @@ GAUGES = {
     "etcdpy_peer_url_ignored": "1 if the cluster has other URLs than --initial-advertise-peer-urls.",
     "etcdpy_container_network": "1 in a container of Docker or Podman that has its own network.",
     "etcdpy_deployment_info": "1 in Compose or a StatefulSet, whose members or name the label has.",
+    "etcdpy_replica_lag_seconds": "This replica has all writes older than this; +Inf until it catches up.",
     "etcdpy_join_login_refused": "1 if the cluster would refuse this member's password for --join.",
     "etcdpy_db_file_size_bytes": (
         "Size of the database file, including the tables that do not count towards the quota."

@@ -35,6 +35,8 @@ def member_families(
     """Yield all metrics. `unix_s` is the current time."""
     yield from _identity(member, background.force_flag)
     yield from _raft(member)
+    if member.is_read_replica:
+        yield single("etcdpy_replica_lag_seconds", background.replica_lag.seconds)
     yield from _applying(member)
     yield from _scheduler(member)
     yield from _requests(member)
