@@ -12,7 +12,7 @@ from etcdpy.operations.doctor.report import plain_command, safe_text
 from etcdpy.proto.sizes import human_bytes
 lazy from etcdpy.operations.doctor.report import DoctorReport, Finding, MemberRow, Program
 
-HEADINGS: Final = ("member", "id", "role", "url", "server", "size", "quota")
+HEADINGS: Final = ("member", "id", "role", "url", "server", "size", "quota", "lag")
 
 
 def report_text(report: DoctorReport, *, has_borders: bool, program: Program = plain_command) -> str:
@@ -21,8 +21,10 @@ def report_text(report: DoctorReport, *, has_borders: bool, program: Program = p
         verdict = f"{report.level.name}: Nothing was found, but some checks were not possible."
     parts = [_paragraph(f"{verdict} {report.summary}")]
     if report.members:
-        rows = [[safe_text(cell) or "-" for cell in _cells(member)] for member in report.members]
-        parts.append((table_text if has_borders else columns_text)(HEADINGS, rows))
+        has_lag = any(member.lag_seconds is not None for member in report.members)
+        headings = HEADINGS if has_lag else HEADINGS[:-1]
+        rows = [[safe_text(cell) or "-" for cell in _cells(row)[: len(headings)]] for row in report.members]
+        parts.append((table_text if has_borders else columns_text)(headings, rows))
     notes = (_paragraph(note, "    ") for note in report.notes)
     parts += ["".join(_findings(report, program)), "".join(notes), "".join(_unchecked(report))]
     return "\n".join(filter(None, parts))
@@ -30,7 +32,8 @@ def report_text(report: DoctorReport, *, has_borders: bool, program: Program = p
 
 def _cells(row: MemberRow) -> list[str]:
     sizes = [human_bytes(size) if size else "" for size in (row.size_bytes, row.quota_bytes)]
-    return [row.name, row.id, row.role, row.url, row.server, *sizes]
+    lag = "" if row.lag_seconds is None else f"{row.lag_seconds:,.1f} s"
+    return [row.name, row.id, row.role, row.url, row.server, *sizes, lag]
 
 
 def _findings(report: DoctorReport, program: Program) -> Iterator[str]:

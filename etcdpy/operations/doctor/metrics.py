@@ -26,6 +26,7 @@ _SENT_BYTES: Final = "etcd_network_peer_sent_bytes_total"
 _WRITABLE_BYTES: Final = "etcdpy_volume_writable_bytes"
 _UNARCHIVED_AGE: Final = "etcdpy_backup_unarchived_age_seconds"
 _DROPPED_AUDIT_LINES: Final = "etcdpy_audit_dropped_lines_total"
+_REPLICA_LAG: Final = "etcdpy_replica_lag_seconds"
 _SPLIT_BRAIN: Final = "etcdpy_split_brain"
 _OTHER_CLUSTER: Final = "etcdpy_recovery_other_cluster"
 _LEFT_OUT_WRITES: Final = "etcdpy_recovery_left_out_writes"
@@ -68,6 +69,8 @@ def parse_metrics(text: str) -> Metrics:
         is_etcdpy="Python" in labels_of("etcd_server_go_version").get("server_go_version", ""),
         release=labels_of("etcdpy_build_info").get("version", ""),
         has_leader=value("etcd_server_has_leader") > 0,
+        is_learner=value("etcd_server_is_learner") > 0,
+        replica_lag_s=value(_REPLICA_LAG) if series[_REPLICA_LAG] else None,
         started_at=value("process_start_time_seconds") or None,
         leader_changes=int(value("etcd_server_leader_changes_seen_total")),
         quota_bytes=int(value("etcd_server_quota_backend_bytes")),

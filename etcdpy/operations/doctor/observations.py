@@ -122,6 +122,7 @@ class Metrics:
 
     Attributes:
         release: the version of etcdpy; empty for etcd.
+        replica_lag_s: None unless the member is a read replica that has caught up since its start.
         connected_peers: the members whose peer port this member can reach. A connection dialled by either
             side carries raft messages in both directions.
         foreign_peers: the members that this member rejects because they have a different history id.
@@ -144,6 +145,8 @@ class Metrics:
     is_etcdpy: bool = False
     release: str = ""
     has_leader: bool = True
+    is_learner: bool = False
+    replica_lag_s: float | None = None
     started_at: float | None = None
     leader_changes: int = 0
     quota_bytes: int = 0
@@ -282,6 +285,13 @@ class Contact:
         if self.status is not None:
             return self.status.header.member_id
         return 0 if self.metrics is None else self.metrics.member_id
+
+    @property
+    def is_learner(self) -> bool:
+        """Whether the member reports that it is a learner. Its metrics need no login."""
+        if self.status is not None:
+            return self.status.isLearner
+        return self.metrics is not None and self.metrics.is_learner
 
     @property
     def lists_itself(self) -> bool:

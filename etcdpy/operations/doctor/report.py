@@ -71,7 +71,11 @@ class Unchecked:
 
 @dataclass(frozen=True, slots=True)
 class MemberRow:
-    """One row of the member table. Unknown strings are empty, and unknown numbers are 0."""
+    """One row of the member table. Unknown strings are empty, and unknown numbers are 0.
+
+    Attributes:
+        lag_seconds: None unless the member is a read replica that reports its lag.
+    """
 
     id: str
     name: str
@@ -81,6 +85,7 @@ class MemberRow:
     size_bytes: int
     in_use_bytes: int
     quota_bytes: int
+    lag_seconds: float | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

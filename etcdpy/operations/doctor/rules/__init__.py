@@ -183,6 +183,7 @@ def _row(member: SeenMember, quorum: Quorum) -> MemberRow:
     program = "" if metrics is None else "etcd "
     if metrics is not None and metrics.is_etcdpy:
         program = f"etcdpy {metrics.release}, API "
+    lag_s = None if metrics is None else metrics.replica_lag_s
     return MemberRow(
         id=f"{member.id:x}",
         name=member.name,
@@ -192,4 +193,5 @@ def _row(member: SeenMember, quorum: Quorum) -> MemberRow:
         size_bytes=0 if status is None else status.dbSize,
         in_use_bytes=0 if status is None else status.dbSizeInUse,
         quota_bytes=max(volumes.quota_bytes(member), 0),
+        lag_seconds=None if lag_s is None else round(lag_s, 1),
     )

@@ -7,6 +7,7 @@ from etcdpy.operations.doctor.report import Finding, Severity, Unchecked
 from etcdpy.operations.doctor.rules.backup import is_backup_learner
 from etcdpy.operations.doctor.rules.damage import is_halted
 from etcdpy.operations.doctor.rules.links import PEER_NETWORK, is_isolated
+from etcdpy.operations.doctor.rules.members import is_read_replica
 from etcdpy.operations.doctor.rules.quorum import MemberState, find_quorum, state_of
 from etcdpy.operations.doctor.rules.remedies import RECOVER
 lazy from etcdpy.operations.doctor.observations import Observations
@@ -100,6 +101,8 @@ def _without_quorum(spare: int | None, seen: Observations) -> Finding:
         "Bring the missing members back with their data; that loses nothing. Mount their volumes, and start "
         f"no empty member without --join. Only if the data of a majority is lost for good: {RECOVER}"
     )
+    if any(map(is_read_replica, seen.members)):
+        remedy += " To fail over to the replicas, follow docs/operate/second-site.md#fail-over."
     return Finding(Severity.FAILING, "no-quorum", text, remedy)
 
 

@@ -140,7 +140,7 @@ def _down(member: SeenMember, url: str, failure: Failure, seen: Observations) ->
     remedy = _DOWN_REMEDIES.get(failure.cause, f"No member is connected to it. {failure.remedy}")
     if not member.is_learner:
         remedy += " Stop no other member meanwhile."
-    # `--join` would promote a learner, which may be a read replica or run the backup.
+    # `--join` would promote a learner that runs the backup.
     if find_quorum(seen).is_confirmed and not member.is_learner:
         remedy += (
             " Only if its data is lost, not just unmounted, start it with an empty directory and --join."
@@ -170,7 +170,9 @@ def _is_peer_host(url: str, member: SeenMember) -> bool:
 
 def is_read_replica(member: SeenMember) -> bool:
     """Return whether a member is a learner that serves clients. Other learners refuse linearizable reads."""
-    return member.is_learner and member.contact is not None and member.contact.read_s is not None
+    has_read = member.contact is not None and member.contact.read_s is not None
+    has_lag = member.metrics is not None and member.metrics.replica_lag_s is not None  # needs no login
+    return member.is_learner and (has_read or has_lag)
 
 
 def describe_replicas(seen: Observations) -> Iterator[str]:
