@@ -17,7 +17,6 @@ from etcdpy.client.settings import BadEndpoint, Endpoint, Settings
 from etcdpy.foundation.durations import parse_duration
 from etcdpy.foundation.redaction import hide_in_user
 from etcdpy.foundation.text_input import check_variable_names, parse_bool, split_list
-lazy from etcdpy.client.settings import Tls
 lazy from etcdpy.client.transport.srv import srv_endpoints
 
 
@@ -57,14 +56,14 @@ def read_settings(given: Mapping[str, Any]) -> Settings:
         if name not in given and _text(flag):
             found[name] = _parse(flag, parse, None)
     if "tls" not in given:
-        found["tls"] = _read_tls()
+        found["tls"] = TlsOptions.from_flags(_text, _is_set).load()
     if "endpoints" not in given and (endpoints := _read_endpoints()):
         found["endpoints"] = endpoints
     settings = Settings(**{**found, **given})
     # A shell often keeps the certificates of another cluster, and etcdctl ignores them for `http://`. With a
     # login or a demand for TLS they stay, so that the client refuses the endpoint and sends no secret.
     has_secret = settings.password is not None or settings.token
-    is_optional = "tls" not in given and not has_secret and _parse("insecure-transport", parse_bool, True)
+    is_optional = "tls" not in given and not has_secret and _is_set("insecure-transport")
     if is_optional and not any(Endpoint.parse(text).is_secure(settings.tls) for text in settings.endpoints):
         return replace(settings, tls=None)
     return settings
@@ -90,22 +89,11 @@ def _read_credentials(given: Mapping[str, Any]) -> dict[str, Any]:
     return {"user": user, "password": password}
 
 
-def _read_tls() -> Tls | None:
-    return TlsOptions(
-        cert=_text("cert"),
-        key=_text("key"),
-        cacert=_text("cacert"),
-        server_name="" if _parse("insecure-discovery", parse_bool, True) else _text("discovery-srv"),
-        insecure_transport=_parse("insecure-transport", parse_bool, True),
-        skip_verify=_parse("insecure-skip-tls-verify", parse_bool, False),
-    ).load()
-
-
 def _read_endpoints() -> tuple[str, ...]:
     domain = _text("discovery-srv")
     if not domain:
         return _parse("endpoints", _parse_endpoints, ())
-    https_only = not _parse("insecure-discovery", parse_bool, True)
+    https_only = not _is_set("insecure-discovery")
     return srv_endpoints(domain, name=_text("discovery-srv-name"), https_only=https_only)
 
 
@@ -114,6 +102,10 @@ def _parse_endpoints(text: str) -> tuple[str, ...]:
     if not endpoints:
         raise BadEndpoint(f"{text!r} names no endpoint")
     return endpoints
+
+
+def _is_set(flag: str) -> bool:
+    return _parse(flag, parse_bool, flag in ("insecure-discovery", "insecure-transport"))
 
 
 def _parse[T](flag: str, parse: Callable[[str], T], default: T) -> T:

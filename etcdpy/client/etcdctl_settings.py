@@ -3,6 +3,7 @@
 This module avoids heavy imports, so that a command line can be parsed before the gRPC library is loaded.
 """
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
@@ -25,6 +26,18 @@ class TlsOptions:
     server_name: str = ""
     insecure_transport: bool = True
     skip_verify: bool = False
+
+    @classmethod
+    def from_flags(cls, text: Callable[[str], str], is_set: Callable[[str], bool]) -> TlsOptions:
+        """Return the options, given functions that return the value of a flag or of its variable."""
+        return cls(
+            cert=text("cert"),
+            key=text("key"),
+            cacert=text("cacert"),
+            server_name="" if is_set("insecure-discovery") else text("discovery-srv"),
+            insecure_transport=is_set("insecure-transport"),
+            skip_verify=is_set("insecure-skip-tls-verify"),
+        )
 
     def load(self) -> Tls | None:
         """Read the files and return the TLS settings, or None for plain TCP. Raises OSError, ValueError."""

@@ -334,14 +334,7 @@ def read_tls_options(options: Options) -> TlsOptions:
     for name in ("cert", "key", "cacert"):
         if name in options.given and not options.text(name):
             raise CommandError(f"empty string is passed to --{name} option", EXIT_BAD_ARGUMENTS)
-    return TlsOptions(
-        cert=options.text("cert"),
-        key=options.text("key"),
-        cacert=options.text("cacert"),
-        server_name="" if options.is_set("insecure-discovery") else options.text("discovery-srv"),
-        insecure_transport=options.is_set("insecure-transport"),
-        skip_verify=options.is_set("insecure-skip-tls-verify"),
-    )
+    return TlsOptions.from_flags(options.text, options.is_set)
 
 
 def read_credentials(
