@@ -17,13 +17,13 @@ from etcdpy.proto.sizes import human_bytes
 from etcdpy.raft.messages import ConfState, Snapshot
 from etcdpy.server.snapshots import (
     CONSISTENT_INDEX,
-    LOCK_SUFFIX,
     BadSnapshot,
     IncomingFile,
     ReceivedDatabases,
 )
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import NAMES, Backend, Bucket
+from etcdpy.storage.backend.environment import readers_of
 from etcdpy.storage.backend.volume import volume_of
 lazy from etcdpy.operations.backup.archive import Archive
 lazy from etcdpy.operations.backup.format import BaseManifest
@@ -94,7 +94,7 @@ def temporary_backend(path: Path) -> Iterator[Backend]:
     finally:
         backend.abandon()
         path.unlink(missing_ok=True)
-        path.with_name(path.name + LOCK_SUFFIX).unlink(missing_ok=True)
+        readers_of(path).unlink(missing_ok=True)
 
 
 @contextmanager

@@ -25,7 +25,7 @@ from etcdpy.operations.offline.file_kind import HEAD_BYTES, explain_unreadable, 
 from etcdpy.operations.offline.log_lines import log_info
 from etcdpy.operations.offline.ownership import create_for_owner, find_owner, hand_over
 from etcdpy.proto.version import ETCD_VERSION
-from etcdpy.server.snapshots import CONF_STATE, LOCK_SUFFIX, encode_conf_state
+from etcdpy.server.snapshots import CONF_STATE, encode_conf_state
 from etcdpy.state.cluster.membership import Membership
 from etcdpy.state.cluster.version import Version
 from etcdpy.state.mvcc.compaction import SCHEDULED
@@ -34,6 +34,7 @@ from etcdpy.state.mvcc.record_import import import_records
 from etcdpy.state.mvcc.records import encode_revision, main_of
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Backend, BackendCorrupt, BackendError, Bucket
+from etcdpy.storage.backend.environment import readers_of
 from etcdpy.storage.backend.replacement import complete_path, unplaced_copy
 lazy from etcdpy.state.cluster.v2_format import ClusterState
 
@@ -231,7 +232,7 @@ def write_database(
 @contextmanager
 def open_lmdb(path: Path) -> Iterator[Backend]:
     """Open an etcdpy database. On exit, close it without flushing and remove its lock file."""
-    create_for_owner(path, path.with_name(path.name + LOCK_SUFFIX))
+    create_for_owner(path, readers_of(path))
     backend = Backend.open(path)
     try:
         yield backend
@@ -246,7 +247,7 @@ def _remove_lmdb_lock(path: Path) -> None:
     The file is not needed after the database is closed. If it were owned by another user, it would prevent
     the server from starting.
     """
-    path.with_name(path.name + LOCK_SUFFIX).unlink(missing_ok=True)
+    readers_of(path).unlink(missing_ok=True)
 
 
 def _check_version(membership: Membership) -> None:

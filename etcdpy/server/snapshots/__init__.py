@@ -19,7 +19,7 @@ from etcdpy.server.snapshots.contents import (
     encode_conf_state,
 )
 from etcdpy.server.snapshots.incoming import IncomingFile
-from etcdpy.server.snapshots.receiving import LOCK_SUFFIX, BadSnapshot, ReceivedDatabases
+from etcdpy.server.snapshots.receiving import BadSnapshot, ReceivedDatabases
 from etcdpy.server.snapshots.sending import SnapshotSender
 from etcdpy.server.snapshots.stream import SnapshotAborted, SnapshotReader
 
@@ -27,7 +27,6 @@ __all__ = [
     "CONF_STATE",
     "CONSISTENT_INDEX",
     "FIRST_WITH_STORAGE_VERSION",
-    "LOCK_SUFFIX",
     "STORAGE_VERSION",
     "TERM",
     "BadSnapshot",

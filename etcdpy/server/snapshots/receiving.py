@@ -22,11 +22,10 @@ from etcdpy.state.mvcc import CorruptStore
 from etcdpy.state.mvcc.record_import import import_records
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Backend, Bucket
+from etcdpy.storage.backend.environment import READERS_SUFFIX, readers_of
 lazy from etcdpy.raft.messages import Snapshot
 lazy from etcdpy.server.base.extension import Extension
 lazy from etcdpy.storage.backend.long_keys import Row
-
-LOCK_SUFFIX = "-lock"
 
 
 class BadSnapshot(Exception):
@@ -71,7 +70,7 @@ class ReceivedDatabases:
         except BaseException:
             _remove(staging)
             raise
-        _remove_lock(staging)
+        readers_of(staging).unlink(missing_ok=True)
         posix_files.rename(staging, target)
         sync_path(self._directory)
 
@@ -81,14 +80,14 @@ class ReceivedDatabases:
         Raises:
             OSError: no database was received for that index.
         """
-        _remove_lock(place)
+        readers_of(place).unlink(missing_ok=True)
         posix_files.rename(self.path(index), place)
         sync_path(self._directory)
 
     def clean(self, up_to_index: int | None = None) -> None:
         """Remove the databases up to `up_to_index`. If it is None, remove all, even incomplete ones."""
         if up_to_index is None:
-            patterns = ("*.snap.db", "*.snap.db" + LOCK_SUFFIX)
+            patterns = ("*.snap.db", "*.snap.db" + READERS_SUFFIX)
             paths = [path for pattern in patterns for path in list_directory(self._directory, pattern)]
         else:
             complete = list_directory(self._directory, "[0-9a-f]*.snap.db")
@@ -145,9 +144,4 @@ def _check_index(backend: Backend, head: Snapshot) -> None:
 
 def _remove(path: Path) -> None:
     path.unlink(missing_ok=True)
-    _remove_lock(path)
-
-
-def _remove_lock(path: Path) -> None:
-    """Remove the lock file that LMDB has created for a database. It contains no data."""
-    path.with_name(path.name + LOCK_SUFFIX).unlink(missing_ok=True)
+    readers_of(path).unlink(missing_ok=True)
