@@ -11,10 +11,11 @@ from pathlib import Path
 from typing import Any
 lazy import socket
 
+from etcdpy.foundation.addresses import join_host_port
 from etcdpy.foundation.systems.sockets import (
     BINDS_ADDRESS_TWICE,
 )
-from etcdpy.net.http1.listening import bind, is_wildcard, join_host_port, listen, naming_address
+from etcdpy.net.http1.listening import bind, is_wildcard, listen, naming_address
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.state.cluster.urls import Url
 

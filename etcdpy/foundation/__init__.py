@@ -15,7 +15,7 @@
     escaping        makes untrusted text safe to print
     similar_names   the name that a mistyped one stands for
     redaction       removes passwords from URLs and messages
-    addresses       the host in a client's address
+    addresses       splits and joins `host:port`
     repeats         limits how often an event is logged
     periodic        periodic actions that share one timer
     systems         the differences between operating systems

@@ -1,4 +1,4 @@
-"""The addresses of clients, as a connection reports them."""
+"""Splits and joins addresses of the form `host:port`."""
 
 
 def host_of(peer: str) -> str:
@@ -6,3 +6,8 @@ def host_of(peer: str) -> str:
     if peer.startswith("["):
         return peer[1:].partition("]")[0]
     return peer.partition(":")[0] if peer.count(":") == 1 else peer
+
+
+def join_host_port(host: str, port: int) -> str:
+    """Return `host:port`, with an IPv6 address in brackets."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -7,7 +7,7 @@ otherwise disconnect all clients and peers at once.
 import asyncio
 from typing import Final
 
-from etcdpy.net.http1.listening import join_host_port
+from etcdpy.foundation.addresses import join_host_port
 from etcdpy.net.tls.certificates import BadCertificate
 from etcdpy.net.tls.contexts import Connection
 lazy from etcdpy.config.logs.logger import Logger

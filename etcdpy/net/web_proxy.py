@@ -13,6 +13,7 @@ from typing import Final
 from urllib.parse import quote, unquote, urlsplit
 lazy import socket
 
+from etcdpy.foundation.addresses import join_host_port
 from etcdpy.foundation.text_input import is_quoted, split_list
 lazy from etcdpy.net.dialing import dial_blocking
 
@@ -54,17 +55,17 @@ class WebProxy:
     def url(self) -> str:
         """The URL for grpcio, including the password."""
         login = f"{quote(self.login, safe=':')}@" if self.login else ""
-        return f"http://{login}{_authority(self.host, self.port)}"
+        return f"http://{login}{join_host_port(self.host, self.port)}"
 
     def connect(self, host: str, port: int, timeout_s: float) -> socket.socket:
         """Return a connection to a server behind the proxy. Blocks. Raises OSError."""
         try:
             with ExitStack() as stack:
                 connection = stack.enter_context(dial_blocking(self.host, self.port, timeout_s))
-                self._request(connection, _authority(host, port))
+                self._request(connection, join_host_port(host, port))
                 stack.pop_all()
         except (OSError, UnicodeError) as error:
-            raise ConnectionError(f"proxy {_authority(self.host, self.port)}: {error}") from error
+            raise ConnectionError(f"proxy {join_host_port(self.host, self.port)}: {error}") from error
         return connection
 
     def _request(self, connection: socket.socket, target: str) -> None:
@@ -100,7 +101,3 @@ def _matches(exception: str, host: str, port: int) -> bool:
 
 def _variable(name: str) -> str:
     return (os.environ.get(name) or os.environ.get(name.lower(), "")).strip()
-
-
-def _authority(host: str, port: int) -> str:
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

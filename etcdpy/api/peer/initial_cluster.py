@@ -20,8 +20,8 @@ from etcdpy.api.peer.srv_discovery import find_by_srv
 from etcdpy.config.removed_flags import DISCOVERY_REPLACEMENT
 from etcdpy.config.unsupported import NotSupported
 from etcdpy.config.validation import check_initial_cluster
+from etcdpy.foundation.addresses import join_host_port
 from etcdpy.net.http1.client import HttpClient
-from etcdpy.net.http1.listening import join_host_port
 from etcdpy.net.srv_records import DnsResolver
 from etcdpy.proto.version import ETCD_VERSION
 from etcdpy.server.startup.advice import was_replaced

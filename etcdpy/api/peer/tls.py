@@ -10,9 +10,9 @@ import time
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
+from etcdpy.foundation.addresses import join_host_port
 from etcdpy.foundation.memory import memory_bytes
 from etcdpy.foundation.systems.sockets import detach, serve_tls
-from etcdpy.net.http1.listening import join_host_port
 from etcdpy.net.name_lookups import find_addresses, find_names
 from etcdpy.net.revoked_connections import close_revoked
 from etcdpy.net.tasks import cancel_all

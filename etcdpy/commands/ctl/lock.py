@@ -21,6 +21,7 @@ from etcdpy.commands.ctl import responses
 from etcdpy.commands.ctl.client import go_error_text, open_client
 from etcdpy.commands.ctl.watch import run_command
 from etcdpy.foundation.systems.signals import ENDING_SIGNALS
+from etcdpy.foundation.text_input import text_bytes
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, EXIT_ERROR, CommandError
 from etcdpy.proto import kv_pb2 as kv
 from etcdpy.proto import rpc_pb2 as pb
@@ -52,7 +53,7 @@ class Candidate:
         self._calls = LibraryCalls(client)
         with _command_errors():
             self.lease = self._calls.lease(ttl)
-        self.entry = Election(self._calls, _raw(name), ttl, self.lease)
+        self.entry = Election(self._calls, text_bytes(name), ttl, self.lease)
 
     def check(self) -> None:
         """Raise an error unless the lease is held."""
@@ -87,7 +88,7 @@ class Candidate:
     def _campaign(self, proposal: str) -> None:
         with _command_errors():
             try:
-                self.entry.campaign(_raw(proposal))
+                self.entry.campaign(text_bytes(proposal))
             except EtcdError:
                 self.check()
                 raise
@@ -177,7 +178,7 @@ def elect(arguments: Sequence[str], options: Options) -> None:
 
 def _print_leaders(client: CommandClient, name: str) -> None:
     """Print the proposal of each new leader until an RPC fails."""
-    election = Election(LibraryCalls(client), _raw(name), DEFAULT_TTL_SECONDS, None)
+    election = Election(LibraryCalls(client), text_bytes(name), DEFAULT_TTL_SECONDS, None)
     with _command_errors():
         for header, leader in iterate_sync(election._observe()):
             response = pb.RangeResponse(
@@ -193,7 +194,3 @@ def _command_errors() -> Iterator[None]:
         yield
     except EtcdError as error:
         raise CommandError(KEY_IS_GONE if isinstance(error, NotHeld) else go_error_text(error)) from error
-
-
-def _raw(argument: str) -> bytes:
-    return argument.encode("utf-8", "surrogateescape")

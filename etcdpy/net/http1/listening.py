@@ -10,6 +10,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any, Final
 
+from etcdpy.foundation.addresses import join_host_port
 from etcdpy.foundation.systems.sockets import (
     check_port,
     error_reason,
@@ -81,11 +82,6 @@ def naming_address(address: str) -> Iterator[None]:
         reason = error_reason(cause).lower() if cause.errno and cause.errno > 0 else cause
         text = f"listen {address}: bind: {reason}"
         raise OSError(cause.errno, text) if cause.errno else OSError(text) from error
-
-
-def join_host_port(host: str, port: int) -> str:
-    """Return `host:port`, with an IPv6 address in brackets."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def is_wildcard(host: str) -> bool:

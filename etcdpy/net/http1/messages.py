@@ -8,8 +8,8 @@ from io import BytesIO
 from typing import TYPE_CHECKING, Any, NoReturn
 from urllib.parse import parse_qs, unquote
 
+from etcdpy.foundation.addresses import join_host_port
 from etcdpy.net.http1.limits import BODY_STEP_BYTES
-from etcdpy.net.http1.listening import join_host_port
 
 if TYPE_CHECKING:
     Handler = Callable[["Request"], Awaitable["Response | None"]]

@@ -12,7 +12,7 @@ from ipaddress import ip_address
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
-from etcdpy.net.http1.listening import join_host_port
+from etcdpy.foundation.addresses import join_host_port
 from etcdpy.net.http1.responses import error_response
 from etcdpy.state.cluster.urls import is_loopback
 lazy from etcdpy.config.settings import Config

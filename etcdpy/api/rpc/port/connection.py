@@ -21,8 +21,8 @@ from etcdpy.api.rpc.port.floods import FloodBudget
 from etcdpy.api.rpc.port.http2_calls import GrpcConnection
 from etcdpy.api.rpc.port.overload_report import Delay, Reason
 from etcdpy.api.rpc.port.redirection import PREFACE_DELAY_S
+from etcdpy.foundation.addresses import join_host_port
 from etcdpy.net.hang_ups import CHECK_INTERVAL_S, reception, waited_s
-from etcdpy.net.http1.listening import join_host_port
 from etcdpy.net.http2 import PREFACE, Engine, ErrorCode
 from etcdpy.server.base.errors import Stopped
 

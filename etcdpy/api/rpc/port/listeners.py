@@ -20,10 +20,11 @@ from etcdpy.api.rpc.port.overload_report import OverloadReport
 from etcdpy.api.rpc.port.port import Port, PortLimits
 from etcdpy.api.rpc.port.scheme_detection import UndecidedConnection
 from etcdpy.api.rpc.port.timer_wheel import TimerWheel
+from etcdpy.foundation.addresses import join_host_port
 from etcdpy.foundation.memory import memory_bytes
 from etcdpy.foundation.periodic import PeriodicActions
 from etcdpy.foundation.systems.sockets import limit_unsent
-from etcdpy.net.http1.listening import close_listeners, join_host_port, listen, start_listeners
+from etcdpy.net.http1.listening import close_listeners, listen, start_listeners
 from etcdpy.net.http1.server import HttpServer
 from etcdpy.net.http2 import Limits
 from etcdpy.server.process.descriptors import client_connections_max

@@ -4,7 +4,7 @@ from collections.abc import Callable
 lazy import ssl
 
 from etcdpy.api.rpc.port.connection import ServedProtocols
-from etcdpy.net.http1.listening import join_host_port
+from etcdpy.foundation.addresses import join_host_port
 from etcdpy.net.tls.certificates import BadCertificate
 from etcdpy.net.tls.contexts import ReloadingContext
 from etcdpy.net.tls.identity import common_name
