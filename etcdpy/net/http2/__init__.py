@@ -42,10 +42,10 @@ connections share.
 """
 
 from etcdpy.net.http2.engine import Engine
-from etcdpy.net.http2.errors import ConnectionFault, ErrorCode, StreamFault
+from etcdpy.net.http2.errors import ConnectionFault, ErrorCode
 from etcdpy.net.http2.frames import PREFACE
 from etcdpy.net.http2.handler import Handler
-from etcdpy.net.http2.headers import HeaderList, PreparedHeaders, RequestHeaders
+from etcdpy.net.http2.headers import PreparedHeaders, RequestHeaders
 from etcdpy.net.http2.hpack import prepare_headers
 from etcdpy.net.http2.limits import Limits
 from etcdpy.net.http2.queue_memory import QueueMemory
@@ -57,10 +57,8 @@ __all__ = [
     "QueueMemory",
     "RequestHeaders",
     "PreparedHeaders",
-    "HeaderList",
     "prepare_headers",
     "ErrorCode",
     "ConnectionFault",
-    "StreamFault",
     "PREFACE",
 ]

@@ -12,20 +12,13 @@ Nothing here sends a request. Read `membership` first.
     founding    the report that members started with `--join` exchange
 """
 
-from etcdpy.state.cluster.ids import cluster_id, format_id, member_id, parse_id
-from etcdpy.state.cluster.member import MalformedMember, MemberRecord
+from etcdpy.state.cluster.ids import cluster_id
+from etcdpy.state.cluster.member import MemberRecord
 from etcdpy.state.cluster.urls import BadUrl, Url
-from etcdpy.state.cluster.version import BadVersion, Version
 
 __all__ = [
     "BadUrl",
-    "BadVersion",
-    "MalformedMember",
     "MemberRecord",
     "Url",
-    "Version",
     "cluster_id",
-    "format_id",
-    "member_id",
-    "parse_id",
 ]

@@ -41,7 +41,7 @@ Read `store` first.
 from etcdpy.state.mvcc.errors import Compacted, CorruptStore, FutureRevision, MvccError
 from etcdpy.state.mvcc.hash import HashAllJob, HashJob, HashKV
 from etcdpy.state.mvcc.key_index import KeyMeta
-from etcdpy.state.mvcc.range_reader import RangeReader, RangeResult
+from etcdpy.state.mvcc.range_reader import RangeReader
 from etcdpy.state.mvcc.records import Event, EventType
 from etcdpy.state.mvcc.store import Store
 from etcdpy.state.mvcc.txn import WriteTxn
@@ -51,7 +51,6 @@ __all__ = [
     "Store",
     "WriteTxn",
     "WatchHub",
-    "RangeResult",
     "RangeReader",
     "HashAllJob",
     "HashJob",

@@ -47,7 +47,7 @@ from etcdpy.storage.wal.errors import (
     WalError,
 )
 from etcdpy.storage.wal.files import Files, RealFiles, remove_file, replace_file
-from etcdpy.storage.wal.log import SEGMENT_BYTES, SEGMENTS_MAX, Log, exists, snapshot_records
+from etcdpy.storage.wal.log import SEGMENT_BYTES, Log, exists, snapshot_records
 from etcdpy.storage.wal.recovery import DiscardedTail, Recovered, SnapshotRecord
 from etcdpy.storage.wal.snapshot_files import SnapshotFiles, decode_snapshot, encode_snapshot
 
@@ -64,7 +64,6 @@ __all__ = [
     "exists",
     "snapshot_records",
     "SEGMENT_BYTES",
-    "SEGMENTS_MAX",
     "Files",
     "RealFiles",
     "replace_file",

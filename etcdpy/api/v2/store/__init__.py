@@ -20,24 +20,21 @@ index must be the same on all members.
 
 from etcdpy.api.v2.store.dump import dump, import_dump
 from etcdpy.api.v2.store.errors import StoreFault, V2Error
-from etcdpy.api.v2.store.events import NodeView, V2Action, V2Event, format_time
+from etcdpy.api.v2.store.events import V2Action, V2Event, format_time
 from etcdpy.api.v2.store.requests import KEYS_ROOT, apply_request
-from etcdpy.api.v2.store.rows import CorruptRows, V2Rows
+from etcdpy.api.v2.store.rows import CorruptRows
 from etcdpy.api.v2.store.store import V2Store
-from etcdpy.api.v2.store.watchers import V2Watcher, Watchers
+from etcdpy.api.v2.store.watchers import V2Watcher
 
 __all__ = [
     "KEYS_ROOT",
     "V2Action",
     "CorruptRows",
     "V2Event",
-    "NodeView",
-    "V2Rows",
     "V2Store",
     "StoreFault",
     "V2Error",
     "V2Watcher",
-    "Watchers",
     "apply_request",
     "dump",
     "format_time",
