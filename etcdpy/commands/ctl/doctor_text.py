@@ -32,7 +32,7 @@ def report_text(report: DoctorReport, *, has_borders: bool, program: Program = p
 
 def _cells(row: MemberRow) -> list[str]:
     sizes = [human_bytes(size) if size else "" for size in (row.size_bytes, row.quota_bytes)]
-    lag = "" if row.lag_seconds is None else f"{row.lag_seconds:,.1f} s"
+    lag = "" if row.lag_seconds is None else f"{row.lag_seconds:,} s"
     return [row.name, row.id, row.role, row.url, row.server, *sizes, lag]
 
 

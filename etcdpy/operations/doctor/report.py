@@ -74,7 +74,7 @@ class MemberRow:
     """One row of the member table. Unknown strings are empty, and unknown numbers are 0.
 
     Attributes:
-        lag_seconds: None unless the member is a read replica that reports its lag.
+        lag_seconds: rounded up; None unless the member is a read replica that reports its lag.
     """
 
     id: str
@@ -85,7 +85,7 @@ class MemberRow:
     size_bytes: int
     in_use_bytes: int
     quota_bytes: int
-    lag_seconds: float | None = None
+    lag_seconds: int | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

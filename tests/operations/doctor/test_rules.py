@@ -592,3 +592,16 @@ def test_only_known_flags_of_a_command_line_are_kept():
 def test_other_pages_are_not_taken_for_metrics(text):
     with pytest.raises(ValueError, match=r"member|invalid literal|convert"):
         parse_metrics(text)
+
+
+def test_a_replica_is_known_by_its_lag_although_it_has_confirmed_no_read():
+    replica = member(3, is_learner=True, contact={"read_s": None}, metrics={"replica_lag_s": 0.3})
+    found = report(member(1), replica)
+    assert (found.findings, [row.lag_seconds for row in found.members]) == ((), [None, 1])
+    table = report_text(found, has_borders=False).splitlines()
+    assert [line.split()[-1] for line in table if line.startswith(("member", "m1", "m3"))] == [
+        "lag",
+        "-",
+        "s",
+    ]
+    assert "lag" not in report_text(report(member(1)), has_borders=False).split()

@@ -6,6 +6,7 @@ yield `Unchecked`, because silence would read as a passed check.
 To add a rule, list it in `RULES`, add its finding code to `doctor/pages.py`, and add a row to the manual.
 """
 
+import math
 from typing import Final
 
 from etcdpy.operations.doctor.report import DoctorReport, Finding, MemberRow, Severity, Unchecked
@@ -193,5 +194,5 @@ def _row(member: SeenMember, quorum: Quorum) -> MemberRow:
         size_bytes=0 if status is None else status.dbSize,
         in_use_bytes=0 if status is None else status.dbSizeInUse,
         quota_bytes=max(volumes.quota_bytes(member), 0),
-        lag_seconds=None if lag_s is None else round(lag_s, 1),
+        lag_seconds=None if lag_s is None else math.ceil(lag_s),
     )
