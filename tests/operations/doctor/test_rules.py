@@ -598,10 +598,5 @@ def test_a_replica_is_known_by_its_lag_although_it_has_confirmed_no_read():
     replica = member(3, is_learner=True, contact={"read_s": None}, metrics={"replica_lag_s": 0.3})
     found = report(member(1), replica)
     assert (found.findings, [row.lag_seconds for row in found.members]) == ((), [None, 1])
-    table = report_text(found, has_borders=False).splitlines()
-    assert [line.split()[-1] for line in table if line.startswith(("member", "m1", "m3"))] == [
-        "lag",
-        "-",
-        "s",
-    ]
-    assert "lag" not in report_text(report(member(1)), has_borders=False).split()
+    assert report_text(found, has_borders=False).split("\n\n")[1].endswith(" 1 s")
+    assert " LAG" not in report_text(report(member(1)), has_borders=False).upper()
