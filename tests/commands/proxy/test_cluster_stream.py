@@ -102,6 +102,36 @@ def test_a_late_answer_does_not_overtake_the_events_of_a_newer_watch(run):
     run(scenario)
 
 
+@pytest.mark.parametrize(
+    ("is_reconnected", "compact_revision", "continues"),
+    [(True, REVISION, True), (True, REVISION + 1, True), (True, REVISION + 2, False), (False, 50, False)],
+    ids=["at the progress", "after it", "beyond it", "the progress has overtaken the loss"],
+)
+def test_a_compaction_of_reported_revisions_ends_no_resumed_watch(
+    run, is_reconnected, compact_revision, continues
+):
+    async def scenario(proxy):
+        responses = await proxy.watch(b"k", start_revision=2)
+        stream = await proxy.progress_requests.get()
+        respond(stream, -1)
+        assert (await responses.get()).header.revision == REVISION
+        if is_reconnected:
+            stream.on_open()
+            await asyncio.sleep(0)  # the member creates the watch
+        old_watch = proxy.watches[b"k"]
+        respond(*old_watch, canceled=True, compact_revision=compact_revision)
+        while responses.empty() and proxy.watches[b"k"] == old_watch:
+            await asyncio.sleep(0)
+        if continues:
+            await asyncio.sleep(0)
+            respond(*proxy.watches[b"k"], events=[{"kv": {"key": b"k", "mod_revision": REVISION + 1}}])
+        response = await responses.get()
+        expected = (1, 0) if continues else (0, compact_revision)
+        assert (len(response.events), response.compact_revision) == expected
+
+    run(scenario)
+
+
 def test_a_dropped_request_is_repeated_until_it_is_answered(run):
     async def scenario(proxy):
         responses = await proxy.watch(b"k")

@@ -59,6 +59,7 @@ class ClusterStream(WatchStream):
 
     Attributes:
         audiences: for each created watch, a value that is equal for all clients that may share it.
+        progress: for each watch, the last progress response since it was last created.
     """
 
     def __init__(
@@ -74,6 +75,7 @@ class ClusterStream(WatchStream):
         super().__init__(caller, buffered_events_max=sys.maxsize)
         self._tokens = tokens
         self.audiences: dict[WatchState, Hashable] = {}
+        self.progress: dict[WatchState, int] = {}
         self._rounds = rounds
         self._callbacks: dict[WatchState, Callable[[], None]] = {}
         self._note_header = note_header
@@ -174,6 +176,7 @@ class ClusterStream(WatchStream):
 
     def _send_creation(self, watch: WatchState) -> None:
         self._earlier_requests[watch] = self._requests
+        self.progress.pop(watch, None)
         super()._send_creation(watch)
 
     def _choose_start(self, watch: WatchState) -> int:
@@ -245,6 +248,7 @@ class ClusterStream(WatchStream):
         """Cancel a watch, or forget one that has ended."""
         super().cancel(watch)
         self.audiences.pop(watch, None)
+        self.progress.pop(watch, None)
 
     def _end_watch(self, watch: WatchState, error: EtcdError | None) -> None:
         self._started_early.discard(watch)
@@ -256,6 +260,8 @@ class ClusterStream(WatchStream):
         self._responses += 1
         for watch, earlier_requests in self._earlier_requests.items():
             if watch.stage is Stage.OPEN and earlier_requests < self._responses:
+                if watch in self._callbacks:
+                    self.progress[watch] = revision
                 self._deliver(watch, ReceivedBatch(revision, [], is_in_order=False))
         # If the watches saw this response after the next request, they would take it for that one's answer.
         self._rounds.run()

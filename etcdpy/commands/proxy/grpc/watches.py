@@ -13,6 +13,9 @@ all clients are one audience, and `account_polls` checks each of them.
 
 A client leaves a shared watch if it reads too slowly or if the shared watch ends. It then starts over with
 its own cluster watch, from the first revision that it has not received.
+
+Before etcd 3.5.8, the answer to a progress request could overtake events, so it does not move that revision.
+But a client that has got the answer would resume after it. So a compaction up to it does not end the watch.
 """
 
 from collections.abc import Hashable, Iterable
@@ -43,12 +46,14 @@ class Watcher(Protocol):
     Attributes:
         selection: the events that the client wants.
         next_revision: the first revision that the client has not received; 0 to start from now.
+        reported_revision: that of the last answer to a progress request that the client has received.
         awaits_progress: whether the client has requested progress, and the watch has not reported it yet.
         is_progress_due: whether that request has also been sent to the cluster.
     """
 
     selection: Selection
     next_revision: int
+    reported_revision: int
     awaits_progress: bool
     is_progress_due: bool
 
@@ -120,6 +125,10 @@ class ClusterWatch:
     def was_ahead(self, error: EtcdError) -> bool:
         """Return whether an error means that the cluster lacks the revisions that the watch has reached."""
         return isinstance(error, CompactedError) and 0 < error.compact_revision < self._state.next_revision
+
+    def has_overtaken(self, compact_revision: int) -> bool:
+        """Return whether the member had reported progress over the revisions that it now calls lost."""
+        return self.stream.progress.get(self._state, 0) + 1 >= compact_revision
 
     def cancel(self) -> None:
         """Cancel the watch on the cluster."""
@@ -276,13 +285,21 @@ class JoinedWatches:
         If the watch was shared, each client retries separately, because the error may affect only one client.
         That can be a client that has already left. But a restore affects all, and a retry would hide it.
         """
+        compact_revision = error.compact_revision if isinstance(error, CompactedError) else 0
+        has_overtaken = watch.has_overtaken(compact_revision)
         self._forget(watch)
         watchers = list(watch.watchers)
         watch.watchers = {}
         for watcher in watchers:
             del self._by_watcher[watcher]
         for watcher in watchers:
-            if watchers == [watch.first] or isinstance(error, Closed) or watch.was_ahead(error):
+            is_compacted = watcher.next_revision < compact_revision
+            if isinstance(error, Closed) or watch.was_ahead(error):
+                watcher.ended(error)
+            elif is_compacted and compact_revision <= watcher.reported_revision + 1 and not has_overtaken:
+                watcher.next_revision = compact_revision
+                self.add(watcher)
+            elif is_compacted or watchers == [watch.first]:
                 watcher.ended(error)
             else:
                 self.add(watcher)
