@@ -134,11 +134,11 @@ def test_large_values_are_no_backlog(either_server, transport):
 
 
 @TRANSPORTS
-@pytest.mark.parametrize("value_bytes", [1, 1000])
+@pytest.mark.parametrize("value_bytes", [1, 10_000])
 @pytest.mark.parametrize("either_server", ["candidate"], indirect=True)
-def test_a_hundred_watches_are_no_backlog(either_server, transport, value_bytes):
+def test_three_hundred_responses_are_no_backlog(either_server, transport, value_bytes):
     """Not run on etcd, where chance decides whether 128 of these responses are unsent at some moment."""
-    check_live_borders(either_server, transport, 100, bytes(value_bytes))
+    check_live_borders(either_server, transport, 300 // WRITERS, bytes(value_bytes))
 
 
 @TRANSPORTS

@@ -7,6 +7,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from etcdpy.state.mvcc.watch.backlog import PAUSE_S
+from etcdpy.state.mvcc.watch.catch_up import REST_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -32,6 +33,7 @@ class WatchDelivery:
         self._measured_events = 0
         hub.on_unsynced = scheduler.job("watches", self._catch_up, lambda: hub.slow_watchers).wake
         hub.outbox.on_pause = self._start_pause
+        hub.passes.on_rest = self._start_rest
 
     def deliver(self) -> None:
         """Deliver the collected events now. What exceeds one step is left to the scheduler."""
@@ -45,6 +47,13 @@ class WatchDelivery:
     def _end_pause(self) -> None:
         self._hub.outbox.end_pause()
         self.deliver()
+
+    def _start_rest(self) -> None:
+        self._timer.call_later(REST_S, self._end_rest)
+
+    def _end_rest(self) -> None:
+        self._hub.passes.is_resting = False
+        self._hub.on_unsynced()
 
     def _catch_up(self) -> bool:
         """Send events to a batch of unsynced watchers. Return whether any remain."""

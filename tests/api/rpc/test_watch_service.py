@@ -269,8 +269,8 @@ class TestSlowClients:
         values = [event.kv.value for response in stream.receive() for event in response.events]
         assert values[1:] == [b"1", b"2", b"3"]
 
-    @pytest.mark.parametrize(("responses", "sizes"), [(127, [1, 1, 1]), (128, [3])])
-    def test_revisions_are_merged_only_behind_128_unsent_responses(self, member, stream, responses, sizes):
+    @pytest.mark.parametrize(("responses", "sizes"), [(511, [1, 1, 1]), (512, [3])])
+    def test_revisions_are_merged_only_behind_512_unsent_responses(self, member, stream, responses, sizes):
         stream.create()
         stream.receive()
         stream.call.is_writable = False

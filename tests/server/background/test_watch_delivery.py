@@ -8,7 +8,7 @@ from etcdpy.server.background.watch_delivery import WatchDelivery
 from etcdpy.server.base.scheduler import Scheduler
 from etcdpy.server.core.counters import WatchTimes
 from etcdpy.state.mvcc import WatchHub
-from etcdpy.state.mvcc.watch.backlog import BACKLOG_RESPONSES, BURST_REVISIONS, CALM_PAUSES, PAUSE_S
+from etcdpy.state.mvcc.watch.backlog import PAUSE_S
 from etcdpy.state.mvcc.watch.sets import ProgressTimers
 from etcdpy.state.mvcc.watch.watcher import WatchConnection
 from tests.simulation.clock import SimClock
@@ -56,6 +56,12 @@ class Bench:
         """Add clients that each have a connection, and return the last watcher."""
         return [self.watch(key, count, connection=WatchConnection()) for _ in range(clients)][-1]
 
+    def put_at_once(self, key, count):
+        """Apply some puts in one batch of entries."""
+        for _ in range(count):
+            self.hub.collect(self.store.revision + 1, self.store.write((key, b"value")))
+        self.delivery.deliver()
+
     def watch_alone(self, key):
         """Add a watcher that has a stream of its own."""
         return self.hub.watch(key, watch_id=0, sink=Stream(self))
@@ -85,20 +91,22 @@ def test_each_revision_is_sent_at_once(bench, clients, watchers):
     assert bench.batches[watcher] == [1, 1, 1]
 
 
-def test_many_revisions_of_one_batch_of_entries_are_no_backlog(bench):
-    watcher = bench.watch(b"a")
-    for _ in range(1000):
-        bench.hub.collect(bench.store.revision + 1, bench.store.write((b"a", b"value")))
-    bench.delivery.deliver()
-    assert bench.batches[watcher] == [1] * 1000
+@pytest.mark.parametrize(
+    ("watches", "revisions"), [(1, 600), (2, 150), (10, 30), (30, 10), (60, 5), (5000, 2), (1000, 4)]
+)
+def test_writes_that_etcd_keeps_apart_are_no_backlog(bench, watches, revisions):
+    watcher = bench.watch(b"a", watches)
+    for _ in range(2):
+        bench.put_at_once(b"a", revisions)
+        bench.wait(PAUSE_S / 2)
+    assert bench.batches[watcher] == [1] * 2 * revisions
 
 
-def test_twenty_writes_at_once_are_no_backlog(bench):
-    watcher = bench.watch(b"a", 2000)
-    for _ in range(3):
-        bench.put(*[b"a"] * BURST_REVISIONS)
-        bench.wait(1)
-    assert bench.batches[watcher] == [1] * 3 * BURST_REVISIONS
+@pytest.mark.parametrize(("watches", "revisions"), [(100, 6), (100, 16), (500, 5), (2, 256)])
+def test_writes_that_overflow_a_stream_share_a_response_at_once(bench, watches, revisions):
+    watcher = bench.watch(b"a", watches)
+    bench.put_at_once(b"a", revisions)
+    assert bench.batches[watcher] == [revisions]
 
 
 def test_all_unsent_revisions_of_a_backlog_share_a_response(bench):
@@ -112,83 +120,74 @@ def test_all_unsent_revisions_of_a_backlog_share_a_response(bench):
     assert bench.batches[other] == [1, 1]
 
 
-@pytest.mark.parametrize(("revisions", "responses"), [(BACKLOG_RESPONSES, BACKLOG_RESPONSES), (200, 2)])
+@pytest.mark.parametrize(("revisions", "responses"), [(127, 127), (128, 1)])
 def test_a_watcher_alone_on_its_stream_needs_as_long_a_backlog_as_in_etcd(bench, revisions, responses):
-    bench.watch(b"a", 1100)
+    bench.watch(b"a", 100)
     alone = bench.watch_alone(b"a")
-    bench.put(*[b"a"] * revisions)
+    bench.put_at_once(b"a", revisions)
     bench.wait(1)
     assert (sum(bench.batches[alone]), len(bench.batches[alone])) == (revisions, responses)
 
 
-def fall_behind_in_the_hub(bench):
-    bench.put(*[b"a"] * 50)
-
-
-def fall_behind_in_the_stream(bench):
-    bench.accepts = False
-    bench.put(b"a")
-    bench.wait(0.01)
-    bench.accepts = True
-    bench.hub.resume(bench, had_backlog=True)
-
-
-@pytest.mark.parametrize("fall_behind", [fall_behind_in_the_hub, fall_behind_in_the_stream])
-def test_revisions_keep_sharing_responses_until_the_load_ends(bench, fall_behind):
-    watcher = bench.watch(b"a", 2000)
+def test_revisions_keep_sharing_responses_until_the_load_ends(bench):
+    watcher = bench.watch(b"a", 1000)
     other = bench.watch(b"b")
-    fall_behind(bench)
-    bench.wait(PAUSE_S * 2.5)
-    sizes = bench.batches[watcher]
-    sizes.clear()
-    for _ in range(2 * CALM_PAUSES):
-        bench.put(*[b"a"] * 10, b"b")
+    bench.put_at_once(b"a", 10)
+    bench.wait(PAUSE_S / 2)
+    for revisions in (9, 9, 9, 6, 6):
+        bench.put(*[b"a"] * revisions, b"b")
         assert bench.batches.pop(other) == [1]
         bench.wait(PAUSE_S)
-    assert sizes == [10] * 2 * CALM_PAUSES
-    bench.wait(PAUSE_S * CALM_PAUSES)
-    sizes.clear()
-    bench.put(*[b"a"] * 10)
-    bench.wait(1)
-    assert sizes == [1] * 10
+    assert bench.batches[watcher] == [10, 9, 9, 9, 6] + [1] * 6
+
+
+def test_a_pause_does_not_merge_what_is_no_backlog(bench):
+    watcher = bench.watch(b"a", 1000)
+    bench.put_at_once(b"a", 10)
+    bench.put(b"a", b"a")
+    bench.wait(1.5 * PAUSE_S)
+    bench.put(b"a")
+    assert bench.batches[watcher] == [10, 1, 1, 1]
 
 
 def test_progress_requests_do_not_hide_the_load_of_a_paused_group(bench):
     watcher = bench.watch(b"a", 1000)
-    fall_behind_in_the_stream(bench)
-    bench.wait(PAUSE_S * 1.5)
-    for _ in range(2 * CALM_PAUSES):
+    bench.put_at_once(b"a", 10)
+    for _ in range(3):
         bench.batches[watcher].clear()
         for _ in range(4):
+            bench.wait(PAUSE_S / 8)
             bench.put(*[b"a"] * 3)
             bench.hub.request_progress((), lambda _: None)
-            bench.wait(PAUSE_S / 4)
-    assert bench.batches[watcher] == [3] * 4
+            bench.wait(PAUSE_S / 8)
+    assert bench.batches[watcher] == [1, 1, 1, 3, 3, 3]
 
 
-def test_a_slow_stream_delays_no_watcher_that_is_alone_on_its_stream(bench):
+def test_a_slow_stream_delays_no_other(bench):
     bench.watch(b"a", 1000)
-    bench.accepts = False
-    bench.put(b"a")
-    bench.accepts = True
-    alone = bench.watch_alone(b"a")
-    bench.hub.resume(bench, had_backlog=True)
-    bench.put(b"a")
-    assert bench.batches[alone] == [1]
-
-
-def test_a_slow_stream_merges_nothing_for_one_that_keeps_up(bench):
-    bench.watch(b"a", 100)
     bench.accepts = False
     bench.put(b"a")
     bench.accepts = True
     stream = Stream(bench)
     fast = [bench.hub.watch(b"a", watch_id=watch_id, sink=stream) for watch_id in range(100)]
     bench.hub.resume(bench, had_backlog=True)
-    for _ in range(2 * CALM_PAUSES):
-        bench.put(b"a", b"a", b"a")
-        bench.wait(PAUSE_S)
-    assert [bench.batches[watcher] for watcher in fast] == [[1] * 6 * CALM_PAUSES] * 100
+    bench.put(*[b"a"] * 8)
+    assert [bench.batches[watcher] for watcher in fast] == [[1] * 8] * 100
+
+
+@pytest.mark.parametrize("history", [100, 1500])
+def test_range_watches_that_resume_one_by_one_share_passes(bench, history):
+    for _ in range(history // 50):
+        bench.hub.publish(bench.store.revision + 1, bench.store.write(*((b"%d" % n, b"") for n in range(50))))
+    bench.put(b"a")
+    watchers = []
+    for _ in range(100):
+        watchers.append(bench.watch(b"a", range_end=b"b", start=2))
+        bench.wait(0.001)
+    scans = bench.store.scans
+    bench.wait(1)
+    assert scans <= 12
+    assert [bench.batches[watcher] for watcher in watchers] == [[1]] * 100
 
 
 def test_a_shutdown_delivers_paused_revisions(bench):

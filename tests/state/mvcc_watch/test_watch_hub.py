@@ -8,7 +8,7 @@ from etcdpy.state.mvcc.watch import NO_DELETE, NO_PUT, EmptyWatchRange, WatchHub
 from etcdpy.state.mvcc.watch import history as watch_history
 from etcdpy.state.mvcc.watch import outbox as watch_outbox
 from etcdpy.state.mvcc.watch.backlog import BACKLOG_RESPONSES
-from etcdpy.state.mvcc.watch.watcher import STEP_ROWS_MAX, TRANSITIONS, Cause, WatcherState
+from etcdpy.state.mvcc.watch.watcher import TRANSITIONS, Cause, WatcherState
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -478,14 +478,14 @@ def test_refused_response_is_read_again_from_its_first_revision(
 
 def test_responses_of_several_revisions_are_limited_in_size(hub: WatchHub, collect: Write, sink: Any) -> None:
     """Clients limit the size of a message, so large revisions are not joined. One revision is never split."""
-    hub.watch(b"a", b"c", watch_id=1, sink=sink)
+    for watch_id in (1, 2):
+        hub.watch(b"a", b"c", watch_id=watch_id, sink=sink)
     large = bytes(watch_outbox.PENDING_BYTES_MAX // 2)
-    for _ in range(STEP_ROWS_MAX + BACKLOG_RESPONSES):
+    for _ in range(BACKLOG_RESPONSES // 2):
         collect(b"a")
-    hub.flush()
     collect(b"a", value=b"small")
     for _ in range(2):
         collect(b"a", value=large)
     collect(b"a", b"b", value=large)
     hub.drain()
-    assert [len(keys) for _, keys in sink.keys(1)[-4:]] == [1, BACKLOG_RESPONSES + 2, 1, 2]
+    assert [len(keys) for _, keys in sink.keys(1)] == [BACKLOG_RESPONSES // 2 + 2, 1, 2]

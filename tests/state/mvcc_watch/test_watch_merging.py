@@ -3,7 +3,6 @@
 import pytest
 
 from etcdpy.state.mvcc import WatchHub
-from etcdpy.state.mvcc.watch.backlog import BACKLOG_RESPONSES
 from tests.state.mvcc_watch.conftest import finish, put
 
 
@@ -52,7 +51,7 @@ def test_refused_revisions_are_merged_only_after_a_backlog(store, hub, sink, had
 
 @pytest.mark.parametrize(
     ("watchers", "revisions", "responses"),
-    [(1, 1000, 1000), (100, BACKLOG_RESPONSES - 1, BACKLOG_RESPONSES - 1), (100, BACKLOG_RESPONSES, 1)],
+    [(1, 1000, 1000), (3, 100, 100), (250, 2, 2), (100, 6, 1)],
 )
 def test_many_deferred_watchers_that_are_far_behind_have_a_backlog(
     store, hub, sink, watchers, revisions, responses

@@ -55,16 +55,17 @@ def test_split_responses_against_the_model(seed: int, monkeypatch: pytest.Monkey
 @pytest.mark.parametrize("seed", range(sized(48, 600)))
 def test_backlogs_against_the_model(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backlog, "BACKLOG_RESPONSES", 1 + seed % 2)
-    monkeypatch.setattr(backlog, "BURST_REVISIONS", 1 + seed % 3)
-    monkeypatch.setattr(backlog, "_PAUSE_RESPONSES", seed % 5)
+    monkeypatch.setattr(backlog, "BACKLOG_REVISIONS", 1 + seed % 3)
+    for module in (backlog, watch_outbox):
+        monkeypatch.setattr(module, "HEAVY_RESPONSES", seed % 5)
     play(seed)
 
 
 @pytest.mark.patches
 @pytest.mark.parametrize("seed", range(sized(12, 300)))
 def test_passes_for_single_keys_against_the_model(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(catch_up, "STEP_ROWS_MAX", 2)
-    monkeypatch.setattr(catch_up, "KEY_PASS_REVISIONS", 0)
+    monkeypatch.setattr(catch_up, "STEP_ROWS_MAX", 2 + seed % 3)
+    monkeypatch.setattr(catch_up, "KEY_PASS_REVISIONS", seed % 2)
     play(seed)
 
 
@@ -79,6 +80,7 @@ def play(seed: int) -> None:
         machine.cancel: 3 + 6 * (seed % 2),
         machine.tick: 3,
         machine.end_pause: 4,
+        machine.end_rest: 4,
         machine.block: 3,
         machine.resume: 4,
         machine.request_progress: 6,
@@ -175,6 +177,7 @@ class WatchMachine:
         self.is_scheduled = False
         self.hub.outbox.on_pause = self.start_pause
         self.is_pausing = False
+        self.hub.passes.on_rest = lambda: None
         self.sinks = [CheckingSink(self), CheckingSink(self)]
         self.open: dict[Watcher, Expected] = {}
         self.written: list[Event] = []
@@ -194,6 +197,11 @@ class WatchMachine:
             self.is_pausing = False
             self.hub.outbox.end_pause()
             self.hub.flush()
+
+    def end_rest(self) -> None:
+        if self.hub.passes.is_resting:
+            self.hub.passes.is_resting = False
+            self.schedule()
 
     def change_store(self) -> list[Event]:
         keys = self.rng.sample(KEYS, self.rng.choice([1, 1, 2, 6]))
@@ -300,7 +308,8 @@ class WatchMachine:
     def settle(self) -> None:
         self.resume()
         self.hub.flush()
-        while self.is_scheduled or self.is_pausing:
+        while self.is_scheduled or self.is_pausing or self.hub.passes.is_resting:
+            self.end_rest()
             self.end_pause()
             self.catch_up()
         assert not any(expected.events for expected in self.open.values())
@@ -324,5 +333,5 @@ class WatchMachine:
         )
         assert Counter(events=hub.delivered_events, responses=hub.delivered_responses) == self.delivered
         assert hub.needs_ticks or not states["SYNCED"]
-        if not (hub.pending_revisions or self.is_scheduled or self.is_pausing):
+        if not (hub.pending_revisions or self.is_scheduled or self.is_pausing or hub.passes.is_resting):
             assert not any(self.open[one].events for one in self.open if one.state is not WatcherState.VICTIM)

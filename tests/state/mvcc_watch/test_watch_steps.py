@@ -139,7 +139,7 @@ def test_recent_watcher_does_not_wait_for_old_ones_or_a_large_revision(state, si
         state.hub.watch(b"quiet", b"", 1, watch_id=3, sink=sink)
         state.hub.watch(b"quiet", b"", state.store.revision, watch_id=3, sink=sink)
         state.step()
-    assert (keys_of(sink, 0), keys_of(sink, 1)) == ([KEYS], [KEYS[:1], KEYS[:1]])
+    assert (keys_of(sink, 0), keys_of(sink, 1)) == ([KEYS], [KEYS[:1] * 2])
 
 
 def test_many_watchers_are_served_in_steps_and_progress_follows_the_events(state, sink):

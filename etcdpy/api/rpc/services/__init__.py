@@ -16,7 +16,6 @@
     paged_reads          reads and sends any large response in steps
     read_sizes           estimates the size of a read that has to wait
     unfinished_reply     ends a partly sent response with a status
-    watch_backlog        decides whether revisions may share a response
     long_calls           ends other streams and waiting locks when their login ends
     watch_rights         checks the permissions of new and open watches
     watch_starts         ends the watches that start far ahead of the cluster

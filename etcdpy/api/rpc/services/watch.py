@@ -8,7 +8,7 @@ the server is low on memory, `deliver` refuses events and the hub remembers each
 stream can send again, it resumes delivery from the hub. The responses to a client's requests cannot be
 deferred in this way, so a backed-up stream stops reading requests.
 
-A watcher gets one response for each revision. Only if its stream has refused events because of a `Backlog`,
+A watcher gets one response for each revision. Only if its stream has refused events because of a backlog,
 the hub merges the revisions that it has missed.
 
 The hub has to read refused events from the store again, in a *catch-up pass* that serves many watchers at
@@ -24,13 +24,13 @@ from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError, to_rpc_error
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.grpc.router import Kind, Method
 from etcdpy.api.rpc.services.base import Service
-from etcdpy.api.rpc.services.watch_backlog import Backlog
 from etcdpy.api.rpc.services.watch_packs import PACKS_METADATA, encode_user_label, pack
 from etcdpy.api.rpc.services.watch_rights import STEP_WATCHERS_MAX, RightsChecks, StreamRights
 from etcdpy.api.rpc.services.watch_starts import StartChecks
 from etcdpy.proto.rpc_pb2 import WatchCreateRequest, WatchRequest, WatchResponse
 from etcdpy.proto.wire.protobuf import encode_varint
 from etcdpy.state.mvcc.watch import EmptyWatchRange, WatchConnection
+from etcdpy.state.mvcc.watch.backlog import UnsentResponses
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -121,7 +121,7 @@ class WatchStream:
         self._slow_bytes = PROXY_PENDING_BYTES_MAX if self._reads_packs else PENDING_BYTES_MAX
         # Whether `deliver` has refused events for a slow client. If so, `_on_writable` must resume the hub.
         self._has_refused = False
-        self._backlog = Backlog()
+        self._unsent = UnsentResponses()
         self._origin: object = None
         """The `EncodedEvents.origin` of the last catch-up pass from which a response was accepted."""
         self._awaits_memory = False
@@ -294,7 +294,7 @@ class WatchStream:
             return False
         if events.origin is not None:
             self._origin = events.origin
-        self._backlog.add(pending_bytes, 1)
+        self._unsent.add(1, pending_bytes <= WRITABLE_BYTES)
         if not events.header:
             events.header = self._header(revision)
         watch_id = watcher.watch_id
@@ -325,7 +325,7 @@ class WatchStream:
         return self._memory_of(events) == 0
 
     def _has_backlog(self) -> bool:
-        return self._reads_packs or self._backlog.is_long(len(self._watchers))
+        return self._reads_packs or self._unsent.are_backlog(len(self._watchers))
 
     def _memory_of(self, events: EncodedEvents) -> int:
         """Return the memory that sending events adds, which is 0 if another response has queued their bytes.

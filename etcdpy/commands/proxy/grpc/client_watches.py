@@ -7,6 +7,7 @@ from collections import deque
 from typing import Any, Final
 
 from etcdpy.api.rpc.grpc.backpressure import Need
+from etcdpy.api.rpc.grpc.call import WRITABLE_BYTES
 from etcdpy.api.rpc.grpc.errors import FAULTS, Code, RpcError, to_rpc_error
 from etcdpy.api.rpc.grpc.request_decoding import decode_request
 from etcdpy.api.rpc.services.watch import (
@@ -16,12 +17,12 @@ from etcdpy.api.rpc.services.watch import (
     PENDING_BYTES_MAX,
     fragments,
 )
-from etcdpy.api.rpc.services.watch_backlog import Backlog
 from etcdpy.client.errors import CompactedError, EtcdError, PermissionDenied, WatchEnded
 from etcdpy.client.transport.retry import is_token_refused
 from etcdpy.commands.proxy.grpc.cluster import rpc_error
 from etcdpy.commands.proxy.grpc.watches import Selection
 from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.state.mvcc.watch.backlog import UnsentResponses
 lazy from etcdpy.api.rpc.grpc.call import Call
 lazy from etcdpy.commands.proxy.grpc.cluster import ClusterClient
 lazy from etcdpy.commands.proxy.grpc.cluster_stream import ClusterStream
@@ -56,7 +57,7 @@ class ClientWatches:
         self._watchers: dict[int, ClientWatch] = {}
         self._next_id = 0
         self._slow: list[ClientWatch] = []
-        self.backlog = Backlog()
+        self.unsent = UnsentResponses()
         self._has_waited = False
         self._accepted: pb.ResponseHeader | None = None
         self._queue: deque[ClientWatch | pb.WatchCancelRequest | pb.WatchProgressRequest] = deque()
@@ -247,7 +248,7 @@ class ClientWatches:
 
     def has_backlog(self) -> bool:
         """Return whether the client is so far behind that revisions may share a response."""
-        return self.call.pending_bytes > PENDING_BYTES_MAX and self.backlog.is_long(len(self._watchers))
+        return self.call.pending_bytes > PENDING_BYTES_MAX and self.unsent.are_backlog(len(self._watchers))
 
     def pause(self, watcher: ClientWatch) -> None:
         """Pause a watch until the client has read its pending responses."""
@@ -358,7 +359,7 @@ class ClientWatch:
             self._watches.pause(self)
             return False
         self.header = header
-        self._watches.backlog.add(call.pending_bytes, len(wanted))
+        self._watches.unsent.add(len(wanted), call.pending_bytes <= WRITABLE_BYTES)
         bytes_max = FRAGMENT_BYTES if self._request.fragment else sys.maxsize
         for header_field, blocks in wanted:
             if len(blocks) == 1 and len(blocks[0]) <= SMALL_RESPONSE_BYTES:

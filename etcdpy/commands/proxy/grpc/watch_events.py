@@ -45,7 +45,7 @@ class EncodedEvents:
         serialized = (event.SerializeToString() for event in events)
         self._fields = [_EVENT + encode_varint(len(data)) + data for data in serialized]
         self._revisions = [event.kv.mod_revision for event in events]
-        self._is_backlog = is_backlog(len(set(self._revisions)), watchers)
+        self._is_backlog = is_backlog(len(set(self._revisions)), watchers, on_a_stream=1)
         self._responses: dict[tuple[int, int], list[Response]] = {}
 
     def responses(self, from_revision: int, merged_revision: int) -> list[Response]:

@@ -14,6 +14,8 @@ Read `hub` first.
     index       finding the watchers of a key; `interval_tree` has the ranges
     events      encoding an event once for all watchers
     outbox      sending new events and progress responses to synced watchers, in steps
+    backlog     when revisions may share a response
+    cohorts     the unsynced watchers, grouped so that they share passes
     catch_up    running the passes that serve unsynced watchers; `turns` decides who is next
     history     one pass over past events
 """

@@ -1,52 +1,48 @@
-"""Detects watcher backlogs, which allow merging several revisions into one response.
+"""The rule for a *backlog*, which allows merging several revisions into one response.
 
 Many programs read only the first event of a response. That works with etcd, which merges revisions only for a
-watcher that starts in the past, or whose stream has 128 unsent responses. We never merge sooner.
+watcher that starts in the past, or whose stream has 128 unsent responses.
 
 That number alone proves no backlog here. etcd sends while it applies, whereas we apply all concurrent writes
-first. So a stream with many watches has more responses at that moment, however fast its client reads.
+first. So the rule follows what a client that keeps up sees of etcd: a response for each of two revisions, or
+for up to 300 at once. From about 500 on, or if many streams compete, etcd's queue overflows.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from etcdpy.state.mvcc.watch.index import WatcherGroup
-
-BACKLOG_RESPONSES: Final = 128
-# Each watch may have this many unsent responses before they count as a backlog.
-BURST_REVISIONS: Final = 20
-# A backlog of at most this many responses, for all its watchers together, takes only one step to send.
-_STEP_RESPONSES: Final = 1024
-# How long the revisions for a group with a backlog are collected.
-PAUSE_S: Final = 0.04
-# Go's client reads about this many responses during a pause, and etcd sends half as many.
-_PAUSE_RESPONSES: Final = 8192
-# Writes come unevenly, so a group has caught up only after this many pauses in a row without a backlog.
-CALM_PAUSES: Final = 4
+# The unsent revisions of a watch, and responses of a stream, that are a backlog.
+BACKLOG_REVISIONS: Final = 5
+BACKLOG_RESPONSES: Final = 512
+# How long the revisions for a group with a backlog are collected. etcd serves lagging watchers that often.
+PAUSE_S: Final = 0.1
+# etcd sends about this many responses during a pause, and Go's client reads few more.
+HEAVY_RESPONSES: Final = 8192
 
 
-def is_backlog(revisions: int, watchers: int) -> bool:
-    """Return whether lagging watchers have missed enough revisions to get merged responses."""
-    return revisions >= BACKLOG_RESPONSES and revisions * watchers > _STEP_RESPONSES
+def is_backlog(revisions: int, watchers: int, on_a_stream: int) -> bool:
+    """Return whether `watchers` have a backlog, if each of their streams has at least `on_a_stream` of them.
+
+    A single response costs less than its write. So a watch that is alone on its stream needs a heavy load.
+    """
+    if revisions < BACKLOG_REVISIONS:
+        return False
+    if revisions * watchers > HEAVY_RESPONSES:
+        return revisions * on_a_stream >= BACKLOG_RESPONSES // 4
+    return on_a_stream > 1 and revisions * on_a_stream >= BACKLOG_RESPONSES
 
 
-def fills_streams(group: WatcherGroup, revisions: int) -> bool:
-    """Return whether this many unsent revisions meet etcd's condition on each stream of a group."""
-    return revisions * group.fewest_on_a_stream() >= BACKLOG_RESPONSES
+class UnsentResponses:
+    """The number of responses that a stream has queued since it last had almost nothing to send.
 
+    Unsent bytes alone do not show that a client lags, because a few large values have many bytes.
+    """
 
-def falls_behind(group: WatcherGroup) -> bool:
-    """Return whether a group has more unsent revisions than concurrent writes explain."""
-    return group.unsent_revisions >= BURST_REVISIONS and fills_streams(group, group.unsent_revisions)
+    def __init__(self) -> None:
+        self._count = 0
 
+    def add(self, responses: int, was_empty: bool) -> None:
+        self._count = responses if was_empty else self._count + responses
 
-def gains_by_pause(group: WatcherGroup, returning: int) -> bool:
-    """Return whether a pause could fill each stream of a group, and one whose watchers are `returning`."""
-    fewest = min(returning, group.fewest_on_a_stream()) if group.watchers else returning
-    return BURST_REVISIONS * fewest >= BACKLOG_RESPONSES
-
-
-def stays_behind(group: WatcherGroup, paused_revisions: int) -> bool:
-    """Return whether a single pause has given a group more responses than clients read in that time."""
-    revisions = max(paused_revisions, group.unsent_revisions)
-    return revisions * len(group.watchers) > _PAUSE_RESPONSES and fills_streams(group, revisions)
+    def are_backlog(self, watches: int) -> bool:
+        """Return whether the responses are a backlog for a stream with `watches`."""
+        return self._count >= max(BACKLOG_RESPONSES, BACKLOG_REVISIONS * watches)

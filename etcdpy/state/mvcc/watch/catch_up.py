@@ -2,49 +2,71 @@
 
 A pass sends past events straight to the sinks. The outbox may still have earlier events for a watcher that
 has been deferred since they were collected, so no step may run while `Outbox.blocks_catch_up` is true.
+
+After a restart, a client resumes its watches one at a time, and waits for each confirmation. A pass for each
+would read the history once for each watch, and delay the next one. So after a pass that a new watcher may
+have missed, catching up *rests* for `REST_S`. The watchers that arrive meanwhile share the next pass.
 """
 
 from collections import deque
-from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.state.mvcc.watch.history import HistoryPass
 from etcdpy.state.mvcc.watch.turns import Turns
 from etcdpy.state.mvcc.watch.watcher import STEP_ROWS_MAX, Cause, WatcherState
 from etcdpy.storage.backend import READ_ERRORS
+from etcdpy.storage.backend.budget import UNLIMITED
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable
 
+    from etcdpy.state.mvcc.watch.cohorts import Cohort
     from etcdpy.state.mvcc.watch.events import EncodedEvents
     from etcdpy.state.mvcc.watch.outbox import Outbox
     from etcdpy.state.mvcc.watch.states import WatcherStates
     from etcdpy.state.mvcc.watch.watcher import Watcher, WatchSink, WatchSource
 
 # A pass over a large revision keeps all its events in memory, so only this many run at a time.
+# As many other passes may run beside them.
 LARGE_PASSES_MAX: Final = 4
 # A pass for a single key costs about as much as reading this many revisions.
 KEY_PASS_REVISIONS: Final = 64
+# Several times as long as a step, and a tenth of what a lagging watcher may wait in etcd.
+REST_S: Final = 0.01
 
 
 class CatchUp:
-    """The passes that serve unsynced watchers."""
+    """The passes that serve unsynced watchers.
+
+    Attributes:
+        on_rest: called when `is_resting` has to be reset after `REST_S`. Without it, there are no rests.
+    """
 
     def __init__(self, source: WatchSource, states: WatcherStates, outbox: Outbox) -> None:
         self._source = source
         self._states = states
         self._watchers = states.sets
+        self._cohorts = states.sets.unsynced
         self._outbox = outbox
-        # The passes that need another step, in turn. A new pass leaves out the revisions that they serve.
-        self._passes: deque[HistoryPass] = deque()
+        self._passes: deque[HistoryPass] = deque()  # those that need another step, in turn
         self._turns = Turns(self._watchers)
+        self._oldest_start = UNLIMITED  # of the range watchers that have started since the last rest
+        self.is_resting = False
+        self.on_rest: Callable[[], None] | None = None
         self.delivered_events = 0
         self.delivered_responses = 0
 
     @property
     def has_work(self) -> bool:
-        """Whether a watcher is unsynced, or a pass is still open."""
-        return bool(self._watchers.unsynced or self._passes)
+        """Whether a watcher is unsynced or a pass is still open, and no rest is running."""
+        return bool(self._watchers.arrivals or self._passes) and not self.is_resting
+
+    def add(self, watcher: Watcher) -> None:
+        """Add a new watcher that starts in the past."""
+        watcher.may_merge = True
+        if not watcher.has_one_key:
+            self._oldest_start = min(self._oldest_start, watcher.start_revision)
+        self._states.move(watcher, Cause.START_IN_PAST, watcher.start_revision)
 
     def resume(self, sink: WatchSink, had_backlog: bool) -> None:
         """Make the victims of a sink unsynced."""
@@ -61,7 +83,7 @@ class CatchUp:
     def close_passes(self) -> None:
         """End all passes. Their watchers stay unsynced, and get new ones."""
         while self._passes:
-            self._passes.pop().close()
+            self._close(self._passes.pop())
 
     def step(self, watchers_max: int) -> None:
         """Run one step of a catch-up pass, which sends past events to unsynced watchers.
@@ -69,121 +91,115 @@ class CatchUp:
         Running passes alternate with new ones, so that a large revision does not block other watchers.
         """
         assert not self._outbox.blocks_catch_up, "past events would overtake queued ones"
-        served = {revision for history in self._passes for revision in history.revisions}
-        revisions = [revision for revision in self._watchers.unsynced if revision not in served]
+        if self.is_resting:
+            return
         self._turns.advance()
-        if self._passes and not (revisions and self._turns.favors_new_pass):
+        may_start = bool(self._cohorts.revisions) and len(self._passes) < 2 * LARGE_PASSES_MAX
+        if self._passes and not (may_start and self._turns.favors_new_pass):
             history: HistoryPass | None = self._passes.popleft()
         else:
-            history = self._start_pass(revisions, watchers_max) if revisions else None
+            history = self._start_pass(watchers_max) if may_start else None
         if history is None:
             return
-        if any(revision in self._watchers.unsynced for revision in history.revisions) and history.step():
+        if history.cohort.watchers and history.step():
             self._passes.append(history)
         else:
-            history.close()
+            self._close(history)
 
-    def _start_pass(self, revisions: list[int], watchers_max: int) -> HistoryPass | None:
-        """Start a catch-up pass at one of `revisions`, the revisions that unsynced watchers need next."""
-        oldest = self._source.store.compact_revision
-        if min(revisions) < oldest:
-            revisions = self._cancel_compacted(revisions, watchers_max)
-            if not revisions:
-                return None
-        first = self._turns.choose_revision(revisions, watchers_max)
-        # A compaction is announced at once, but removes no record that a hold still protects.
-        for hold in self._watchers.holds:
-            if not hold.is_broken:
-                oldest = min(oldest, hold.revision)
+    def _close(self, history: HistoryPass) -> None:
+        history.close()
+        self._cohorts.put_back(history.cohort)
+
+    def _start_pass(self, watchers_max: int) -> HistoryPass | None:
+        """Start a pass at the waiting cohort whose turn it is."""
+        oldest = self._find_oldest_readable()
+        for watcher in self._cohorts.find(0, oldest - 1, watchers_max):
+            if not self._spare(watcher, oldest - 1):
+                self._end_compacted(watcher)
+        first = self._turns.choose_revision(watchers_max) if self._cohorts.revisions else 0
+        large = [history.last for history in self._passes if history.is_large]
+        if first < max(oldest, 1) or first in large:
+            return None
         key = self._choose_key(first)
+        source = self._source
         try:
             history = HistoryPass(
-                self._source.store,
-                first,
-                self._source.revision,
-                oldest,
-                self._source.rows_max,
-                self._source.explain,
-                key,
+                source.store, first, source.revision, oldest, source.rows_max, source.explain, key
             )
         except READ_ERRORS as error:
             # Watchers at later revisions may not need the damaged record, so they get passes of their own.
-            explained = self._source.explain(error)
-            for watcher in list(islice(self._readers_at(first, key), watchers_max)):
-                self._end_unreadable(watcher, explained)
+            explained = source.explain(error)
+            for watcher in self._find_readers(first, first, key, watchers_max):
+                if not self._spare(watcher, first):
+                    self._end_unreadable(watcher, explained)
             return None
-        watchers = self._choose_readers(history, first, [first] if key else revisions, key, watchers_max)
-        history.start(watchers, self._deliver_history, self._end_unreadable)
+        if history.is_large and len(large) >= LARGE_PASSES_MAX:
+            history.close()
+            return None
+        cohort = self._take_cohort(history, first, key, watchers_max)
+        history.start(cohort, self._admit, self._deliver_history, self._end_unreadable)
+        is_costly = not key and history.rows_read >= KEY_PASS_REVISIONS
+        if is_costly and self._oldest_start <= history.last and self.on_rest is not None:
+            self._oldest_start = UNLIMITED
+            self.is_resting = True
+            self.on_rest()
         return history
+
+    def _find_oldest_readable(self) -> int:
+        """Return the oldest revision from which the waiting cohorts can read."""
+        oldest = self._source.store.compact_revision
+        if self._cohorts.revisions[0] <= oldest:
+            # A compaction is announced at once, but removes no record that a hold still protects.
+            for hold in self._watchers.holds:
+                if not hold.is_broken:
+                    oldest = min(oldest, hold.revision)
+        return oldest
 
     def _choose_key(self, first: int) -> bytes:
         """Return the only key that a pass from the revision `first` should read, or b"" for all keys.
 
-        A pass over all keys serves many watchers at once, but its cost follows the store's history. So far
-        behind, each watcher of a single key is served sooner by a pass of its own.
+        A pass over all keys serves all lagging watchers, but its cost follows the store's history. So while
+        few of them lag far behind, each watcher of a single key is served sooner by a pass of its own.
         """
-        behind = self._source.revision - first
-        if behind < max(STEP_ROWS_MAX, KEY_PASS_REVISIONS * len(self._watchers.unsynced[first])):
+        if self._source.revision - first < KEY_PASS_REVISIONS * len(self._watchers.arrivals):
             return b""
         if first <= self._source.store.compact_revision:
             return b""  # the store would read all keys anyway
-        readers = islice(self._readers_at(first, b""), STEP_ROWS_MAX)
+        readers = self._cohorts.find(first, first, STEP_ROWS_MAX)
         return next((watcher.key for watcher in readers if watcher.has_one_key), b"")
 
-    def _choose_readers(
-        self, history: HistoryPass, first: int, revisions: list[int], key: bytes, watchers_max: int
-    ) -> list[Watcher]:
+    def _take_cohort(self, history: HistoryPass, first: int, key: bytes, watchers_max: int) -> Cohort:
         """Return the watchers for a new pass, which starts at the revision `first`.
 
-        Reading a large revision takes many steps, so its pass serves all who need it, whatever their number.
-        If too many such passes are running, it serves nobody, and they wait for a later one.
+        A watcher becomes synced only if no write comes between the final pass and its delivery. So that pass
+        serves no more watchers than fit in a step. Any other pass over all keys serves all who need it.
         """
-        watchers: list[Watcher] = []
-        if not history.is_large:
-            for revision in sorted(
-                [revision for revision in revisions if first <= revision <= history.last + 1]
-            ):
-                watchers += islice(self._readers_at(revision, key), watchers_max - len(watchers))
-                if len(watchers) == watchers_max:
-                    break
-        elif sum(other.is_large for other in self._passes) < LARGE_PASSES_MAX:
-            watchers += self._readers_at(first, key)
-        return watchers
+        last = first if history.is_large else history.last + 1
+        if key or history.is_final:
+            return self._cohorts.take(self._find_readers(first, last, key, watchers_max), first)
+        return self._cohorts.take_all(first, last)
 
-    def _cancel_compacted(self, revisions: list[int], watchers_max: int) -> list[int]:
-        """Cancel up to `watchers_max` watchers whose history is compacted. Return the usable revisions."""
-        compact_revision = self._source.store.compact_revision
-        readable: list[int] = []
-        lost: list[Watcher] = []
-        for revision in revisions:
-            watchers = self._watchers.unsynced[revision]
-            if revision < compact_revision:
-                lost += [watcher for watcher in watchers if not self._has_history(watcher)]
-            if any(map(self._has_history, watchers)):
-                readable.append(revision)
-        for watcher in lost[:watchers_max]:
-            if watcher.state is WatcherState.UNSYNCED:  # unless a sink has just cancelled it
-                self._states.move(watcher, Cause.COMPACTED, watcher.next_revision)
-                watcher.sink.compacted(watcher, compact_revision)
-        return [revision for revision in readable if revision in self._watchers.unsynced]
-
-    def _readers_at(self, revision: int, key: bytes) -> Iterable[Watcher]:
-        """Return the watchers that can read from `revision`. With a `key`, only some of those of that key."""
-        readers = filter(self._has_history, self._watchers.unsynced.get(revision, ()))
+    def _find_readers(self, first: int, last: int, key: bytes, watchers_max: int) -> list[Watcher]:
+        """Return some of the watchers that wait between two revisions. With a `key`, only its watchers."""
         if not key:
-            return readers
-        return [
-            watcher
-            for watcher in islice(readers, STEP_ROWS_MAX)
-            if watcher.key == key and watcher.has_one_key
-        ]
+            return self._cohorts.find(first, last, watchers_max)
+        watchers = self._cohorts.find(first, last, STEP_ROWS_MAX)
+        return [watcher for watcher in watchers if watcher.key == key and watcher.has_one_key][:watchers_max]
 
-    def _has_history(self, watcher: Watcher) -> bool:
-        """Whether the store still has all revisions that the watcher needs."""
+    def _spare(self, watcher: Watcher, lost_revision: int) -> bool:
+        """If a watcher needs only what follows `lost_revision`, let it wait there and return True."""
+        is_spared = watcher.state is WatcherState.UNSYNCED and watcher.next_revision > lost_revision
+        if is_spared:
+            self._states.move(watcher, Cause.SPARED, watcher.next_revision)
+        return is_spared
+
+    def _admit(self, watcher: Watcher) -> bool:
+        """End a watcher whose history is compacted, even if another's hold has kept it. Else return True."""
         hold = watcher.hold
-        return watcher.next_revision >= self._source.store.compact_revision or not (
-            hold is None or hold.is_broken
-        )
+        if watcher.next_revision < self._source.store.compact_revision and (hold is None or hold.is_broken):
+            self._end_compacted(watcher)
+            return False
+        return True
 
     def _deliver_history(self, watcher: Watcher, events: EncodedEvents | None, last: int) -> bool:
         """Deliver an unsynced watcher's events up to the revision `last`. Return whether more may follow."""
@@ -204,8 +220,13 @@ class CatchUp:
         elif last == self._source.revision:
             self._states.move(watcher, Cause.CAUGHT_UP, last + 1)
         else:
-            self._states.move(watcher, Cause.READ_SOME, last + 1)
+            watcher.next_revision = last + 1
         return accepted
+
+    def _end_compacted(self, watcher: Watcher) -> None:
+        if watcher.state is WatcherState.UNSYNCED:  # unless a sink has just cancelled it
+            self._states.move(watcher, Cause.COMPACTED, watcher.next_revision)
+            watcher.sink.compacted(watcher, self._source.store.compact_revision)
 
     def _end_unreadable(self, watcher: Watcher, error: Exception) -> None:
         if watcher.state is WatcherState.UNSYNCED:  # unless a sink has just cancelled it

@@ -3,9 +3,9 @@
 No events are queued for a watcher that is slow or starts at an old revision. Such an *unsynced* watcher gets
 them from the store instead. Reading once for each watcher would be too slow, so watchers share the reads.
 
-A *pass* starts at one revision, and serves the watchers whose next revision is the same or slightly later. It
-usually reads, encodes and delivers several revisions in one step. A revision that is too large for one step
-gets its own pass, which reads all of the revision's rows and then delivers them to every waiting watcher.
+A *pass* moves a cohort of them over the next revisions. It usually reads, encodes and delivers several
+revisions in one step. A revision that is too large for one step gets its own pass, which reads all of the
+revision's rows and then delivers them to every waiting watcher.
 
 A watcher that lags through no fault of its client gets one response for each revision, as if it were synced.
 For the others, revisions share a response up to a size that clients accept.
@@ -16,6 +16,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.state.mvcc.watch.backlog import is_backlog
+from etcdpy.state.mvcc.watch.cohorts import Cohort
 from etcdpy.state.mvcc.watch.events import (
     EncodedEvents,
     EventEncoder,
@@ -23,8 +24,6 @@ from etcdpy.state.mvcc.watch.events import (
     split_responses,
     split_revisions,
 )
-from etcdpy.state.mvcc.watch.index import WatcherGroup, WatcherIndex
-from etcdpy.state.mvcc.watch.watcher import WatcherState
 from etcdpy.storage.backend import READ_ERRORS
 from etcdpy.storage.backend.budget import StepBudget
 
@@ -33,8 +32,10 @@ if TYPE_CHECKING:
 
     from etcdpy.state.mvcc.compaction import ReadHold
     from etcdpy.state.mvcc.records import Event
+    from etcdpy.state.mvcc.watch.index import WatcherGroup
     from etcdpy.state.mvcc.watch.watcher import WatchableStore, Watcher
 
+    Admit = Callable[[Watcher], bool]
     Deliver = Callable[[Watcher, EncodedEvents | None, int], bool]
     Fail = Callable[[Watcher, Exception], None]
 
@@ -71,7 +72,9 @@ class HistoryPass:
     Attributes:
         last: the last revision of the pass.
         is_large: whether the first revision needs more than one step. If so, the pass ends after it.
-        revisions: the revisions that the watchers in this pass need next.
+        is_final: whether the pass has read up to `end`. It then calls `deliver` also for the watchers that
+            have no events, so that they can become synced.
+        cohort: the watchers of the pass. Its revision advances once they have all their events.
     """
 
     def __init__(
@@ -99,8 +102,9 @@ class HistoryPass:
         """Keeps compactions from removing the pass's records between its steps, until `close`."""
         self.is_large = self._has_more and self._rows[-1].mod_revision == first
         self.last = max(first, self._rows[-1].mod_revision - 1) if self._has_more else end
-        self.revisions: list[int] = []
-        self._readers = WatcherIndex()
+        self.is_final = not self._has_more
+        self.rows_read = len(self._rows)
+        self.cohort = Cohort(first)
         self._histories: dict[WatcherGroup, _History] = {}
         # For a large revision: each group's events from earlier steps, joined into parts, and their count.
         self._parts: dict[WatcherGroup, list[bytes]] = {}
@@ -109,10 +113,13 @@ class HistoryPass:
         self._unreadable: dict[WatcherGroup, tuple[int, Exception]] = {}
         self._steps: Iterator[bool] = iter(())
 
-    def start(self, watchers: list[Watcher], deliver: Deliver, fail: Fail) -> None:
-        """Serve `watchers`. Call `deliver(watcher, events or None, last)` for each response, or `fail`."""
-        self.revisions = list({watcher.next_revision for watcher in watchers})
-        self._steps = self._run(watchers, deliver, fail)
+    def start(self, cohort: Cohort, admit: Admit, deliver: Deliver, fail: Fail) -> None:
+        """Serve a cohort. Call `deliver(watcher, events or None, last)` for each response, or `fail`.
+
+        `admit` is called for each watcher that joins the cohort, and returns False if it has ended it.
+        """
+        self.cohort = cohort
+        self._steps = self._run(admit, deliver, fail)
 
     def step(self) -> bool:
         """Run one step and return whether work remains. The pass aborts if a compaction broke its hold."""
@@ -122,13 +129,16 @@ class HistoryPass:
         """Let compactions continue."""
         self._hold.release()
 
-    def _run(self, watchers: list[Watcher], deliver: Deliver, fail: Fail) -> Iterator[bool]:
+    def _run(self, admit: Admit, deliver: Deliver, fail: Fail) -> Iterator[bool]:
+        cohort = self.cohort
         rows = 0
-        for watcher in watchers:
+        for watcher in list(cohort.joining):
             if rows >= self._rows_max:
                 rows = 0
                 yield True
-            self._readers.add(watcher)
+            if watcher.cohort is cohort and admit(watcher):
+                del cohort.joining[watcher]
+                cohort.readers.add(watcher)
             rows += WATCHER_ROWS
         yield from self._match_rows()
         while self.is_large and self._has_more and self._rows[-1].mod_revision == self._first:
@@ -136,6 +146,7 @@ class HistoryPass:
             self._read_more()
             yield from self._match_rows()
         yield from self._deliver(deliver, fail)
+        cohort.revision = self.last + 1
 
     def _read_more(self) -> None:
         """Read the next rows of a large revision. All watchers of the pass need them."""
@@ -144,7 +155,8 @@ class HistoryPass:
         except READ_ERRORS as error:
             self._has_more = False
             self._rows = []
-            self._unreadable = dict.fromkeys(self._readers.groups(), (self._first, self._explain(error)))
+            groups = self.cohort.readers.groups()
+            self._unreadable = dict.fromkeys(groups, (self._first, self._explain(error)))
 
     def _read_rows(self) -> bool:
         """Read one step's rows, plus an extra row to detect a revision's end. Return whether more remain."""
@@ -174,9 +186,9 @@ class HistoryPass:
                 budget = StepBudget(matches_max)
                 self._join_histories()
                 yield True
-            for group in self._readers.find(event.key):
+            for group in self.cohort.readers.find(event.key):
                 budget.rows_left -= 1
-                if group.accepts(event.type):
+                if group.watchers and group.accepts(event.type):
                     history = self._histories.get(group)
                     if history is None:
                         history = _History()
@@ -221,32 +233,46 @@ class HistoryPass:
 
     def _deliver(self, deliver: Deliver, fail: Fail) -> Iterator[bool]:
         rows = 0
-        for group in self._readers.groups():
-            # Watchers at the same revision share the same bytes.
-            batches: dict[tuple[int, bool], list[tuple[EncodedEvents | None, int]]] = {}
-            for watcher in list(group.watchers):
+        for group in self._groups_to_serve():
+            # Watchers at the same revision share the same bytes. They follow each other in the group.
+            batches: dict[bool, list[tuple[EncodedEvents | None, int]]] = {}
+            batches_revision = 0
+            watchers = list(group.watchers)
+            on_a_stream = group.fewest_on_a_stream()
+            for watcher in watchers:
                 if rows >= self._rows_max:
                     rows = 0
                     yield True
-                revision = watcher.next_revision
-                if watcher.state is not WatcherState.UNSYNCED or revision > self.last + 1:
+                revision = max(watcher.next_revision, self._first)
+                if watcher.cohort is not self.cohort or revision > self.last + 1:
                     continue
+                watcher.next_revision = revision
                 if group in self._unreadable and revision <= self._unreadable[group][0]:
                     rows += WATCHER_ROWS
                     fail(watcher, self._unreadable[group][1])
                     continue
-                form = (revision, watcher.may_merge and not self.is_large)
-                if form not in batches:
-                    batches[form] = self._responses_from(group, revision, watcher.may_merge)
-                # Between two steps, another pass could take over the watcher and send it the same events. So
-                # all of one watcher's responses go out in one step.
-                for events, last in batches[form]:
+                if revision > self.last and not self.is_final:
+                    continue
+                if revision != batches_revision:
+                    batches = {}
+                    batches_revision = revision
+                may_merge = watcher.may_merge and not self.is_large
+                if may_merge not in batches:
+                    batches[may_merge] = self._responses_from(
+                        group, revision, may_merge, len(watchers), on_a_stream
+                    )
+                for events, last in batches[may_merge]:
                     rows += WATCHER_ROWS if events is None else max(events.rows, WATCHER_ROWS)
                     if not deliver(watcher, events, last):
                         break
 
+    def _groups_to_serve(self) -> list[WatcherGroup]:
+        if self.is_final:
+            return self.cohort.readers.groups()
+        return list(dict.fromkeys([*self._histories, *self._parts, *self._unreadable]))
+
     def _responses_from(
-        self, group: WatcherGroup, revision: int, may_merge: bool
+        self, group: WatcherGroup, revision: int, may_merge: bool, watchers: int, on_a_stream: int
     ) -> list[tuple[EncodedEvents | None, int]]:
         """Return a group's responses from `revision` on, each with the last revision that it covers."""
         if group in self._parts:
@@ -260,7 +286,7 @@ class HistoryPass:
         revisions = history.revisions[first:]
         if not may_merge:
             borders = split_revisions(revisions)
-            if not is_backlog(len(borders), len(group.watchers)):
+            if not is_backlog(len(borders), watchers, on_a_stream):
                 return self._one_for_each_revision(fields, revisions, borders)
         responses: list[tuple[EncodedEvents | None, int]] = []
         for start, end in split_responses(fields, revisions):

@@ -14,15 +14,16 @@ watcher's sink, so the sink can confirm the watch before its first event.
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.state.mvcc.watch.backlog import gains_by_pause
 from etcdpy.state.mvcc.watch.catch_up import CatchUp
 from etcdpy.state.mvcc.watch.events import EventEncoder
+from etcdpy.state.mvcc.watch.history import WATCHER_ROWS
 from etcdpy.state.mvcc.watch.index import WatcherGroup, WatcherIndex
 from etcdpy.state.mvcc.watch.interval_tree import OPEN_END
 from etcdpy.state.mvcc.watch.outbox import Outbox
 from etcdpy.state.mvcc.watch.sets import ProgressTimers
 from etcdpy.state.mvcc.watch.states import WatcherStates
 from etcdpy.state.mvcc.watch.watcher import (
+    STEP_ROWS_MAX,
     Cause,
     EmptyWatchRange,
     WatchConnection,
@@ -39,8 +40,8 @@ if TYPE_CHECKING:
     from etcdpy.state.mvcc.records import Event
     from etcdpy.state.mvcc.watch.watcher import WatchableStore, WatchSink
 
-# Maximum number of watchers served by one catch-up pass over several revisions.
-CATCH_UP_WATCHERS_MAX: Final = 512
+# The watchers that one step can bring up to date.
+CATCH_UP_WATCHERS_MAX: Final = STEP_ROWS_MAX // WATCHER_ROWS
 PROGRESS_INTERVAL_S: Final = 600.0
 
 NO_PUT: Final = 0
@@ -52,6 +53,7 @@ class WatchHub:
 
     Attributes:
         outbox: the hub's owner times its pauses. Each batch of entries reads a field of it, to save a call.
+        passes: the hub's owner times their rests.
     """
 
     def __init__(self, store: WatchableStore, *, progress_interval_s: float = PROGRESS_INTERVAL_S) -> None:
@@ -59,7 +61,7 @@ class WatchHub:
         self._states = WatcherStates(self._source, progress_interval_s, _do_nothing)
         self._watchers = self._states.sets
         self.outbox = Outbox(self._source, self._states, _do_nothing)
-        self._catch_up = CatchUp(self._source, self._states, self.outbox)
+        self.passes = CatchUp(self._source, self._states, self.outbox)
         # One timer for each open stream, whether or not the stream has watchers.
         self._stream_timers: ProgressTimers[WatchSink] = ProgressTimers(progress_interval_s)
 
@@ -99,7 +101,7 @@ class WatchHub:
     @property
     def has_unsynced(self) -> bool:
         """Whether `catch_up` has work."""
-        return self._catch_up.has_work or self.outbox.is_sending
+        return self.passes.has_work or self.outbox.is_sending
 
     @property
     def synced_watchers(self) -> int:
@@ -129,12 +131,12 @@ class WatchHub:
     @property
     def delivered_events(self) -> int:
         """The number of events that sinks have accepted."""
-        return self.outbox.delivered_events + self._catch_up.delivered_events
+        return self.outbox.delivered_events + self.passes.delivered_events
 
     @property
     def delivered_responses(self) -> int:
         """The number of responses with events that sinks have accepted."""
-        return self.outbox.delivered_responses + self._catch_up.delivered_responses
+        return self.outbox.delivered_responses + self.passes.delivered_responses
 
     # Streams and watchers.
 
@@ -145,7 +147,7 @@ class WatchHub:
     def close_stream(self, sink: WatchSink) -> None:
         """Count a stream as closed. The caller has to cancel each of the stream's watchers."""
         self._stream_timers.discard(sink)
-        self._catch_up.forget(sink)
+        self.passes.forget(sink)
         self._states.end_hold_back(sink)
 
     def watch(
@@ -189,8 +191,7 @@ class WatchHub:
         if start_revision in (0, self._source.revision + 1):
             self._states.move(watcher, Cause.START_NOW, self._source.revision + 1)
         elif start_revision <= self._source.revision:
-            watcher.may_merge = True
-            self._states.move(watcher, Cause.START_IN_PAST, start_revision)
+            self.passes.add(watcher)
         else:
             self._states.move(watcher, Cause.START_IN_FUTURE, start_revision)
         if progress_notify:
@@ -298,7 +299,7 @@ class WatchHub:
         if self.outbox.has_queued:
             self.outbox.send_step()
         if not self.outbox.blocks_catch_up:
-            self._catch_up.step(min(limit_watchers, self._source.rows_max))
+            self.passes.step(min(limit_watchers, self._source.rows_max))
             self.outbox.start_sending()
         return self.has_unsynced
 
@@ -315,12 +316,7 @@ class WatchHub:
         Unless the sink `had_backlog` of many responses, they still get one response for each revision.
         """
         self._states.end_hold_back(sink)
-        if had_backlog:
-            victims = self._watchers.victims.get(sink, {})
-            for group, returning in self._watchers.synced.groups_for(victims).items():
-                if gains_by_pause(group, returning):
-                    self.outbox.pause(group, may_merge=False)
-        self._catch_up.resume(sink, had_backlog)
+        self.passes.resume(sink, had_backlog)
 
     def end_all(self, error: Exception) -> None:
         """End all watchers, because the events that they have received may be wrong."""
@@ -338,7 +334,7 @@ class WatchHub:
         is_later = store.revision >= self._source.revision
         assert is_later or not self._watchers.all(), f"snapshot at {store.revision}, hub at {self.revision}"
         self.flush()
-        self._catch_up.close_passes()
+        self.passes.close_passes()
         self._states.break_holds()
         self.outbox.block_catch_up()
         watchers = self._watchers

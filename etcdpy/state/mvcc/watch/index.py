@@ -15,8 +15,6 @@ from typing import TYPE_CHECKING, Final
 from etcdpy.state.mvcc.watch.interval_tree import OPEN_END, IntervalTree
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-
     from etcdpy.state.mvcc.watch.watcher import GroupKey, WatchConnection, Watcher
 
 # Removing a range from a large tree takes 15 microseconds, about as long as removing this many single keys.
@@ -70,6 +68,8 @@ class WatcherGroup:
 
     def fewest_on_a_stream(self) -> int:
         """Return the lowest number of its watchers that a sink has."""
+        if len(self.watchers) == 1:
+            return 1
         recipients = self.list_by_connection()
         if not self._fewest:
             self._fewest = min(Counter([watcher.sink for watcher in recipients]).values(), default=0)
@@ -95,11 +95,6 @@ class WatcherIndex:
     def groups(self) -> list[WatcherGroup]:
         """Return all groups, in order of arrival."""
         return list(self._by_group_key.values())
-
-    def groups_for(self, watchers: Iterable[Watcher]) -> dict[WatcherGroup, int]:
-        """Return the existing groups to which the watchers would be added, and how many to each."""
-        counts = Counter([watcher.group_key for watcher in watchers])
-        return {self._by_group_key[key]: count for key, count in counts.items() if key in self._by_group_key}
 
     def add(self, watcher: Watcher) -> None:
         """Add a watcher that is not in the index."""

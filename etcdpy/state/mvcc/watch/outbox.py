@@ -9,6 +9,7 @@ outrun the steps. For a group with a backlog, the first batch therefore *absorbs
 
 That removes the backlog, but not the load that has caused it, and a client needs several times as long for a
 response as we do. So the group is also *paused*: its new batches join the queue together, after `PAUSE_S`.
+The pauses continue while each of them collects a backlog of more than `HEAVY_RESPONSES`.
 
 A progress response tells a client that it has all events up to a revision. It must not overtake them, so
 progress requests wait in the same queue.
@@ -17,7 +18,7 @@ progress requests wait in the same queue.
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
-from etcdpy.state.mvcc.watch.backlog import CALM_PAUSES, falls_behind, fills_streams, stays_behind
+from etcdpy.state.mvcc.watch.backlog import HEAVY_RESPONSES, is_backlog
 from etcdpy.state.mvcc.watch.events import EncodedEvents
 from etcdpy.state.mvcc.watch.watcher import STEP_ROWS_MAX, Cause, WatcherState
 
@@ -96,19 +97,14 @@ class _Pause:
     """The batches of a paused group.
 
     Attributes:
-        calm: the number of pauses since the group last had a backlog.
-        may_merge: whether the whole group has had a backlog. That of one stream says nothing about the
-            others, and the pause alone would make theirs look full.
-        revisions: those of the current pause, including any that a progress request has sent early.
+        revisions: their number, including any that a progress request has sent early.
     """
 
-    __slots__ = ("batches", "calm", "may_merge", "revisions")
+    __slots__ = ("batches", "revisions")
 
-    def __init__(self, may_merge: bool) -> None:
+    def __init__(self) -> None:
         self.batches: list[_Batch] = []
-        self.calm = 0
         self.revisions = 0
-        self.may_merge = may_merge
 
 
 class _ProgressCheck:
@@ -187,54 +183,49 @@ class Outbox:
     def add(self, group: WatcherGroup, revision: int, fields: list[bytes]) -> None:
         """Queue the encoded events of a revision for a group."""
         batch = _Batch(group, revision, fields, sum(map(len, fields)))
-        if group.unsent_revisions or self._paused:
-            self._add_behind_others(batch)
-        else:
-            self._queue.append(batch)
         group.unsent_revisions += 1
-
-    def _add_behind_others(self, batch: _Batch) -> None:
-        group = batch.group
         last = self._last.get(group)
         if last is not None:
             last.following = batch
         self._last[group] = batch
         pause = self._paused.get(group)
-        if pause is not None:
+        if pause is None:
+            self._queue.append(batch)
+        else:
             pause.batches.append(batch)
             pause.revisions += 1
-            return
-        self._queue.append(batch)
-        if self.is_sending and falls_behind(group):
-            group.backlog_revision = batch.revision
-            self.pause(group, may_merge=True)
 
-    def pause(self, group: WatcherGroup, *, may_merge: bool) -> None:
+    def _find_backlog(self, group: WatcherGroup, revisions: int) -> bool:
+        """Return whether a number of revisions is a backlog. If so, all unsent ones may share responses."""
+        has_backlog = is_backlog(revisions, len(group.watchers), group.fewest_on_a_stream())
+        if has_backlog:
+            group.backlog_revision = self._source.revision
+        return has_backlog
+
+    def _pause(self, group: WatcherGroup) -> None:
         """Collect the new batches of a group that has a backlog, unless nobody would end the pause."""
         if self.on_pause is not None and group not in self._paused:
             if not self._paused:
                 self.on_pause()
-            self._paused[group] = _Pause(may_merge)
+            self._paused[group] = _Pause()
 
     def queue_paused(self) -> None:
         """Move the batches of the paused groups to the queue."""
         for group, pause in self._paused.items():
             if pause.batches:
-                pause.may_merge = pause.may_merge or stays_behind(group, pause.revisions)
-                if pause.may_merge and fills_streams(group, group.unsent_revisions):
-                    group.backlog_revision = self._source.revision
+                self._find_backlog(group, max(pause.revisions, group.unsent_revisions))
                 self._queue.extend(pause.batches)
                 pause.batches = []
 
     def end_pause(self) -> None:
-        """Queue the batches of the paused groups, and pause those again that have got many."""
+        """Queue the batches of the paused groups, and pause those again whose load is heavy."""
         self.queue_paused()
-        for group, pause in self._paused.items():
-            pause.calm = 0 if stays_behind(group, pause.revisions) else pause.calm + 1
-            pause.revisions = 0
-        self._paused = {group: pause for group, pause in self._paused.items() if pause.calm < CALM_PAUSES}
-        if self._paused and self.on_pause is not None:
-            self.on_pause()
+        ended = self._paused
+        self._paused = {}
+        for group, pause in ended.items():
+            is_heavy = pause.revisions * len(group.watchers) > HEAVY_RESPONSES
+            if is_heavy and self._find_backlog(group, pause.revisions):
+                self._pause(group)
 
     def defer(self, watchers: list[Watcher], revision: int) -> None:
         """Let watchers read from the store from `revision` on, after their events in the queue."""
@@ -287,7 +278,7 @@ class Outbox:
             self._awaited = None
         if isinstance(item, _Batch):
             item.group.unsent_revisions -= item.revisions
-            if self._last and self._last.get(item.group) is item:
+            if self._last.get(item.group) is item:
                 del self._last[item.group]
 
     def _fill_writes(self) -> None:
@@ -320,8 +311,13 @@ class Outbox:
         """Return the events of a batch. From the first call on, it takes no more revisions."""
         events = batch.events
         if events is None:
-            if batch.revision <= batch.group.backlog_revision:
-                batch.absorb()
+            group = batch.group
+            if batch.following is not None:
+                if batch.revision <= group.backlog_revision:
+                    batch.absorb()
+                elif self._find_backlog(group, group.unsent_revisions):
+                    batch.absorb()
+                    self._pause(group)
             events = EncodedEvents(batch.fields, 0, batch.size)
             batch.events = events
         return events

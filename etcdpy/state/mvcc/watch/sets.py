@@ -2,6 +2,7 @@
 
 from typing import TYPE_CHECKING, Final
 
+from etcdpy.state.mvcc.watch.cohorts import Cohorts
 from etcdpy.state.mvcc.watch.index import WatcherIndex
 from etcdpy.state.mvcc.watch.watcher import WatcherState
 
@@ -17,7 +18,7 @@ class WatcherSets:
     """All open watchers, with one collection per state. Only `move` changes a watcher's state.
 
     Attributes:
-        waiting, unsynced: keyed by the watchers' next revision.
+        waiting: keyed by the watchers' next revision.
         arrivals: the same watchers as in `unsynced`, in the order in which they fell behind.
         holds: the number of watchers that share each hold. Synced and closed watchers have no hold.
     """
@@ -25,7 +26,7 @@ class WatcherSets:
     def __init__(self) -> None:
         self.synced = WatcherIndex()
         self.waiting: dict[int, dict[Watcher, None]] = {}
-        self.unsynced: dict[int, dict[Watcher, None]] = {}
+        self.unsynced = Cohorts()
         self.arrivals: dict[Watcher, None] = {}
         self.victims: dict[WatchSink, dict[Watcher, None]] = {}
         self.holds: dict[ReadHold, int] = {}
@@ -44,7 +45,7 @@ class WatcherSets:
         elif watcher.state is WatcherState.VICTIM:
             _discard(self.victims, watcher.sink, watcher)
         elif watcher.state is WatcherState.UNSYNCED:
-            _discard(self.unsynced, watcher.next_revision, watcher)
+            self.unsynced.remove(watcher)
             if state is not WatcherState.UNSYNCED:  # otherwise it keeps its position
                 del self.arrivals[watcher]
         watcher.state = state
@@ -57,7 +58,7 @@ class WatcherSets:
         elif state is WatcherState.VICTIM:
             self.victims.setdefault(watcher.sink, {})[watcher] = None
         elif state is WatcherState.UNSYNCED:
-            self.unsynced.setdefault(next_revision, {})[watcher] = None
+            self.unsynced.add(watcher)
             self.arrivals[watcher] = None
         else:
             self.release_hold(watcher)

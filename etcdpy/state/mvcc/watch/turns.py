@@ -5,10 +5,7 @@ that replays a long history would use up both, and the others would wait until i
 turns.
 """
 
-from itertools import islice
 from typing import TYPE_CHECKING
-
-from etcdpy.state.mvcc.watch.watcher import WatcherState
 
 if TYPE_CHECKING:
     from etcdpy.state.mvcc.watch.sets import WatcherSets
@@ -45,34 +42,33 @@ class Turns:
         """Drop what is reserved for a closed stream."""
         self._next_served.pop(sink, None)
 
-    def choose_revision(self, revisions: list[int], watchers_max: int) -> int:
-        """Return the one of `revisions` at which the next pass starts.
+    def choose_revision(self, watchers_max: int) -> int:
+        """Return the revision of the waiting cohort at which the next pass starts.
 
         A single pass can fill a sink. If the same watcher came first each time that the sink resumes, the
         sink's other watchers would get nothing until that one has caught up. So a reservation goes first.
         """
-        chosen = self._rotate(revisions)
-        for watcher in islice(self._watchers.unsynced[chosen], watchers_max):
-            other = self._next_served.pop(watcher.sink, None)
-            if (
-                other is not None
-                and other.state is WatcherState.UNSYNCED
-                and other.next_revision in revisions
-            ):
-                return other.next_revision
+        chosen = self._rotate()
+        if self._next_served:
+            for watcher in self._watchers.unsynced.find(chosen, chosen, watchers_max):
+                if reserved := self._revision_of(self._next_served.pop(watcher.sink, None)):
+                    return reserved
         return chosen
 
-    def _rotate(self, revisions: list[int]) -> int:
+    def _rotate(self) -> int:
         """Return one of three revisions, a different one in each step.
 
         Starting at the oldest lets its watchers catch up with others and share their passes. A pass from the
         newest finishes soonest. The third choice is the revision of the watcher that has waited longest.
         """
+        revisions = self._watchers.unsynced.revisions
         if self.current % 3 == 1:
-            return min(revisions)
+            return revisions[0]
         if self.current % 3 == 2:
-            return max(revisions)
-        free = set(revisions)
-        return next(
-            watcher.next_revision for watcher in self._watchers.arrivals if watcher.next_revision in free
-        )
+            return revisions[-1]
+        return self._revision_of(next(iter(self._watchers.arrivals))) or revisions[0]
+
+    def _revision_of(self, watcher: Watcher | None) -> int:
+        """Return the revision at which a watcher waits for a pass, or 0 if it does not."""
+        cohort = None if watcher is None else watcher.cohort
+        return cohort.revision if cohort is not None and self._watchers.unsynced.is_waiting(cohort) else 0

@@ -10,6 +10,7 @@ if TYPE_CHECKING:
 
     from etcdpy.state.mvcc.compaction import ReadHold
     from etcdpy.state.mvcc.records import Event
+    from etcdpy.state.mvcc.watch.cohorts import Cohort
     from etcdpy.state.mvcc.watch.events import EncodedEvents
 
 # Maximum rows or responses per step, unless the store's `rows_max` is lower.
@@ -38,7 +39,7 @@ class Cause(IntEnum):
     START_IN_FUTURE = auto()
     DEFERRED = auto()  # a revision that it may need has too many events or watchers for one step
     SNAPSHOT = auto()  # the store was replaced by a snapshot with revisions that the watcher may need
-    READ_SOME = auto()  # it has received some of its missed revisions
+    SPARED = auto()  # its cohort has ended at a revision that it does not need
     CAUGHT_UP = auto()  # it has received all of its missed revisions
     COMPACTED = auto()  # its next revision is compacted
     UNREADABLE = auto()  # it needs a damaged record
@@ -68,7 +69,7 @@ TRANSITIONS: Final[dict[WatcherState, dict[Cause, WatcherState]]] = {
         Cause.CANCELLED: WatcherState.CLOSED,
     },
     WatcherState.UNSYNCED: {
-        Cause.READ_SOME: WatcherState.UNSYNCED,
+        Cause.SPARED: WatcherState.UNSYNCED,
         Cause.CAUGHT_UP: WatcherState.SYNCED,
         Cause.REFUSED: WatcherState.VICTIM,
         Cause.COMPACTED: WatcherState.CLOSED,
@@ -182,7 +183,8 @@ class Watcher:
     Attributes:
         filters: a bit mask of the event types to omit.
         group_key: equal for watchers that receive the same events in the same form.
-        next_revision: the first revision not yet delivered. It is not updated while the watcher is synced.
+        next_revision: the first revision not yet delivered. It is not updated while the watcher is synced,
+            or while its `cohort` passes revisions that have no events for it.
         sent_revision: the revision up to which the watcher is known to have all its events.
         may_merge: whether a response may have several revisions until the watcher is synced, because it has
             started in the past or its stream had a backlog.
@@ -194,6 +196,7 @@ class Watcher:
     """
 
     __slots__ = (
+        "cohort",
         "connection",
         "counted_bytes",
         "counted_events",
@@ -247,6 +250,7 @@ class Watcher:
         self.counted_events = 0
         self.counted_bytes = 0
         self.hold: ReadHold | None = None
+        self.cohort: Cohort | None = None
 
     @property
     def has_one_key(self) -> bool:

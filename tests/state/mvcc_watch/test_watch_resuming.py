@@ -1,0 +1,83 @@
+"""Many watchers resume at once: the work follows their number plus the history, and not the product."""
+
+import pytest
+
+from etcdpy.state.mvcc import WatchHub
+from etcdpy.state.mvcc.watch.index import WatcherIndex
+from tests.state.mvcc_watch.conftest import finish, put
+
+ROWS = 16
+
+
+def resume_all(store, sink, count, is_prefix, are_equal):
+    """Let each of `count` watchers miss one event. Return the steps that they need."""
+    store.rows_max = ROWS
+    keys = [b"%04d/" % number for number in range(count)]
+    for key in keys * 2:
+        store.write((key, b"v"))
+    hub = WatchHub(store)
+    for number, key in enumerate(keys):
+        start = 2 + count if are_equal else 3 + number
+        hub.watch(key, key[:-1] + b"0" if is_prefix else b"", start, watch_id=number, sink=sink)
+    steps = 1
+    while hub.catch_up():
+        steps += 1
+    assert [[keys for _, keys in sink.keys(number)] for number in range(count)] == [[[key]] for key in keys]
+    assert hub.synced_watchers == count
+    return steps
+
+
+@pytest.mark.parametrize("is_prefix", [False, True], ids=["keys", "prefixes"])
+@pytest.mark.parametrize("are_equal", [False, True], ids=["different revisions", "equal revisions"])
+def test_each_watcher_costs_a_few_steps(store, sink, is_prefix, are_equal):
+    count = 200
+    assert resume_all(store, sink, count, is_prefix, are_equal) <= 2.5 * count
+
+
+@pytest.mark.patches
+def test_a_large_cohort_is_not_indexed_again_for_those_that_catch_up_with_it(store, sink, monkeypatch):
+    added = []
+    add = WatcherIndex.add
+    monkeypatch.setattr(WatcherIndex, "add", lambda index, watcher: added.append(add(index, watcher)))
+    store.rows_max = ROWS
+    for _ in range(40 * ROWS):
+        store.write((b"other", b"v"))
+    hub = WatchHub(store)
+    for _ in range(100):
+        hub.watch(b"a", b"b", 2, watch_id=0, sink=sink)
+    for _ in range(100):
+        hub.catch_up()
+        hub.watch(b"a", b"b", 2, watch_id=0, sink=sink)
+    finish(hub)
+    assert hub.synced_watchers == 200
+    assert len(added) <= 6 * 200
+
+
+def test_a_compaction_behind_an_idle_watcher_does_not_end_it(store, sink):
+    store.rows_max = ROWS
+    hub = WatchHub(store)
+    for _ in range(4 * ROWS):
+        put(store, hub, b"other")
+    put(store, hub, b"a")
+    hub.watch(b"a", b"b", 2, watch_id=1, sink=sink)
+    for _ in range(2):
+        hub.catch_up()
+    store.compact(2 + 2 * ROWS)
+    finish(hub)
+    assert (sink.compactions, sink.keys(1)) == ([], [(store.revision, [b"a"])])
+
+
+def test_a_compaction_ends_only_those_of_a_cohort_that_need_its_revisions(store, sink):
+    store.rows_max = ROWS
+    hub = WatchHub(store)
+    for _ in range(2 * ROWS):
+        put(store, hub, b"a")
+    for watch_id in range(ROWS):
+        hub.watch(b"a", b"b", 2 + watch_id, watch_id=watch_id, sink=sink)
+    hub.catch_up()  # their pass needs several steps
+    store.compact(10)
+    store.break_holds()
+    finish(hub)
+    assert sorted(sink.compactions) == [(watch_id, 10) for watch_id in range(8)]
+    for watch_id in range(8, ROWS):
+        assert sum(len(keys) for _, keys in sink.keys(watch_id)) == 2 * ROWS - watch_id
