@@ -50,13 +50,6 @@ def parse_metrics(text: str) -> Metrics:
     def labels_of(name: str) -> dict[str, str]:
         return series[name][0][0] if series[name] else {}
 
-    def durations(name: str, to: str | None = None) -> Durations:
-        buckets = [(labels, count) for labels, count in series[f"{name}_bucket"] if labels.get("To") == to]
-        return Durations(
-            tuple(sorted((float(labels.get("le", "")), int(count)) for labels, count in buckets)),
-            sum(seconds for labels, seconds in series[f"{name}_sum"] if labels.get("To") == to),
-        )
-
     if "server_id" not in labels_of("etcd_server_id"):
         raise ValueError("they are not those of a member")
     peers = {labels.get("To", "") for labels, _ in series[f"{_ROUND_TRIPS}_sum"]}
@@ -77,9 +70,9 @@ def parse_metrics(text: str) -> Metrics:
         keys=int(value("etcd_debugging_mvcc_keys_total")),
         compact_revision=int(value("etcd_debugging_mvcc_compact_revision")),
         compacted_at=value("etcd_debugging_mvcc_db_compaction_last"),
-        log_syncs=durations(_LOG_SYNCS),
-        commits=durations(_COMMITS),
-        round_trips={int(peer, 16): durations(_ROUND_TRIPS, peer) for peer in peers},
+        log_syncs=_durations(series, _LOG_SYNCS),
+        commits=_durations(series, _COMMITS),
+        round_trips={int(peer, 16): _durations(series, _ROUND_TRIPS, peer) for peer in peers},
         connected_peers=frozenset(
             int(labels.get("Remote", ""), 16)
             for labels, count in series["etcd_network_active_peers"]
@@ -122,6 +115,14 @@ def _parse_series(text: str) -> defaultdict[str, Series]:
         if math.isfinite(float(number)):
             series[name].append((_parse_labels(label_text), float(number)))
     return series
+
+
+def _durations(series: defaultdict[str, Series], name: str, to: str | None = None) -> Durations:
+    buckets = [(labels, count) for labels, count in series[f"{name}_bucket"] if labels.get("To") == to]
+    return Durations(
+        tuple(sorted((float(labels.get("le", "")), int(count)) for labels, count in buckets)),
+        sum(seconds for labels, seconds in series[f"{name}_sum"] if labels.get("To") == to),
+    )
 
 
 def _clusters_in(series: Series) -> tuple[tuple[str, str], ...]:
