@@ -69,7 +69,7 @@ class HashRound:
             return False
         if store.compact_revision <= 0:
             return True
-        keys = KeepSet(store.backend, self.revision)
+        keys = KeepSet(store, max(self.revision, store.compact_revision))
         try:
             keys.search(store.rows_max)
         except READ_ERRORS as error:

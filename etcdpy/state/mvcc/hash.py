@@ -16,16 +16,19 @@ from google_crc32c import extend
 
 from etcdpy.proto.wire.key_values import key_of
 from etcdpy.state.mvcc.errors import Compacted
-from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES, Row, entry_at
+from etcdpy.state.mvcc.index_borders import check_row
+from etcdpy.state.mvcc.key_index import Row, check_version
+from etcdpy.state.mvcc.past_entries import live_entry_before
 from etcdpy.state.mvcc.record_pages import record_pages
 from etcdpy.state.mvcc.records import REVISION_BYTES, encode_main, is_tombstone, main_of
-from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Backend, Bucket, Reader
+from etcdpy.storage.backend import ETCD_BUCKETS, NAMES, Bucket, Reader
 from etcdpy.storage.backend.buckets import CONSISTENT_INDEX, TERM
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from etcdpy.state.mvcc.compaction import ReadHold
+    from etcdpy.state.mvcc.store import Store
 
 
 _INDEX: Final = Bucket.INDEX.value
@@ -68,45 +71,47 @@ def joined(rows: list[Row]) -> bytes:
 
 
 class KeepSet:
-    """The records that a read at one revision needs: each key's newest record, unless it is a tombstone."""
+    """The records that a read at one revision needs: each key's newest record, unless it is a tombstone.
 
-    def __init__(self, rows: Backend, revision: int) -> None:
-        self._rows = rows
-        self._revision = revision
+    No compaction may have removed any of them. The methods raise BackendCorrupt if the index is damaged.
+    """
+
+    def __init__(self, store: Store, revision: int) -> None:
+        self._store = store
+        self._before = encode_main(max(revision, 0) + 1)
         self._position: bytes | None = b""  # where `search` continues
         self.is_empty = True
         """Valid once `search` has finished. If the set is empty, etcd hashes every record."""
 
     def flags(self, records: list[Row]) -> list[bool]:
         """Return whether each record is in the keep set. No record may be newer than the set's revision."""
-        newest = self._rows.get_many(_INDEX, [key_of(data) for _, data in records])
-        return [
-            # Fast path for a key's newest record. Tombstones never match, as their keys are longer.
-            (entry is not None and entry[:REVISION_BYTES] == row[0]) or self._keeps(row[0], entry)
-            for row, entry in zip(records, newest, strict=True)
-        ]
+        newest = self._store.backend.get_many(_INDEX, [key_of(data) for _, data in records])
+        return [self._keeps(row[0], row[1], entry) for row, entry in zip(records, newest, strict=True)]
 
-    def _keeps(self, record: bytes, newest: bytes | None) -> bool:
+    def _keeps(self, record: bytes, data: bytes, newest: bytes | None) -> bool:
+        # Fast path for a key's newest record. Tombstones never match, as their keys are longer.
+        if newest is not None and newest[:REVISION_BYTES] == record:
+            check_version(newest, data)
+            return True
         if is_tombstone(record):
             return False
-        if newest is None:
+        if not data:
             # The record that a restore writes to bump the revision has no key and is never replaced.
             return True
-        entry = entry_at(self._rows, newest, self._revision)
-        return entry is None or entry[:REVISION_BYTES] == record[:REVISION_BYTES]
+        entry = self._live_entry(key_of(data))
+        return entry is not None and entry[:REVISION_BYTES] == record
 
     def search(self, rows_max: int) -> bool:
         """Read up to `rows_max` index rows to determine `is_empty`. Return whether more must be read."""
         if self._position is not None:
-            rows, self._position = self._rows.page(_INDEX, self._position, None, rows_max)
-            if any(self._is_needed(newest) for _, newest in rows):
+            rows, self._position = self._store.backend.page(_INDEX, self._position, None, rows_max, check_row)
+            if any(self._live_entry(key) is not None for key, _ in rows):
                 self._position = None
                 self.is_empty = False
         return self._position is not None
 
-    def _is_needed(self, newest: bytes) -> bool:
-        entry = entry_at(self._rows, newest, self._revision)
-        return entry is not None and len(entry) != TOMBSTONE_BYTES
+    def _live_entry(self, key: bytes) -> bytes | None:
+        return live_entry_before(self._store.backend, key, self._before, self._store.next_revision)
 
 
 class RecordHash:
@@ -164,15 +169,13 @@ def run_job[T](job: HashJob[T]) -> T:
 class HashKVJob:
     """Computes HashKV at one revision, page by page. `hold` keeps compactions from removing its records."""
 
-    def __init__(
-        self, backend: Backend, revision: int, compact_revision: int, hold: ReadHold, rows_max: int
-    ) -> None:
-        self._step_rows = min(STEP_ROWS, rows_max)
+    def __init__(self, store: Store, revision: int, hold: ReadHold) -> None:
+        self._step_rows = min(STEP_ROWS, store.rows_max)
         self._revision = revision
-        self._compact_revision = compact_revision
+        self._compact_revision = store.compact_revision
         self._hold = hold
-        self._records = RecordHash(compact_revision, KeepSet(backend, revision))
-        self._pages = record_pages(backend, b"", encode_main(max(revision, 0) + 1), self._step_rows)
+        self._records = RecordHash(store.compact_revision, KeepSet(store, revision))
+        self._pages = record_pages(store.backend, b"", encode_main(max(revision, 0) + 1), self._step_rows)
 
     @property
     def result(self) -> HashKV:

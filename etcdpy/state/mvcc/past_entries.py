@@ -38,14 +38,14 @@ def live_entry_before(backend: Backend, key: bytes, bound: bytes, now: bytes) ->
     entry = find_entry(backend, key)
     if entry is not None and bound != now:
         if entry >= bound:
-            return walk_back(backend, key, entry, bound)[0]
-        if len(entry) == TOMBSTONE_BYTES:
+            entry = walk_back(backend, key, entry, bound)[0]
+        elif len(entry) == TOMBSTONE_BYTES:
             check_not_lowered(backend, key, entry, bound, now)
     return None if entry is None or len(entry) == TOMBSTONE_BYTES else entry
 
 
 def walk_back(backend: Backend, key: bytes, newest: bytes, bound: bytes) -> tuple[bytes | None, int]:
-    """Like `live_entry_before` from an entry that is too new. Also return the number of links read.
+    """From an entry that is too new, return the last one before `bound`, and the number of links read.
 
     No record that a read before `bound` needs, and no later one, may have been removed by a compaction.
     """
@@ -64,7 +64,25 @@ def walk_back(backend: Backend, key: bytes, newest: bytes, bound: bytes) -> tupl
         row = backend.find(_LINKS, revision, partial(_check_other_link, key, revision))
         if (None if row is None else split_link(row)[0]) != entry:
             raise BackendCorrupt(BAD_ENTRY)
-    return live, links
+    return entry, links
+
+
+def version_before(
+    backend: Backend, key: bytes, later: bytes, bound: bytes, compact_revision: int
+) -> bytes | None:
+    """Like `walk_back`, for a caller that also needs the revision of a tombstone to be right."""
+    entry = walk_back(backend, key, later, bound)[0]
+    if entry is not None:
+        check_deletion(backend, key, entry, bound, compact_revision)
+    return entry
+
+
+def check_deletion(backend: Backend, key: bytes, entry: bytes, end: bytes, compact_revision: int) -> None:
+    """Raise BackendCorrupt if a key's last entry before `end` is a tombstone with a wrong revision."""
+    if len(entry) == TOMBSTONE_BYTES:
+        if main_of(entry) > compact_revision:
+            check_later(backend, key, entry)
+        check_not_lowered(backend, key, entry, entry, end)
 
 
 def check_later(backend: Backend, key: bytes, entry: bytes) -> None:

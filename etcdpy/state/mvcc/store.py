@@ -33,13 +33,16 @@ from etcdpy.state.mvcc.key_index import (
     checked_numbers,
     decode_meta,
     depth_of,
-    entry_before,
     is_true,
 )
 from etcdpy.state.mvcc.key_records import key_records
 from etcdpy.state.mvcc.known_keys import KnownKeys
 from etcdpy.state.mvcc.metrics import StoreMetrics
-from etcdpy.state.mvcc.past_entries import check_later, check_not_lowered, live_entry_before
+from etcdpy.state.mvcc.past_entries import (
+    check_deletion,
+    live_entry_before,
+    version_before,
+)
 from etcdpy.state.mvcc.range_cache import RangeCache
 from etcdpy.state.mvcc.range_count import PageCounts
 from etcdpy.state.mvcc.range_reader import RangeReader, RangeResult
@@ -347,12 +350,11 @@ class Store:
         found: list[tuple[int, KeyMeta | None]] = []
         oldest = self.compact_revision
         entry = find_entry(self.backend, key)
-        if entry is not None and len(entry) == TOMBSTONE_BYTES:
-            if main_of(entry) > oldest:
-                check_later(self.backend, key, entry)
-            check_not_lowered(self.backend, key, entry, entry, self.next_revision)
+        if entry is not None:
+            check_deletion(self.backend, key, entry, self.next_revision, oldest)
         while entry is not None and len(found) < limit and before > oldest:
-            entry = entry_before(self.backend, entry, encode_main(before))
+            if main_of(entry) >= before:
+                entry = version_before(self.backend, key, entry, encode_main(before), oldest)
             if entry is not None:
                 # A version older than the compaction is readable only at the compacted revision.
                 before = max(main_of(entry), oldest)
@@ -379,12 +381,11 @@ class Store:
         """Like `previous`, but also works after a compaction if the preceding revision has a `ReadHold`."""
         if event.mod_revision > self.compact_revision:
             return None if event.create else self.get_at(event.key, event.mod_revision - 1)
-        entry = None if event.create else find_entry(self.backend, event.key)
-        if entry is not None:
-            entry = entry_before(self.backend, entry, encode_main(event.mod_revision))
-        if entry is None or len(entry) == TOMBSTONE_BYTES:
-            return None
-        return self._record_of(event.key, entry[:REVISION_BYTES])
+        bound = encode_main(event.mod_revision)
+        entry = (
+            None if event.create else live_entry_before(self.backend, event.key, bound, self.next_revision)
+        )
+        return None if entry is None else self._record_of(event.key, entry[:REVISION_BYTES])
 
     def _record_of(self, key: bytes, revision: bytes) -> bytes | None:
         kv = self.backend.get(_KEY, revision)
@@ -464,10 +465,7 @@ class Store:
             self.check_revision(revision)
         # The hash is computed in steps, so a compaction could remove records under it. A running compaction
         # removes only records that the hash omits, and the hold blocks later ones.
-        compacted = self.compact_revision
-        return HashKVJob(
-            self.backend, revision or self.revision, compacted, self.compactor.hold(compacted), self.rows_max
-        )
+        return HashKVJob(self, revision or self.revision, self.compactor.hold(self.compact_revision))
 
     def hash(self) -> int:
         """Compute the hash of all of etcd's buckets at once; `HashAllJob` does the same in steps."""

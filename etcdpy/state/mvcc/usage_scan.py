@@ -7,7 +7,11 @@ no compaction and can continue after a snapshot replaces the store.
 
 from typing import Final
 
-from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES, decode_live_entry, replaced_entry
+from etcdpy.foundation.key_prefixes import prefix_end
+from etcdpy.state.mvcc.index_borders import check_row, checked_rows
+from etcdpy.state.mvcc.index_scan import range_bound
+from etcdpy.state.mvcc.key_index import TOMBSTONE_BYTES, decode_live_entry
+from etcdpy.state.mvcc.past_entries import check_deletion, version_before
 from etcdpy.state.mvcc.records import REVISION_BYTES, encode_main
 from etcdpy.state.mvcc.values import STEP_BYTES
 from etcdpy.storage.backend import Bucket
@@ -27,7 +31,7 @@ class UsageScan:
     """Adds the sizes of all keys under a prefix to a `UsageSums`."""
 
     def __init__(self, prefix: bytes, sums: UsageSums) -> None:
-        self._prefix = prefix
+        self._end = range_bound(prefix, prefix_end(prefix))
         self._sums = sums
         self._position: bytes | None = prefix
         self._page_rows = STEP_RECORDS
@@ -52,11 +56,9 @@ class UsageScan:
         if self._position is None:
             return False
         page_rows = min(self._page_rows, records_max)
-        rows, self._position = store.backend.page(_INDEX, self._position, None, page_rows)
+        rows, self._position = store.backend.page(_INDEX, self._position, self._end, page_rows, check_row)
+        checked_rows(store.backend, rows)
         for number, (key, entry) in enumerate(rows, 1):
-            if not key.startswith(self._prefix):
-                self._position = None
-                return False
             self._start_key(store, key, entry, compacted)
             if not self._finish_key(store, compacted) or budget.spend():
                 # Reread the rest of the page in the next step, because its entries may change meanwhile.
@@ -74,6 +76,8 @@ class UsageScan:
         self._writes = 0
         size = self._read(store, entry, compacted)
         if len(entry) == TOMBSTONE_BYTES:
+            check_row(store.backend, key, entry)
+            check_deletion(store.backend, key, entry, store.next_revision, store.compact_revision)
             self._history_bytes = size
         else:
             self._live_bytes = size
@@ -92,7 +96,10 @@ class UsageScan:
     def _read(self, store: Store, entry: bytes, compacted: bytes) -> int:
         """Count an entry's record and find the next older entry. Return the bytes read (0 if compacted)."""
         record = store.backend.get(_KEY, entry if len(entry) == TOMBSTONE_BYTES else entry[:REVISION_BYTES])
-        self._older = None if entry < compacted else replaced_entry(store.backend, entry)
+        self._older = None
+        if entry >= compacted:
+            revision = entry[:REVISION_BYTES]
+            self._older = version_before(store.backend, self._key, entry, revision, store.compact_revision)
         self._budget.rows_left -= 1
         if record is None:
             return 0

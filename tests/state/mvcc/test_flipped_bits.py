@@ -8,10 +8,13 @@ import pytest
 
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.rpc_pb2 import RangeRequest
+from etcdpy.proto.usage_pb2 import UsageRequest
 from etcdpy.state.mvcc import Store
 from etcdpy.state.mvcc.key_index import DEPTH_BYTES, TOMBSTONE_BYTES, decode_live_entry, split_link
 from etcdpy.state.mvcc.records import encode_revision
 from etcdpy.state.mvcc.scrub import CrossCheck
+from etcdpy.state.mvcc.usage_scan import UsageScan
+from etcdpy.state.usage.sums import UsageSums
 from etcdpy.storage.backend import READ_ERRORS, BackendCorrupt, Bucket
 from etcdpy.storage.backend.batch import Batch
 from etcdpy.storage.backend.long_keys import CHUNK, rows_of
@@ -98,6 +101,22 @@ def put_alone(key, store, txn):
         raise AssertionError("a single member would halt") from error
 
 
+def measured(store, prefix):
+    sums = UsageSums(UsageRequest(prefix=prefix, separator=b"/", depth=1, prefixes_max=99, keys_max=99))
+    scan = UsageScan(prefix, sums)
+    while scan.step(store):
+        pass
+    return sums.finish()
+
+
+def reports(keys, revision):
+    """Return the questions of `usage`, of the console's history and of HashKV."""
+    asked = [partial(measured, prefix=prefix) for prefix in (b"", b"k1", b"k3", b"k5", b"m")]
+    for before in (9, 15, revision + 1):
+        asked += [partial(Store.versions, key=key, before=before, limit=99) for key in keys + ABSENT]
+    return asked + [partial(Store.hash_kv, revision=past) for past in range(COMPACTED + 1, revision + 1)]
+
+
 def questions(keys, revision):
     """Return functions that each take a store, and return an answer."""
     asked = []
@@ -170,7 +189,25 @@ def test_no_flipped_bit_gives_a_wrong_answer(disk, kind, bucket):
     assert not any(CrossCheck(disk.backend, disk.backend.explain, 100).steps())
     flips = [(place, bit) for place in places_of(disk, bucket) for bit in range(8)]
     flips = random.Random(1).sample(flips, sized(12, len(flips)))
-    wrong, errors = wrong_answers(disk, questions(keys, disk.store.revision), flips)
+    wrong, errors = wrong_answers(
+        disk, [*questions(keys, disk.store.revision), *reports(keys, disk.store.revision)], flips
+    )
+    assert not wrong
+    assert errors > 0
+
+
+@pytest.mark.parametrize("bucket", [Bucket.INDEX, Bucket.LINKS])
+@pytest.mark.parametrize("is_compacting", [False, True])
+def test_no_flipped_revision_gives_a_wrong_report(disk, bucket, is_compacting):
+    fill(disk, SHORT)
+    if is_compacting:
+        disk.store.compact(12)  # the hash must leave out records that are still stored
+    disk.backend.flush_sync()
+    data = disk.path.read_bytes()
+    places = [data.index(name + row) + len(name) + 7 for name, row in disk.backend.items(bucket)]
+    asked = reports(SHORT, disk.store.revision)
+    asked = [ask for ask in asked if ask.keywords.get("revision", 13) > 12]
+    wrong, errors = wrong_answers(disk, asked, [(place, bit) for place in places for bit in range(4)])
     assert not wrong
     assert errors > 0
 
