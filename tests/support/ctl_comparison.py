@@ -60,7 +60,7 @@ ADDED_COMMAND = re.compile(
     r"| +--proxy-from-env\S*\s+connect|edit +Changes the value|kube +Finds deleted"
     r"| +--context string\s+take all|dump +Prints all users,|apply +Makes users,|top +Shows which"
     r"|find +Searches keys|cp +Copies a key|mv +Renames a key| +--ttl string\s+attach the key"
-    r"| +--consistency string\s+Confirm"
+    r"| +--consistency string\s+Confirm| +--from-snapshot string\s+Snapshot| +--skip-hash-check\S*\s+Accept"
     r"|history +Lists the changes|ls +Lists one level|dump +Prints the keys|apply +Writes the keys) .*\n",
     re.MULTILINE,
 )
@@ -154,6 +154,8 @@ class Side:
         text = text.replace(server.endpoint, "(endpoint)").replace(str(self.directory / self.name), "(file)")
         text = ADDED_COMMAND.sub("", text.replace("etcdpyctl", "etcdctl"))
         text = SUGGESTED_LS.sub("", text)
+        if "--print-value-only" in text:  # in the help of `get`, `--from-snapshot` widens the first column
+            text = re.sub(r"(?<=\S)  +", "  ", text)
         for name, number in self.names.items():
             for form in (number.zfill(16), number.rjust(16), number, str(int(number, 16))):
                 text = text.replace(form, f"({name})")

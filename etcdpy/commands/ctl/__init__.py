@@ -21,6 +21,7 @@ changes/                previews and writes the changes of `rollback`, `apply`, 
 history/, edit/         etcdpy's `history` and `edit`
 find, transfer/         etcdpy's `find`; `cp` and `mv`
 scan                    prints what `dump` and `find` read at one revision
+from_snapshot           stands in for the cluster with `--from-snapshot`
 kube/                   etcdpy's `kube deleted` and `kube undelete`
 offline_commands        the commands of etcdctl 3.5 that work on files; they run `etcdpyutl`
 """

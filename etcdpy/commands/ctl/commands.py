@@ -363,7 +363,7 @@ HISTORY: Final = _command(
     is_addition=True,
 )
 ROLLBACK: Final = _command(
-    "rollback <key> [--prefix] (--revert=<first>[-<last>] | --to-rev=<revision>)",
+    "rollback <key> [--prefix] (--revert=<first>[-<last>] | --to-rev=<revision> | --from-snapshot=<file>)",
     "Undoes changes of a key or prefix, using new writes",
     lambda: rollback.rollback,
     flags.ROLLBACK,
@@ -403,6 +403,7 @@ LS: Final = _command(
     "ls [prefix]",
     "Lists one level of keys and folders",
     lambda: listing.list_level,
+    flags.FROM_SNAPSHOT,
     long=help_texts.LS,
     example=help_texts.LS_EXAMPLES,
     title=KEYS,
@@ -481,7 +482,7 @@ ROOT: Final = Command(
             "get [options] <key> [range_end]",
             "Gets the key or a range of keys",
             lambda: kv.get,
-            flags.GET,
+            (*flags.GET, *flags.FROM_SNAPSHOT),
             title=KEYS,
         ),
         _command(

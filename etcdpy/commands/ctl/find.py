@@ -9,14 +9,14 @@ from functools import partial
 from typing import IO, TYPE_CHECKING, Final
 
 from etcdpy.client.errors import PermissionDenied
-from etcdpy.commands.commandline.errors import CommandError, NothingFound
 from etcdpy.commands.ctl.changes.history import History, Selection
-from etcdpy.commands.ctl.client import open_quiet_client
+from etcdpy.commands.ctl.from_snapshot import open_prefix_reader
 from etcdpy.commands.ctl.scan import print_scan
 from etcdpy.commands.ctl.usage import ScanProgress
 from etcdpy.foundation.text_input import text_bytes
+from etcdpy.operations.invocation.errors import CommandError, NothingFound
 from etcdpy.state.usage.labels import hex_label, key_label
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.operations.invocation.options import Options
 
 if TYPE_CHECKING:
     Search = Callable[[bytes], object]
@@ -33,7 +33,7 @@ def find(arguments: Sequence[str], options: Options) -> None:
         raise CommandError("--rev must be a revision, 1 or higher")
     search = _compile(arguments[0], options)
     selection = Selection(text_bytes(arguments[1]) if len(arguments) > 1 else b"", is_prefix=True)
-    with closing(open_quiet_client(options)) as client:
+    with closing(open_prefix_reader(options, selection.key)) as client:
         client.printer.require_format("simple", "json")
         try:
             matches, _ = print_scan(History(client, selection), "search", partial(_store, search))

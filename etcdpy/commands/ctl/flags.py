@@ -223,6 +223,10 @@ ARCHIVE: Final = (
     Flag("identity", (), "File with private age keys, for an encrypted archive"),
     Flag("timeline", "", "Timeline to use if several in the archive match this cluster"),
 )
+FROM_SNAPSHOT: Final = (
+    Flag("from-snapshot", "", "Snapshot of etcd or etcdpy to read instead of the cluster"),
+    Flag("skip-hash-check", False, "Accept a snapshot without a valid hash, such as a copied database"),
+)
 HISTORY: Final = (
     Flag("prefix", False, "Show the changes of all keys with this prefix"),
     Flag("limit", 20, "Maximum number of rows; 0 shows all"),
@@ -248,6 +252,8 @@ ROLLBACK: Final = (
     Flag("to-rev", 0, "Revision to roll back to"),
     Flag("to-time", "", "Time (2026-12-24T18:00:00Z) or age (10m) instead of --to-rev; needs --from-backup"),
     *ARCHIVE,
+    *FROM_SNAPSHOT,
+    Flag("allow-other-cluster", False, "Overwrite and delete keys although they contradict the snapshot"),
     Flag("unchanged-since", 0, "Skip keys that changed after this revision (default: current revision)"),
     Flag("diff", False, "Show how the values differ"),
     Flag("discard-moved", False, "Also remove values that were moved here, and have no other copy"),
@@ -255,17 +261,13 @@ ROLLBACK: Final = (
     *CONFIRMATION,
 )
 KUBE_PREFIX: Final = Flag("etcd-prefix", "/registry", "Prefix of Kubernetes' keys, as the API server has it")
-KUBE_SNAPSHOT: Final = (
-    Flag("from-snapshot", "", "Snapshot of etcd or etcdpy to read instead of the cluster's history"),
-    Flag("skip-hash-check", False, "Accept a snapshot without a valid hash, such as a copied database"),
-)
 KUBE_DELETED: Final = (
     Flag("namespace", "", "Show only this namespace", short="n"),
     Flag("limit", 20, "Maximum number of rows; 0 shows all"),
     Flag("all", False, "Also show routine deletions, such as Events and replaced pods"),
     Flag("since", "", "Earliest time (2026-12-24T18:00:00Z) or age (10m) to show; needs --from-backup"),
     *ARCHIVE,
-    *KUBE_SNAPSHOT,
+    *FROM_SNAPSHOT,
     KUBE_PREFIX,
 )
 KUBE_UNDELETE: Final = (
@@ -275,7 +277,7 @@ KUBE_UNDELETE: Final = (
     ),
     Flag("deleted-at", 0, "Revision of the deletion, as kube deleted lists it (default: the newest)"),
     *ARCHIVE,
-    *KUBE_SNAPSHOT,
+    *FROM_SNAPSHOT,
     Flag("allow-other-cluster", False, "Accept a snapshot that lacks this cluster's uid of kube-system"),
     Flag("allow-unreadable", False, "Also write objects whose encryption key or CRD version seems retired"),
     Flag("controller-manager-stopped", False, "Confirm that a controller manager without a Lease is stopped"),
@@ -286,7 +288,7 @@ _READ_REVISION: Final = Flag("rev", 0, "Revision to read (default: current revis
 OUTPUT_FILE: Final = Flag(
     "output", "", "File to write, with mode 0600; the suffix .json chooses JSON", short="o"
 )
-DUMP: Final = (OUTPUT_FILE, _READ_REVISION)
+DUMP: Final = (OUTPUT_FILE, _READ_REVISION, *FROM_SNAPSHOT)
 APPLY: Final = (
     Flag("diff", False, "Show how the values differ"),
     Flag("prune", False, "Delete the keys under the prefix that the file lacks"),
@@ -313,6 +315,7 @@ FIND: Final = (
     Flag("ignore-case", False, "Ignore the difference between upper and lower case", short="i"),
     Flag("fixed-strings", False, "Search for the pattern as plain text", short="F"),
     _READ_REVISION,
+    *FROM_SNAPSHOT,
 )
 TRANSFER: Final = (
     Flag("prefix", False, "Treat the source and the destination as prefixes"),

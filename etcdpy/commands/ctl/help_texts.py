@@ -128,7 +128,8 @@ it is left alone, and the exit code is 1. --to-rev undoes all changes after a re
 
 The command lists the keys that it would create, change and delete, and asks for confirmation. The changes are
 new writes, so watchers see them and other keys are unaffected. The old values come from the cluster's history
-or, with --from-backup, from its backup archive.
+or, with --from-backup, from its backup archive. --from-snapshot restores the keys that a snapshot has, by
+default at its newest revision.
 
 A key that differs is skipped if its old or current version has a lease, or if it changes during the rollback.
 The exit code is then 1. The command writes nothing if it would remove the only copy of a moved value.

@@ -13,7 +13,14 @@ from typing import Final
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
 from etcdpy.client.keys import UNBOUNDED, prefix_end
-from etcdpy.commands.commandline.errors import (
+from etcdpy.commands.commandline.go_text import parse_int, quote
+from etcdpy.commands.ctl import responses
+from etcdpy.commands.ctl.client import CommandClient, command_errors, open_client
+from etcdpy.commands.ctl.from_snapshot import SnapshotClient, has_snapshot
+from etcdpy.commands.ctl.printer import Printer, write
+from etcdpy.foundation.durations import parse_duration
+from etcdpy.foundation.text_input import text_bytes
+from etcdpy.operations.invocation.errors import (
     EXIT_BAD_ARGUMENTS,
     EXIT_BAD_FEATURE,
     EXIT_ERROR,
@@ -21,14 +28,8 @@ from etcdpy.commands.commandline.errors import (
     check_argument_count,
     value_errors,
 )
-from etcdpy.commands.commandline.go_text import parse_int, quote
-from etcdpy.commands.ctl import responses
-from etcdpy.commands.ctl.client import CommandClient, command_errors, open_client
-from etcdpy.commands.ctl.printer import Printer, write
-from etcdpy.foundation.durations import parse_duration
-from etcdpy.foundation.text_input import text_bytes
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.commands.commandline.parser import Options
+lazy from etcdpy.operations.invocation.options import Options
 
 SORT_TARGETS: Final = {
     "": pb.RangeRequest.KEY,
@@ -51,7 +52,10 @@ MISSING_PUT_ARGUMENTS: Final = "put command needs 1 argument and input from stdi
 def get(arguments: Sequence[str], options: Options) -> None:
     """Print the key-value pairs for a single key or a key range."""
     request = range_request(arguments, options)
-    client = open_client(options)
+    if has_snapshot(options):
+        client: CommandClient = SnapshotClient(options, request.key, request.range_end)
+    else:
+        client = open_client(options)
     response = (
         _range_stream(client, request) if options.is_set("stream") else client.call(rpcs.RANGE, request)
     )

@@ -6,14 +6,14 @@ from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.keys import FIRST_KEY, prefix_end
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
-from etcdpy.commands.ctl.client import open_quiet_client
+from etcdpy.commands.ctl.from_snapshot import open_prefix_reader
 from etcdpy.commands.ctl.printer import Output, write
 from etcdpy.foundation.text_input import text_bytes
+from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.usage.labels import hex_label, key_label
-lazy from etcdpy.commands.commandline.parser import Options
 lazy from etcdpy.commands.ctl.client import CommandClient
+lazy from etcdpy.operations.invocation.options import Options
 
 SEPARATOR: Final = b"/"
 # Pages grow while they bring many entries, and shrink while most of their keys lie in one folder.
@@ -26,7 +26,7 @@ def list_level(arguments: Sequence[str], options: Options) -> None:
     if len(arguments) > 1:
         raise CommandError("ls command accepts one prefix at most", EXIT_BAD_ARGUMENTS)
     prefix = text_bytes(arguments[0]) if arguments else b""
-    client = open_quiet_client(options)
+    client = open_prefix_reader(options, prefix)
     with closing(client):
         printer = client.printer
         printer.require_format("simple", "json")

@@ -5,9 +5,9 @@ from tempfile import SpooledTemporaryFile
 from typing import IO, TYPE_CHECKING, Final
 
 from etcdpy.client.errors import CompactedError
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.client import command_errors
 from etcdpy.commands.ctl.printer import write
+from etcdpy.operations.invocation.errors import CommandError
 lazy from etcdpy.commands.ctl.changes.history import History
 
 if TYPE_CHECKING:
@@ -60,7 +60,8 @@ def _read(history: History, action: str, store: Store, text: IO[bytes]) -> int:
     for _ in range(ATTEMPTS_MAX):
         current = history.header().revision
         if chosen > current:
-            raise CommandError(f"--rev={chosen} is a future revision; the cluster is at {current}")
+            source = "snapshot" if "from-snapshot" in history.client.options.given else "cluster"
+            raise CommandError(f"--rev={chosen} is a future revision; the {source} is at {current}")
         try:
             return store(history, chosen or current, text)
         except CompactedError:

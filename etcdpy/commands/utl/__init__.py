@@ -8,7 +8,7 @@ backup/             `backup list`, `verify`, `restore` and `export`
 recover_command     `recover`; `recover_cluster` finds its sources for the scripts in `deploy`
 salvage_command     `salvage`
 defrag, hashkv, migrate, link, verify   the commands of the same names
-snapshot_keys       reads keys from a snapshot, for `etcdpyctl kube undelete`
+snapshot_keys       reads keys from a snapshot, for `etcdpyctl --from-snapshot`
 output              prints results
 
 The work itself is in `etcdpy.operations`: `offline`, `recover` and `salvage`.

@@ -30,6 +30,7 @@ Invariants:
     log              finds and reads segments; `scan` reads all their headers into a `log_map`
     replay           restores a moment: `bases` opens a base in a `workspace`, `applying` applies the log
     change_replay    reports the changes of keys during a replay; `authors` finds their user, member and time
+    store_reader     answers Range requests from a replay
     lineage          follows a timeline's ancestors; `forks` finds where each one was left
     verification     checks a whole timeline; `comparison` compares two states
     newest_accounts  the users and roles that a restore reverts

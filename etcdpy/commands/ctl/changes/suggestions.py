@@ -2,8 +2,8 @@
 
 from etcdpy.commands.commandline.parser import value_text
 from etcdpy.commands.ctl.printed_commands import ctl_command
-lazy from etcdpy.commands.commandline.parser import Options
 lazy from etcdpy.commands.ctl.changes.history import History, Selection
+lazy from etcdpy.operations.invocation.options import Options
 
 
 def revert_command(history: History, first: int, last: int, *flags: str) -> str:
@@ -40,3 +40,11 @@ def archive_flags(options: Options, timeline: str) -> list[str]:
         return []
     identities = (f"--identity={path}" for path in options.texts("identity"))
     return [f"--from-backup={options.text('from-backup').strip()}", f"--timeline={timeline}", *identities]
+
+
+def source_flags(options: Options, timeline: str) -> list[str]:
+    """Return the flags with which a command reads the same snapshot or archive again."""
+    if "from-snapshot" not in options.given:
+        return archive_flags(options, timeline)
+    unchecked = ["--skip-hash-check"] if options.is_set("skip-hash-check") else []
+    return [f"--from-snapshot={options.text('from-snapshot')}", *unchecked]

@@ -11,25 +11,25 @@ from functools import partial
 from pathlib import Path
 from typing import IO
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
-from etcdpy.commands.commandline.progress import set_output_format
 from etcdpy.commands.ctl.changes.history import History, Selection
 from etcdpy.commands.ctl.changes.report import count_text
-from etcdpy.commands.ctl.client import open_quiet_client
 from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX
 from etcdpy.commands.ctl.files.json_output import escape_for_terminal, json_parts
 from etcdpy.commands.ctl.files.key_file import syntax_of
 from etcdpy.commands.ctl.files.output import as_base64, as_text
 from etcdpy.commands.ctl.files.prefixes import warn_about_open_end
 from etcdpy.commands.ctl.files.yaml_output import yaml_parts
+from etcdpy.commands.ctl.from_snapshot import open_prefix_reader
 from etcdpy.commands.ctl.scan import print_scan, temporary_file
 from etcdpy.commands.ctl.usage import ScanProgress
 from etcdpy.foundation.fsync import sync_file, sync_name
 from etcdpy.foundation.paths import is_file, is_present
 from etcdpy.foundation.text_input import text_bytes
-lazy from etcdpy.commands.commandline.parser import Options
+from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
+from etcdpy.operations.invocation.progress import set_output_format
 lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.commands.ctl.files.output import Fields
+lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 
@@ -42,7 +42,7 @@ def dump(arguments: Sequence[str], options: Options) -> None:
     path = check_output(options)
     if not path and sys.stdout.isatty():
         set_output_format("yaml")
-    with closing(open_dumping_client(options)) as client:
+    with closing(open_dumping_client(options, prefix)) as client:
         warn_about_open_end(prefix)
         is_json = client.printer.format == "json"
         store = partial(_store, syntax_of(path, "dump") or ("json" if is_json else "yaml"), not path)
@@ -54,11 +54,11 @@ def dump(arguments: Sequence[str], options: Options) -> None:
         sys.stderr.write(f"Warning: `apply` reads at most {FILE_BYTES_MAX >> 20} MiB; dump longer prefixes\n")
 
 
-def open_dumping_client(options: Options) -> CommandClient:
+def open_dumping_client(options: Options, prefix: bytes = b"") -> CommandClient:
     """Return a client whose format is `json`, or `simple` for YAML. Raises CommandError."""
     if options.text("write-out") == "yaml":
         options = replace(options, values={**options.values, "write-out": "simple"})
-    client = open_quiet_client(options)
+    client = open_prefix_reader(options, prefix)
     client.printer.require_format("simple", "json")
     return client
 

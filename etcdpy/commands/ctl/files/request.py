@@ -54,11 +54,12 @@ def read_target(arguments: Sequence[str], options: Options) -> FileTarget:
     if not prefix and b"" in file.values:
         problem = "the name and the prefix are both empty, and a key cannot be"
         raise CommandError(f"{name}: {FileError(file.empty_name_line, problem)}", EXIT_INVALID_INPUT)
-    if prunes and not prefix:
+    deletes = prunes and not options.is_set("check")
+    if deletes and not prefix:
         raise CommandError(
             "--prune needs a prefix; an empty one would delete all other keys", EXIT_BAD_ARGUMENTS
         )
-    if prunes and not file.values:
+    if deletes and not file.values:
         problem = "--prune would delete the whole prefix; use `del --prefix` for that"
         raise CommandError(f"{name} has no keys, so {problem}", EXIT_INVALID_INPUT)
     if prunes and format_name in _EXPORTS:

@@ -1,16 +1,15 @@
 """Reads deletions and old objects from a backup archive."""
 
 from collections.abc import Callable, Generator
-from contextlib import suppress
 from functools import partial
-from typing import Final
 
-from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.history.archive import ArchiveSearch
-from etcdpy.commands.ctl.rollback.archive import archive_errors, choose_lineage, connect_archive, read_range
-from etcdpy.commands.time_flags import read_time
+from etcdpy.commands.ctl.rollback.archive import archive_errors, choose_lineage, connect_archive
 from etcdpy.operations.backup.catalog import Catalog
 from etcdpy.operations.backup.moments import Moment
+from etcdpy.operations.backup.store_reader import StoreReader
+from etcdpy.operations.invocation.progress import Progress
+from etcdpy.operations.invocation.time_flags import read_time
 from etcdpy.proto.kv_pb2 import KeyValue
 lazy from etcdpy.commands.ctl.changes.history import History
 lazy from etcdpy.commands.ctl.history.changes import Change, Findings
@@ -21,14 +20,9 @@ lazy from etcdpy.operations.backup.authors import Author
 lazy from etcdpy.operations.backup.change_replay import ChangeReplay
 lazy from etcdpy.operations.backup.format import SegmentHeader
 lazy from etcdpy.operations.backup.replay import replayed  # requires Unix
-lazy from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.raft.messages import Entry
 lazy from etcdpy.state.mvcc import Store
 lazy from etcdpy.state.mvcc.records import Event
-lazy from etcdpy.storage.backend.mapping import Mapping  # requires Unix
-
-# The kernel maps at least 64 KiB for each record that is read.
-MAPPED_RECORDS_MAX: Final = 256
 
 
 def search_deletions(
@@ -48,7 +42,7 @@ def read_archived(history: History, timeline_id: str, revision: int) -> Generato
             replayed(timeline, Moment(revision=revision), progress=Progress) as replay,
             Progress("Reading the old objects", in_bytes=False),
         ):
-            yield from history.selection.read(_StoreReader(replay.store).read)
+            yield from history.selection.read(StoreReader(replay.store).read)
 
 
 class _StepSearch(ArchiveSearch):
@@ -60,19 +54,19 @@ class _StepSearch(ArchiveSearch):
         super().__init__(history, search, options, 1, search.since_ns)
         self._search = search
         self._is_enough = is_enough
-        self._current_reader: _StoreReader | None = None
+        self._current_reader: StoreReader | None = None
 
     @property
     def _is_complete(self) -> bool:
         return self._is_enough(self._search.deletions())
 
     def _reader(self, store: Store) -> Read:
-        return _StoreReader(store).read
+        return StoreReader(store).read
 
     def _apply(self, replay: ChangeReplay, header: SegmentHeader, entries: list[Entry]) -> list[Change]:
         steps: list[Step] = []
         if self._current_reader is None or self._current_reader.store is not replay.store:
-            self._current_reader = _StoreReader(replay.store)
+            self._current_reader = StoreReader(replay.store)
         read_previous = self._current_reader.read_previous
 
         def collect(event: Event, author: Author) -> None:
@@ -84,28 +78,3 @@ class _StepSearch(ArchiveSearch):
         replay.apply(header, entries, collect)
         self._search.add(steps)  # not earlier, because the segment may prove damaged
         return []
-
-
-class _StoreReader:
-    """Reads from a replay's open database, without letting its memory map fill the resident memory."""
-
-    def __init__(self, store: Store) -> None:
-        self.store = store
-        self._records = 0
-        self._mapping = None
-        with suppress(OSError):  # only Linux shows where the map is
-            self._mapping = Mapping(store.backend.path)
-
-    def read(self, request: pb.RangeRequest) -> pb.RangeResponse:
-        self._count(request.limit)
-        return read_range(self.store, request)
-
-    def read_previous(self, event: Event) -> KeyValue:
-        self._count(1)
-        return KeyValue.FromString(self.store.range(event.key, revision=event.mod_revision - 1).kvs[0])
-
-    def _count(self, records: int) -> None:
-        self._records += records
-        if self._records >= MAPPED_RECORDS_MAX and self._mapping is not None:
-            self._mapping.release()
-            self._records = 0

@@ -9,20 +9,21 @@ from typing import Final, NamedTuple
 from etcdpy.commands.commandline.go_text import json_text
 from etcdpy.commands.commandline.table import columns_text
 from etcdpy.commands.ctl.changes.report import count_text
+from etcdpy.commands.ctl.changes.suggestions import source_flags
 from etcdpy.commands.ctl.client import command_errors, open_quiet_client
 from etcdpy.commands.ctl.history.report import UNKNOWN, check_complete, format_time
 from etcdpy.commands.ctl.kube.deletions import Deletion, Group, group_deletions, is_routine
 from etcdpy.commands.ctl.kube.disks import warn_about_disks
 from etcdpy.commands.ctl.kube.live import Registry
 from etcdpy.commands.ctl.kube.objects import unreadable_text
-from etcdpy.commands.ctl.kube.request import kube_command, parse_layout, source_flags
+from etcdpy.commands.ctl.kube.request import kube_command, parse_layout
 from etcdpy.commands.ctl.kube.search import DeletionSearch
 from etcdpy.commands.ctl.kube.selection import is_bookkeeping, why_never_restored
 from etcdpy.commands.ctl.printer import write
 from etcdpy.commands.ctl.rollback.request import check_problems
 from etcdpy.foundation.escaping import printable
-lazy from etcdpy.commands.commandline.parser import Options
 lazy from etcdpy.commands.ctl.history.changes import Findings
+lazy from etcdpy.operations.invocation.options import Options
 
 # Maximum number of kinds in a row of the table. The JSON has all.
 KINDS_MAX: Final = 4

@@ -9,8 +9,7 @@ from contextlib import closing
 from typing import Final
 
 from etcdpy.client.errors import CompactedError
-from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.commandline.progress import Progress
+from etcdpy.commands.ctl.from_snapshot import reading_snapshot
 from etcdpy.commands.ctl.kube.compression import FRAME_MAGIC
 from etcdpy.commands.ctl.kube.decision import STILL_TERMINATING, Omission
 from etcdpy.commands.ctl.kube.deletions import Deletion, choose_deletion, find_deletions
@@ -21,7 +20,9 @@ from etcdpy.commands.ctl.kube.remedies import Refusal
 from etcdpy.commands.ctl.kube.reverts import revert_mark, revert_overwrite
 from etcdpy.commands.ctl.kube.search import DeletionSearch
 from etcdpy.commands.ctl.kube.selection import select, why_never_restored
-from etcdpy.commands.ctl.kube.snapshot import reading_snapshot, temporary_pairs
+from etcdpy.commands.ctl.kube.snapshot import temporary_pairs
+from etcdpy.operations.invocation.errors import CommandError
+from etcdpy.operations.invocation.progress import Progress
 from etcdpy.proto.kv_pb2 import KeyValue
 lazy from etcdpy.commands.ctl.history.changes import Findings
 lazy from etcdpy.commands.ctl.kube.archive import read_archived

@@ -4,16 +4,17 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.commandline.table import columns_text
 from etcdpy.commands.ctl.changes.plan import KeyState
 from etcdpy.commands.ctl.changes.report import PlanReport, count_text
+from etcdpy.commands.ctl.changes.suggestions import source_flags
 from etcdpy.commands.ctl.history.cluster import UNCONFIRMED
 from etcdpy.commands.ctl.kube.controllers import START_COMMAND
 from etcdpy.commands.ctl.kube.kinds import BUILT_IN, SECRETS
-from etcdpy.commands.ctl.kube.request import kube_command, source_flags
+from etcdpy.commands.ctl.kube.request import kube_command
 from etcdpy.commands.ctl.kube.selection import needs_stop
 from etcdpy.foundation.escaping import printable
+from etcdpy.operations.invocation.errors import CommandError
 lazy from etcdpy.commands.ctl.changes.plan import Plan
 lazy from etcdpy.commands.ctl.kube.decision import Decision
 lazy from etcdpy.commands.ctl.kube.live import Registry

@@ -4,36 +4,25 @@ import posixpath
 import re
 from collections.abc import Iterable, Sequence
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.ctl.changes.history import Selection
 from etcdpy.commands.ctl.changes.revisions import Span
-from etcdpy.commands.ctl.changes.suggestions import archive_flags, cluster_command
+from etcdpy.commands.ctl.changes.suggestions import cluster_command
+from etcdpy.commands.ctl.from_snapshot import has_snapshot
 from etcdpy.commands.ctl.kube.kinds import BUILT_IN, Kind, find_kinds
 from etcdpy.commands.ctl.kube.layout import DEFAULT_PREFIX, Layout, Place
 from etcdpy.commands.ctl.rollback.request import archive_problems, check_problems
 from etcdpy.foundation.text_input import text_bytes
-lazy from etcdpy.commands.commandline.parser import Options
+from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
 lazy from etcdpy.commands.ctl.kube.live import Registry
 lazy from etcdpy.commands.ctl.kube.objects import KubeObject
+lazy from etcdpy.operations.invocation.options import Options
 
 
 def parse_layout(options: Options) -> Layout:
     """Check the flags of both commands, and clean `--etcd-prefix` as the API server does."""
     check_problems(archive_problems(options, "since"))
-    given = options.given
-    problems = (
-        ("/" in options.text("namespace"), "--namespace cannot contain a slash"),
-        (
-            "from-backup" in given and "from-snapshot" in given,
-            "--from-backup and --from-snapshot cannot be set at the same time",
-        ),
-        ("from-snapshot" in given and not options.text("from-snapshot"), "--from-snapshot is empty"),
-        *(
-            (name in given and "from-snapshot" not in given, f"--{name} needs --from-snapshot")
-            for name in ("skip-hash-check", "allow-other-cluster")
-        ),
-    )
-    check_problems(problems)
+    check_problems([("/" in options.text("namespace"), "--namespace cannot contain a slash")])
+    has_snapshot(options)
     path = posixpath.normpath("/" + options.text("etcd-prefix").strip().lstrip("/"))
     return Layout(text_bytes(path.rstrip("/") + "/"))
 
@@ -94,14 +83,6 @@ def kube_command(registry: Registry, command: str, *words: str) -> str:
     if (prefix := registry.layout.prefix) != DEFAULT_PREFIX:
         words = (*words, f"--etcd-prefix={prefix.decode(errors='surrogateescape')}")
     return cluster_command(registry.client.options, "kube", Selection(command.encode(), False), *words)
-
-
-def source_flags(options: Options, timeline: str) -> list[str]:
-    """Return the flags with which either command reads the same source again."""
-    if "from-snapshot" not in options.given:
-        return archive_flags(options, timeline)
-    unchecked = ["--skip-hash-check"] if options.is_set("skip-hash-check") else []
-    return [f"--from-snapshot={options.text('from-snapshot')}", *unchecked]
 
 
 def custom_kind(crd: KubeObject, namespace: str) -> Kind:

@@ -1,34 +1,16 @@
-"""Reads the file of `--from-snapshot`, which has the history since its last compaction."""
+"""Searches the file of `--from-snapshot`, which has the history since its last compaction."""
 
 import sqlite3
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing
 from functools import partial
-from pathlib import Path
 
-from etcdpy.commands.commandline.errors import CommandError
-from etcdpy.commands.commandline.progress import Progress
 from etcdpy.commands.ctl.changes.steps import error_text
+from etcdpy.commands.ctl.from_snapshot import reading_snapshot
 from etcdpy.commands.ctl.history.changes import Findings
-from etcdpy.foundation.systems.features import HAS_UNIX_FEATURES, needs_unix
+from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto.kv_pb2 import KeyValue
-lazy from etcdpy.commands.commandline.parser import Options
 lazy from etcdpy.commands.ctl.changes.history import History
 lazy from etcdpy.commands.ctl.kube.search import DeletionSearch
-lazy from etcdpy.commands.utl.snapshot_keys import Snapshot, open_snapshot
-
-
-@contextmanager
-def reading_snapshot(options: Options) -> Iterator[Snapshot]:
-    """Check the snapshot, and keep it open. Raises CommandError."""
-    if not HAS_UNIX_FEATURES:
-        raise CommandError(needs_unix("--from-snapshot"))
-    path = Path(options.text("from-snapshot"))
-    with (
-        open_snapshot(path, needs_digest=not options.is_set("skip-hash-check")) as snapshot,
-        Progress("Reading the snapshot", in_bytes=False),
-    ):
-        yield snapshot
 
 
 def search_snapshot(history: History, search: DeletionSearch) -> Findings:

@@ -9,7 +9,7 @@ from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, pairwise
 
-from etcdpy.commands.commandline.errors import CommandError
+from etcdpy.commands.ctl.from_snapshot import reading_snapshot
 from etcdpy.commands.ctl.kube.decision import Omission
 from etcdpy.commands.ctl.kube.deletions import Deletion, Group, group_deletions, is_routine
 from etcdpy.commands.ctl.kube.kinds import CLAIMS
@@ -18,7 +18,7 @@ from etcdpy.commands.ctl.kube.objects import read_object
 from etcdpy.commands.ctl.kube.past import Past
 from etcdpy.commands.ctl.kube.search import DeletionSearch
 from etcdpy.commands.ctl.kube.selection import Version, order, select_rows, why_never_restored
-from etcdpy.commands.ctl.kube.snapshot import reading_snapshot
+from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto.kv_pb2 import KeyValue
 lazy from etcdpy.commands.ctl.changes.revisions import Span
 lazy from etcdpy.commands.ctl.history.changes import Findings

@@ -1,22 +1,24 @@
-"""Fills the plan of a rollback, from the cluster's history and from the archive."""
+"""Fills the plan of a rollback, from the cluster's history, the archive or a snapshot."""
 
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
 from etcdpy.client.errors import CompactedError
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
-from etcdpy.commands.commandline.progress import Progress
-from etcdpy.commands.ctl.changes.history import net_events, side_by_side
+from etcdpy.commands.ctl.changes.history import History, net_events, side_by_side
+from etcdpy.commands.ctl.changes.plan import KeyState, Plan, WriteKind
 from etcdpy.commands.ctl.changes.steps import UNCHANGED, before_writing
+from etcdpy.commands.ctl.from_snapshot import SnapshotClient
+from etcdpy.commands.ctl.rollback.evidence import OtherHistory, check_selected_keys
 from etcdpy.commands.ctl.rollback.merge import content, merge
 from etcdpy.commands.ctl.rollback.own_writes import merge_own_writes
 from etcdpy.commands.ctl.rollback.request import Target, continuing_command
-lazy from etcdpy.commands.commandline.parser import Options
-lazy from etcdpy.commands.ctl.changes.history import History
-lazy from etcdpy.commands.ctl.changes.plan import Plan
+from etcdpy.foundation.escaping import printable
+from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
+from etcdpy.operations.invocation.progress import Progress
 lazy from etcdpy.commands.ctl.changes.revisions import RunRevisions
 lazy from etcdpy.commands.ctl.rollback.archive import ArchivedKeys, open_archive
+lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 
@@ -51,13 +53,16 @@ def _plan_spans(history: History, plan: Plan, run: RunRevisions) -> int:
 
 
 def plan_rollback(history: History, plan: Plan, options: Options) -> tuple[Target, int, int]:
-    """Plan `--to-rev` or `--to-time`.
+    """Plan `--to-rev`, `--to-time` or `--from-snapshot`.
 
     Return the target, the baseline, and the revision up to which the plan knows all writes.
     """
     began = history.header().revision  # clients keep writing while an archive is replayed
-    for flag in ("to-rev", "unchanged-since"):
-        history.check_past(flag, options.number(flag))
+    history.check_past("unchanged-since", options.number("unchanged-since"))
+    if "from-snapshot" in options.given:
+        baseline = options.number("unchanged-since") or began
+        return _plan_from_snapshot(history, plan, baseline, options), baseline, baseline
+    history.check_past("to-rev", options.number("to-rev"))
     with _open_target(history, options, options.number("to-rev")) as (target, archived):
         baseline = _find_baseline(history, target, began, options)
         thens = history.pairs(target.revision) if archived is None else archived.pairs()
@@ -66,6 +71,37 @@ def plan_rollback(history: History, plan: Plan, options: Options) -> tuple[Targe
             return target, baseline, baseline
         _compare(plan, *archived.advance(baseline))
         return target, baseline, _record_compacted_writes(history, plan, archived)
+
+
+def _plan_from_snapshot(history: History, plan: Plan, baseline: int, options: Options) -> Target:
+    """Compare the snapshot with the baseline. The two may count their revisions independently."""
+    selection = history.selection
+    with before_writing(), closing(SnapshotClient(options, selection.start, selection.end)) as client:
+        saved = History(client, selection)
+        newest = saved.header().revision
+        revision = options.number("to-rev") or newest
+        if revision > newest or not saved.has(revision):
+            raise CommandError(
+                f"the snapshot lacks revision {revision}: it has {saved.oldest_revision()} to {newest}"
+            )
+        _compare(plan, saved.pairs(revision), history.pairs(baseline))
+        notes = [f"The old values come from the snapshot {printable(options.text('from-snapshot'))}."]
+        # A plan that only creates keys loses nothing, whichever cluster the snapshot is of.
+        if plan.count(KeyState.PENDING) > plan.count(KeyState.PENDING, WriteKind.CREATE):
+            notes += _check_cluster(history, saved, revision, options)
+    return Target(revision, notes=tuple(notes))
+
+
+def _check_cluster(history: History, saved: History, revision: int, options: Options) -> Iterator[str]:
+    """Refuse a snapshot that contradicts the cluster's keys, and yield a warning if none confirms it."""
+    try:
+        if not check_selected_keys(history, saved, revision):
+            yield "Warning: none of these keys confirms that the snapshot is this cluster's."
+    except OtherHistory as error:
+        text = f"the snapshot is not of this cluster's history: {error}"
+        if not options.is_set("allow-other-cluster"):
+            raise CommandError(f"{text}. --allow-other-cluster uses it anyway") from None
+        yield f"Warning: {text}."
 
 
 def _compare(plan: Plan, thens: Iterator[KeyValue], nows: Iterator[KeyValue]) -> None:

@@ -71,6 +71,14 @@ def check_keys(history: History, read: Read, revision: int, keys_max: int | None
     return _compare_all(history, read, revision, history.header().revision, keys_max)
 
 
+def check_selected_keys(history: History, saved: History, revision: int) -> bool:
+    """Like `check_keys`, for a copy that has only the selected keys, and may be ahead of the cluster."""
+    current = history.header().revision
+    later = revision if revision <= current and history.has(revision) else current
+    pairs = side_by_side(saved.pairs(revision), history.pairs(later))
+    return sum(_compare(key, old, live, revision, later) for key, old, live in pairs) > 0
+
+
 def _compare_all(history: History, read: Read, revision: int, later: int, keys_max: int | None) -> bool:
     """Compare the archive at `revision` with the cluster at `later`. Return whether any key matches."""
     is_confirmed = False

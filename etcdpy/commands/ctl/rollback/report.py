@@ -3,11 +3,11 @@
 from collections.abc import Iterator, Mapping
 from typing import ClassVar
 
-from etcdpy.commands.commandline.errors import CommandError
 from etcdpy.commands.ctl.changes.plan import KeyState
 from etcdpy.commands.ctl.changes.report import SKIPS, PlanReport, count_text
-from etcdpy.commands.ctl.changes.suggestions import cluster_command
+from etcdpy.commands.ctl.changes.suggestions import cluster_command, source_flags
 from etcdpy.commands.ctl.rollback.request import repeated_flags
+from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.state.usage.labels import key_label
 lazy from etcdpy.commands.ctl.changes.history import History
 lazy from etcdpy.commands.ctl.changes.plan import Plan
@@ -36,10 +36,10 @@ class RollbackReport(PlanReport):
     def find_conflict(self) -> CommandError | None:
         causes = []
         if modified := self.plan.count(KeyState.MODIFIED):
+            flags = (f"--to-rev={self.target.revision}", *source_flags(self.history.client.options, ""))
             causes.append(
                 f"{count_text(modified, 'key')} cannot be reverted, because of a conflict with a later "
-                f"change. `history KEY --diff` shows it, and `rollback KEY --to-rev={self.target.revision}` "
-                "overwrites it"
+                f"change. `history KEY --diff` shows it, and `rollback KEY {' '.join(flags)}` overwrites it"
             )
         if leased := self.plan.count(KeyState.LEASED):
             key = key_label(next(self.plan.keys(KeyState.LEASED)))

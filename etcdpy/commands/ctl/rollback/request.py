@@ -3,11 +3,12 @@
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from etcdpy.commands.commandline.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.commands.ctl.changes.history import Selection
-from etcdpy.commands.ctl.changes.suggestions import archive_flags, cluster_command
+from etcdpy.commands.ctl.changes.suggestions import cluster_command, source_flags
+from etcdpy.commands.ctl.from_snapshot import has_snapshot
 from etcdpy.foundation.text_input import text_bytes
-lazy from etcdpy.commands.commandline.parser import Options
+from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
+lazy from etcdpy.operations.invocation.options import Options
 
 
 @dataclass(frozen=True, slots=True)
@@ -15,7 +16,7 @@ class Target:
     """The state that the rollback restores.
 
     Attributes:
-        timeline: the id of the archive's timeline; empty if the state comes from the cluster's history.
+        timeline: the id of the archive's timeline; empty if the state comes from elsewhere.
         notes: remarks about the target to show to the user.
     """
 
@@ -27,6 +28,7 @@ class Target:
 def parse_selection(arguments: Sequence[str], options: Options) -> Selection:
     """Check the command line, and return the keys that it selects. Raises CommandError."""
     given = options.given
+    is_from_snapshot = has_snapshot(options)
     problems = (
         ("to-rev" in given and "to-time" in given, "--to-rev and --to-time cannot be set at the same time"),
         *(
@@ -34,7 +36,7 @@ def parse_selection(arguments: Sequence[str], options: Options) -> Selection:
             for name in ("to-rev", "to-time", "unchanged-since")
         ),
         (
-            given.isdisjoint(("revert", "to-rev", "to-time")),
+            given.isdisjoint(("revert", "to-rev", "to-time")) and not is_from_snapshot,
             "--revert or --to-rev is missing: the revision to undo, or the one to go back to",
         ),
         *(
@@ -97,8 +99,9 @@ def continuing_command(options: Options, selection: Selection, target: Target, b
 
 def repeated_flags(options: Options, target: Target) -> list[str]:
     """Return the flags that a resuming command takes over."""
-    names = ("allow-any-prefix", "discard-moved", "skip-space-check", "yes")  # `history` has none of them
+    # `history` has none of these flags.
+    names = ("allow-any-prefix", "allow-other-cluster", "discard-moved", "skip-space-check", "yes")
     return [
-        *archive_flags(options, target.timeline),
+        *source_flags(options, target.timeline),
         *(f"--{name}" for name in names if options.values.get(name)),
     ]
