@@ -1,4 +1,4 @@
-"""The members behind the gRPC proxy. In the third tier, they are etcdpy and etcd, 50 ms away from the proxy."""
+"""The members behind the gRPC proxy. The third tier also has etcdpy and etcd 50 ms away from the proxy."""
 
 import pytest
 
