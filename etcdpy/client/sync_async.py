@@ -11,11 +11,11 @@ type checkers.
 """
 
 import functools
-import inspect
 import logging
 from annotationlib import Format
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterator
 from typing import TYPE_CHECKING, Any, Concatenate, Self, cast, overload
+lazy import inspect
 
 from etcdpy.client.errors import EtcdError
 

@@ -36,6 +36,7 @@ from etcdpy.config.sources import (
     parse_arguments,
 )
 from etcdpy.config.value_types import ConfigError
+from etcdpy.foundation.libraries import PROTOBUF, load_sparingly
 from etcdpy.foundation.standard_streams import require_utf8
 from etcdpy.foundation.systems.signals import hangups_ignored
 from etcdpy.foundation.text_input import find_wrapping
@@ -64,15 +65,32 @@ def main(argv: Sequence[str] | None = None, *, check: Callable[[Config], None] |
     if argv is None:
         require_utf8()
         # OpenTelemetry's messages need eager imports, and an import on the event loop would stall a member.
-        if hasattr(sys, "set_lazy_imports"):
-            sys.set_lazy_imports("normal")
+        sys.set_lazy_imports("normal")
+    return run_command(sys.argv[1:] if argv is None else argv, check=check, prepare=_prepare_process)
+
+
+def run_command(
+    arguments: Sequence[str],
+    *,
+    check: Callable[[Config], None] | None = None,
+    prepare: Callable[[Logger], None] = lambda _: None,
+) -> int:
+    """Run the command like `main`, but leave it to `prepare` to change the process for a member."""
     try:
-        return run_command(list(sys.argv[1:] if argv is None else argv), check)
+        return _dispatch(list(arguments), check, prepare)
     finally:
         flush_all()
 
 
-def run_command(arguments: list[str], check: Callable[[Config], None] | None) -> int:
+def _prepare_process(log: Logger) -> None:
+    gc.disable()  # GC slows imports by 10 % and frees nothing; `embed.run` re-enables it
+    load_sparingly("tempfile", *PROTOBUF)
+    capture_python_logs(log)
+
+
+def _dispatch(
+    arguments: list[str], check: Callable[[Config], None] | None, prepare: Callable[[Logger], None]
+) -> int:
     if arguments and arguments[0] in SUBCOMMANDS:
         return run_proxy(arguments[0], arguments[1:])
     if elsewhere := find_program(arguments):
@@ -81,7 +99,7 @@ def run_command(arguments: list[str], check: Callable[[Config], None] | None) ->
     if advice and os.isatty(2):
         return exit_with_message(advice, EXIT_BAD_SETTINGS)
     with ignoring_hangups():
-        code = run_member(arguments, check)
+        code = run_member(arguments, check, prepare)
     return exit_with_message(advice, code) if advice else code
 
 
@@ -95,7 +113,9 @@ def ignoring_hangups() -> Iterator[None]:
         yield
 
 
-def run_member(arguments: list[str], check: Callable[[Config], None] | None) -> int:
+def run_member(
+    arguments: list[str], check: Callable[[Config], None] | None, prepare: Callable[[Logger], None]
+) -> int:
     messages: list[DeferredLog] = []
     is_check = False
     is_quiet = quiet_log.is_wanted(arguments)  # loading removes some variables
@@ -122,8 +142,7 @@ def run_member(arguments: list[str], check: Callable[[Config], None] | None) -> 
         if is_check:
             return check_config(error, messages)
         return reject_settings(open_logger(), arguments, messages, error)
-    capture_python_logs(log)
-    gc.disable()  # GC slows imports by 10 % and frees nothing; `embed.run` re-enables it
+    prepare(log)
     try:
         config_rules.check(config)
         judge_early(config, root_password)

@@ -1,21 +1,21 @@
 """The plain lines that a member prints on a terminal when it is ready, after the log of its start."""
 
 import os
-import shutil
 import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
+lazy import shutil
 
 from etcdpy.foundation.compilation import PURE, is_compiled, wants_sources
-from etcdpy.foundation.installation import install_command, source_directory
 from etcdpy.foundation.systems.features import HAS_COMPILED_BUILD
 from etcdpy.foundation.systems.files import PROGRAM_SUFFIX
-from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.net.http1.listening import is_wildcard
 from etcdpy.proto.version import ETCD_VERSION, __version__
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.embed import Server
+lazy from etcdpy.foundation.installation import install_command, source_directory
+lazy from etcdpy.foundation.systems.shells import SHELL
 lazy from etcdpy.state.cluster.urls import Url
 
 # Programs that read the log set one of these. etcd's own tests do, and they use a terminal.

@@ -10,11 +10,11 @@ from etcdpy.config.flags import AUDIT_LEVELS, NAME_DEFAULT
 from etcdpy.config.unmet import CLUSTER_SOURCES, ROOT_PASSWORD
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.durations import duration_text
-from etcdpy.foundation.installation import EXTRAS, install_command
 from etcdpy.foundation.systems.features import CAN_LOCK_MEMORY, HAS_UNIX_FEATURES, needs_unix
 from etcdpy.state.auth.passwords import COST_DEFAULT, COST_MAX, COST_MIN, effective_cost
 from etcdpy.state.cluster.urls import BadUrl, check_bind_urls, check_host_urls
 lazy from etcdpy.config.settings import Config
+lazy from etcdpy.foundation.installation import EXTRAS, install_command
 lazy from etcdpy.state.cluster.urls import Url
 
 ELECTION_TIMEOUT_MAX_MS = 50_000

@@ -3,7 +3,7 @@
 import os
 from typing import Final
 
-from etcdpy.foundation.deployment import own_deployment
+lazy from etcdpy.foundation.deployment import own_deployment
 
 SEE_RECOVERY: Final = "See docs/operate/disaster-recovery.md in etcdpy's source"
 REPLACE: Final = (

@@ -2,7 +2,7 @@
 
 lazy import google_crc32c
 
-from etcdpy.foundation.installation import install_command
+lazy from etcdpy.foundation.installation import install_command
 
 
 def has_slow_checksums() -> bool:

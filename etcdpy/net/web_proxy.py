@@ -3,14 +3,14 @@
 As in Go's gRPC library, the variable also applies to endpoints without TLS, and never to loopback.
 """
 
-import base64
-import ipaddress
 import os
 import re
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from typing import Final
 from urllib.parse import quote, unquote, urlsplit
+lazy import base64
+lazy import ipaddress
 lazy import socket
 
 from etcdpy.foundation.addresses import join_host_port

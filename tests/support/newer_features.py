@@ -3,6 +3,7 @@
 import ast
 import builtins
 import functools
+import sys
 
 
 class Sentinel:
@@ -53,5 +54,7 @@ def _attribute(names, name):
     return names.__missing__(name)
 
 
+vars(sys).setdefault("get_lazy_imports", lambda: "normal")
+vars(sys).setdefault("set_lazy_imports", lambda _: None)
 vars(builtins).setdefault("sentinel", Sentinel)
 vars(builtins).setdefault("frozendict", FrozenDict)

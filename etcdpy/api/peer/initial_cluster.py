@@ -14,17 +14,13 @@ from dataclasses import dataclass
 
 from etcdpy.api.listen_urls import holding_client_ports
 from etcdpy.api.peer.calls import fetch_version_fields, parse_version
-from etcdpy.api.peer.discovery import find_by_discovery
 from etcdpy.api.peer.headers import CLUSTER_ID, parse_id, replaced_ids
-from etcdpy.api.peer.srv_discovery import find_by_srv
 from etcdpy.config.removed_flags import DISCOVERY_REPLACEMENT
 from etcdpy.config.unsupported import NotSupported
 from etcdpy.config.validation import check_initial_cluster
 from etcdpy.foundation.addresses import join_host_port
 from etcdpy.net.http1.client import HttpClient
-from etcdpy.net.srv_records import DnsResolver
 from etcdpy.proto.version import ETCD_VERSION
-from etcdpy.server.startup.advice import was_replaced
 from etcdpy.state.cluster.bootstrap import (
     BootstrapError,
     Cluster,
@@ -37,11 +33,14 @@ from etcdpy.state.cluster.bootstrap import (
 from etcdpy.state.cluster.member import MalformedMember, decode_members
 from etcdpy.state.cluster.urls import Url, format_initial_cluster
 from etcdpy.state.cluster.version import MIN_CLUSTER_VERSION, Version
+lazy from etcdpy.api.peer.discovery import find_by_discovery
+lazy from etcdpy.api.peer.srv_discovery import find_by_srv
 lazy from etcdpy.api.peer.tls import PeerTls
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.net.http1.client import ClientResponse
-lazy from etcdpy.net.srv_records import SrvResolver
+lazy from etcdpy.net.srv_records import DnsResolver, SrvResolver
+lazy from etcdpy.server.startup.advice import was_replaced
 lazy from etcdpy.state.cluster import MemberRecord
 
 NEW_CLUSTER_TIMEOUT_S = 1.0

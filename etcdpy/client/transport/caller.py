@@ -4,11 +4,11 @@
 """
 
 import copy
-import random
 import time
 from collections.abc import AsyncIterator, Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, Final
+lazy import random
 
 import grpc
 lazy from google.protobuf.message import Message

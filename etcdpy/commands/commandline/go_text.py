@@ -5,10 +5,10 @@ their error messages. Keys and values are bytes that need not be valid UTF-8; in
 represented by surrogates (Python's `surrogateescape`).
 """
 
-import base64
 import re
 from contextlib import suppress
 from typing import Final
+lazy import base64
 
 INT_MAX: Final = 2**63 - 1
 UINT_MAX: Final = 2**64 - 1

@@ -12,14 +12,14 @@ from itertools import pairwise, takewhile
 from typing import Any, Final
 
 from etcdpy.commands.commandline.go_text import parse_int, parse_uint
-from etcdpy.commands.commandline.programs import OWN_COMMANDS, SYNONYMS, find_program
-from etcdpy.commands.commandline.slips import command_advice, flag_advice
 from etcdpy.commands.commandline.version import etcd_program_name
 from etcdpy.foundation.durations import duration_text, parse_duration
 from etcdpy.foundation.escaping import printable
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.foundation.text_input import parse_bool, split_list
 from etcdpy.operations.invocation.options import Options, Seconds, Value
+lazy from etcdpy.commands.commandline.programs import OWN_COMMANDS, SYNONYMS, find_program
+lazy from etcdpy.commands.commandline.slips import command_advice, flag_advice
 
 SUGGESTION_DISTANCE_MAX: Final = 2
 

@@ -1,7 +1,7 @@
 """Formats tables as plain columns, or with borders as etcdctl and etcdutl do for `--write-out=table`."""
 
-import unicodedata
 from collections.abc import Sequence
+lazy import unicodedata
 
 from etcdpy.commands.commandline.go_text import trim_space
 

@@ -8,17 +8,11 @@ import io
 import os
 import signal
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from etcdpy.commands.commandline.help import (
-    flag_lines,
-    help_text,
-    report_unknown_subcommand,
-    report_usage_error,
-)
-from etcdpy.commands.commandline.parser import HelpRequested, Invocation, UsageError, parse
+from etcdpy.commands.commandline.parser import Command, HelpRequested, Invocation, UsageError, parse
 from etcdpy.commands.ctl.commands import ROOT
 from etcdpy.commands.ctl.connection_log import forget_failures, write_causes
 from etcdpy.foundation.escaping import printable
@@ -26,6 +20,12 @@ from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_
 from etcdpy.foundation.standard_streams import require_utf8, write_utf8
 from etcdpy.operations.invocation.errors import EXIT_ERROR, CommandError, NothingFound
 lazy from etcdpy.commands.commandline.completion import completion_script, parse_shell
+lazy from etcdpy.commands.commandline.help import (
+    flag_lines,
+    help_text,
+    report_unknown_subcommand,
+    report_usage_error,
+)
 lazy from etcdpy.commands.commandline.version import version_text
 lazy from etcdpy.commands.ctl import offline_commands
 lazy from etcdpy.commands.ctl.contexts import load_context
@@ -41,14 +41,23 @@ def main(argv: Sequence[str] | None = None) -> int:
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     if hasattr(signal, "SIGPIPE"):  # not on Windows
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+    return run_command(sys.argv[1:] if argv is None else argv, _prepare_process)
+
+
+def _prepare_process(command: Command) -> None:
+    if command.is_addition and hasattr(signal, "SIGPIPE"):
+        # A closed socket or standard error must not end these halfway. `write` handles standard output.
+        signal.signal(signal.SIGPIPE, signal.SIG_IGN)
+
+
+def run_command(arguments: Sequence[str], prepare: Callable[[Command], None] = lambda _: None) -> int:
+    """Run the command like `main`, but leave it to `prepare` to change the process for it."""
     forget_failures()
     error_code = 0
     try:
-        invocation = _parse(sys.argv[1:] if argv is None else argv)
+        invocation = _parse(arguments)
         error_code = invocation.command.error_code
-        if invocation.command.is_addition and hasattr(signal, "SIGPIPE"):
-            # A closed socket or standard error must not end these halfway. `write` handles standard output.
-            signal.signal(signal.SIGPIPE, signal.SIG_IGN)
+        prepare(invocation.command)
         if "from-backup" in invocation.options.given and has_slow_checksums():  # it replays the archive
             sys.stderr.write(f"Warning: {slow_checksums_warning()}\n")
         if "context" in invocation.options.given:

@@ -11,7 +11,6 @@ compressed in a background thread.
 import json
 import os
 import select
-import shutil
 import threading
 from collections.abc import Sized
 from dataclasses import dataclass
@@ -19,6 +18,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Protocol
 lazy import gzip
+lazy import shutil
 lazy from collections import deque
 
 from etcdpy.foundation.paths import is_present, list_directory

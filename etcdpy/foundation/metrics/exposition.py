@@ -1,7 +1,7 @@
 """Formats metrics in the Prometheus text format, version 0.0.4."""
 
 from collections.abc import Iterable
-from decimal import Decimal
+lazy from decimal import Decimal
 
 lazy from etcdpy.foundation.metrics.histogram import Histogram
 

@@ -11,7 +11,6 @@ from etcdpy.api.peer.recovery import REPORT_PATH
 from etcdpy.operations.fencing import codec, rule
 from etcdpy.operations.fencing.files import SET_ASIDE_NAME, is_set_aside
 from etcdpy.operations.fencing.records import History, MemberReport
-from etcdpy.server.startup.advice import must_join, still_running
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.server.startup.fence import Cause
 from etcdpy.server.startup.unfinished_recovery import read_resume_command
@@ -20,6 +19,7 @@ lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.net.http1.client import HttpClient
 lazy from etcdpy.operations.fencing.records import Record
+lazy from etcdpy.server.startup.advice import must_join, still_running
 
 if TYPE_CHECKING:
     # Returns the last revision of each of these timelines that it can read.

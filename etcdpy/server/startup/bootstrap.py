@@ -23,7 +23,6 @@ from etcdpy.foundation.paths import is_directory, is_present, list_directory
 from etcdpy.foundation.read_errors import is_unreadable
 from etcdpy.foundation.systems.files import HAS_MODES, posix_files
 from etcdpy.foundation.systems.locks import try_lock
-from etcdpy.foundation.systems.shells import SHELL
 from etcdpy.proto.etcdserver_pb2 import Metadata
 from etcdpy.proto.raft_pb2 import Snapshot as WireSnapshot
 from etcdpy.proto.version import ETCD_VERSION
@@ -46,7 +45,6 @@ from etcdpy.server.core.state import State
 from etcdpy.server.disk.log_writer import RaftStorage, snapshot_record
 from etcdpy.server.repair.stand_in import fill_stand_in
 from etcdpy.server.snapshots import STORAGE_VERSION
-from etcdpy.server.startup.advice import missing_log, way_out
 from etcdpy.server.startup.fence import EXEMPTIONS_NAME, FENCED_NAME, RECORD_NAME, Fence
 from etcdpy.server.startup.force_flag import FORCED_NAME, RESTART_CLIENTS, REUSED_REVISIONS, ForceFlag
 from etcdpy.server.startup.force_new_cluster import new_cluster_entries, other_voters
@@ -66,7 +64,9 @@ from etcdpy.storage.backend import BackendCorrupt, Bucket, explained
 from etcdpy.storage.backend.replacement import finish_replacement
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
+lazy from etcdpy.foundation.systems.shells import SHELL
 lazy from etcdpy.server.base.platform import Databases, Limits, Platform, StatePlatform
+lazy from etcdpy.server.startup.advice import missing_log, way_out
 lazy from etcdpy.state.cluster.member import MemberRecord
 lazy from etcdpy.storage.backend import Backend
 

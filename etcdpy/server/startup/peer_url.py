@@ -7,8 +7,8 @@ that is restarted at a new address is unreachable, although its settings look ri
 from typing import Final
 
 from etcdpy.config.flags import PEER_URL_DEFAULT
-from etcdpy.foundation.systems.shells import SHELL
 lazy from etcdpy.config.settings import Config
+lazy from etcdpy.foundation.systems.shells import SHELL
 lazy from etcdpy.state.cluster.member import MemberRecord
 
 IGNORED: Final = "--initial-advertise-peer-urls is ignored, because the cluster has stored other peer URLs"

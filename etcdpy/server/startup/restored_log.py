@@ -4,8 +4,8 @@ Restore scripts often lack that flag, and so put the log into the data directory
 from its flags. But the restored log has the new cluster's IDs and its origin, so the member needs that one.
 """
 
-import filecmp
-import shutil
+lazy import filecmp
+lazy import shutil
 lazy from pathlib import Path
 
 from etcdpy.foundation.fsync import sync_path

@@ -5,16 +5,15 @@ from typing import Final
 from etcdpy.config.logs.logger import error_text
 from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.advice import REPLACE
-from etcdpy.foundation.deployment import before_host_steps, own_deployment, split_sentences
 from etcdpy.raft.errors import MalformedMessage
 from etcdpy.server.base.extension import CorruptExtension
-from etcdpy.server.startup.advice import with_archive, with_database_reminder, with_way_out
 from etcdpy.server.startup.bootstrap import layout
 from etcdpy.state.auth import CorruptAuth
 from etcdpy.state.cluster.membership import CorruptMembership
 from etcdpy.storage.backend import BackendCorrupt
 lazy from etcdpy.config.settings import Config
-lazy from etcdpy.foundation.deployment import Deployment
+lazy from etcdpy.foundation.deployment import Deployment, before_host_steps, own_deployment, split_sentences
+lazy from etcdpy.server.startup.advice import with_archive, with_database_reminder, with_way_out
 
 # The startup errors that are caused by damaged data, so that every later start fails too.
 _DAMAGED_DATA: Final = (BackendCorrupt, MalformedMessage, CorruptMembership, CorruptExtension, CorruptAuth)

@@ -3,7 +3,7 @@
 from typing import Final
 
 from etcdpy.foundation.paths import is_present
-from etcdpy.server.startup.advice import in_place_flags
+lazy from etcdpy.server.startup.advice import in_place_flags
 lazy from etcdpy.server.startup.bootstrap import Layout
 
 # The phase follows after a dot. See `operations.recover.exchange`.

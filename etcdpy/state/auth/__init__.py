@@ -12,7 +12,7 @@ of each request and call these checks. Read `store` first.
     permission_order  etcd's order of a role's permissions
 """
 
-from etcdpy.state.auth.errors import (
+lazy from etcdpy.state.auth.errors import (
     AuthError,
     AuthFailed,
     AuthNotEnabled,
@@ -39,8 +39,8 @@ from etcdpy.state.auth.errors import (
     UserNotFound,
     VerifyOnlyKey,
 )
-from etcdpy.state.auth.store import ROOT, Account, AuthStore, Login
-from etcdpy.state.auth.tokens import NO_USER, AuthInfo, NoTokens, SimpleTokens, Tokens, make_tokens
+lazy from etcdpy.state.auth.store import ROOT, Account, AuthStore, Login
+lazy from etcdpy.state.auth.tokens import NO_USER, AuthInfo, NoTokens, SimpleTokens, Tokens, make_tokens
 
 __all__ = [
     "AuthStore",

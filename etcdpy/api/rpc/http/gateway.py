@@ -33,7 +33,6 @@ from etcdpy.api.rpc.http.gateway_json import (
 )
 from etcdpy.api.rpc.http.gateway_range import RangeJson
 from etcdpy.api.rpc.http.gateway_routes import ROUTES
-from etcdpy.api.rpc.http.gateway_websocket import WebSocketCall, browser_token
 from etcdpy.api.rpc.http.multiplexed import client_of
 from etcdpy.net.hang_ups import HALF_CLOSED_S, reception, waited_s
 from etcdpy.net.http1.http1_request import Http1Request
@@ -42,6 +41,7 @@ from etcdpy.net.http1.responses import JSON
 from etcdpy.proto import election_pb2, lock_pb2, rpc_pb2
 from etcdpy.server.base.scheduler import SLICE_S
 lazy from etcdpy.api.rpc.grpc.router import Method, Router
+lazy from etcdpy.api.rpc.http.gateway_websocket import WebSocketCall, browser_token
 lazy from etcdpy.net.http1.messages import Request
 
 PREFIX = "/v3/"

@@ -17,10 +17,10 @@ from binascii import Error as Base64Error
 from binascii import b2a_base64
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from decimal import Decimal
 from functools import cache
 from json.encoder import encode_basestring
 from typing import Any
+lazy from decimal import Decimal
 
 from google.protobuf.descriptor import FieldDescriptor
 lazy from google.protobuf.message import Message
