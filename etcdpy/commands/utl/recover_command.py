@@ -3,9 +3,7 @@
 from collections.abc import Sequence
 
 from etcdpy.operations.invocation.errors import EXIT_BAD_FEATURE, CommandError
-from etcdpy.operations.offline.data_directory import (
-    resolve_layout,
-)
+from etcdpy.operations.offline.data_directory import resolve_layout
 from etcdpy.operations.recover.arguments import bad_argument, check_no_earlier_run, is_url, without_empty
 from etcdpy.operations.recover.forms import build_elsewhere, change_in_place, preview
 from etcdpy.operations.recover.report import RecoveryReport

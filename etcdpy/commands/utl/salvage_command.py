@@ -5,11 +5,7 @@ import sys
 import tempfile
 from collections.abc import Sequence
 
-from etcdpy.operations.invocation.errors import (
-    EXIT_BAD_ARGUMENTS,
-    EXIT_BAD_FEATURE,
-    CommandError,
-)
+from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, EXIT_BAD_FEATURE, CommandError
 from etcdpy.operations.offline.data_directory import create_data_directory, resolve_layout
 from etcdpy.operations.offline.lock import lock_for_reading
 from etcdpy.operations.offline.new_cluster import read_member_flags

@@ -9,9 +9,7 @@ from etcdpy.commands.utl.live_keys import LiveKeys
 from etcdpy.commands.utl.output import ResultValue, check_format, print_result
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError, check_argument_count
 from etcdpy.operations.offline.backup_file import open_backup
-from etcdpy.operations.offline.data_directory import (
-    create_data_directory,
-)
+from etcdpy.operations.offline.data_directory import create_data_directory
 from etcdpy.operations.offline.database import require_exists
 from etcdpy.operations.offline.file_kind import damaged
 from etcdpy.operations.offline.lock import lock_database

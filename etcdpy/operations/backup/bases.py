@@ -15,12 +15,7 @@ from etcdpy.operations.backup.applying import finish_compactions, offline_state
 from etcdpy.operations.backup.errors import DamagedError
 from etcdpy.proto.sizes import human_bytes
 from etcdpy.raft.messages import ConfState, Snapshot
-from etcdpy.server.snapshots import (
-    CONSISTENT_INDEX,
-    BadSnapshot,
-    IncomingFile,
-    ReceivedDatabases,
-)
+from etcdpy.server.snapshots import CONSISTENT_INDEX, BadSnapshot, IncomingFile, ReceivedDatabases
 from etcdpy.storage import bolt
 from etcdpy.storage.backend import NAMES, Backend, Bucket
 from etcdpy.storage.backend.environment import readers_of

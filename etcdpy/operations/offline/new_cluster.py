@@ -6,12 +6,7 @@ change per member. The Raft snapshot and the database are at the index of the la
 
 from collections.abc import Iterable
 
-from etcdpy.operations.offline.data_directory import (
-    create_log,
-    finish_log,
-    record_origin,
-    resolve_layout,
-)
+from etcdpy.operations.offline.data_directory import create_log, finish_log, record_origin, resolve_layout
 from etcdpy.operations.offline.database import Position, write_database
 from etcdpy.raft import codec as raft_codec
 from etcdpy.raft.messages import ConfState, HardState, Snapshot

@@ -8,11 +8,7 @@ from typing import IO, Final
 
 from etcdpy.foundation.paths import is_directory
 from etcdpy.foundation.text_input import read_password_file
-from etcdpy.operations.invocation.errors import (
-    EXIT_BAD_ARGUMENTS,
-    CommandError,
-    value_errors,
-)
+from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError, value_errors
 from etcdpy.operations.offline.data_directory import resolve_layout
 from etcdpy.operations.offline.database import REVISION_MAX, require_exists
 from etcdpy.operations.offline.new_member import MemberData, alarm_warnings, data_of
