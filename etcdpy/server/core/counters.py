@@ -62,6 +62,11 @@ class ReadTimes:
     def observe(self, seconds: float, *, success: bool = True) -> None:
         (self.succeeded_s if success else self.failed_s).observe(seconds)
 
+    @property
+    def count(self) -> int:
+        """The number of Ranges that have ended. One that was read again after a wait counts once."""
+        return self.succeeded_s.count + self.failed_s.count
+
 
 class WatchTimes:
     """Send durations on watch streams, in seconds.

@@ -13,6 +13,7 @@ index, which may have unreadable pages. A single member always checks the index 
 """
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING
@@ -251,16 +252,10 @@ class DamageGuard(Guard):
 def _compare_ranges(store: Store, request: DecodedTxn) -> Iterator[int]:
     """Evaluate the range compares of numbers as the apply will, so that the same rows are page borders."""
     compares = [compare for txn in nested_txns(request) for compare in txn.compares()]
-    steps = RangeCompares(compare for compare in compares if compare.target != TARGET_VALUE).steps(store)
-    while True:
-        ranges = store.metrics.ranges
-        try:
-            rows = next(steps)
-        except StopIteration, Compacted:  # a read that delays a compaction for too long is ended
-            return
-        finally:
-            store.metrics.ranges = ranges  # the apply will count them
-        yield rows
+    with suppress(Compacted):  # a read that delays a compaction for too long is ended
+        yield from RangeCompares(compare for compare in compares if compare.target != TARGET_VALUE).steps(
+            store
+        )
 
 
 def _without_overlaps(ranges: list[KeyRange]) -> Iterator[KeyRange]:

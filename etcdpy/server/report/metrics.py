@@ -50,7 +50,7 @@ def member_families(
     yield from _log(member, storage)
     yield single("etcdpy_log_lines_dropped_total", dropped_lines())
     yield from _old_store()
-    yield single("etcd_debugging_mvcc_range_total", member.state.store.metrics.ranges)
+    yield single("etcd_debugging_mvcc_range_total", _range_count(member))
 
 
 def _labelled(name: str, **values: str) -> Family:
@@ -190,10 +190,14 @@ def _go_bool(value: bool) -> str:
     return str(value).lower()
 
 
+def _range_count(member: Member) -> int:
+    return member.metrics.reads.count + member.state.store.metrics.ranges
+
+
 def _mvcc(member: Member) -> Iterator[Family]:
     store = member.state.store
     counters = store.metrics
-    yield single("etcd_mvcc_range_total", counters.ranges)
+    yield single("etcd_mvcc_range_total", _range_count(member))
     yield single("etcd_mvcc_put_total", counters.puts)
     yield single("etcd_mvcc_delete_total", counters.deletes)
     yield single("etcd_mvcc_txn_total", counters.txns)

@@ -11,7 +11,7 @@ class StoreMetrics:
     """Store counters since the member started.
 
     Attributes:
-        ranges: key reads, including those made by puts and transactions.
+        ranges: the reads of transactions and writes. A Range request is counted with its duration instead.
         puts, deletes: the number of operations, not of keys.
         put_bytes: total size of the keys and values that were put.
         txns: transactions with more than one operation.

@@ -135,7 +135,6 @@ class Store:
 
     def current(self, key: bytes) -> KeyMeta | None:
         """Return the metadata of a live key, or None if there is none."""
-        self.metrics.ranges += 1
         return checked_meta(self.backend, key, stored_entry(self.backend, key))
 
     def has_bad_entry(self, key: bytes, expects_miss: bool = False) -> bool:
@@ -187,7 +186,6 @@ class Store:
 
     def get(self, key: bytes) -> bytes | None:
         """Return the current KeyValue of a key, or None if there is none."""
-        self.metrics.ranges += 1
         entry = self.backend.get(_INDEX, key)
         if entry is None or len(entry) == TOMBSTONE_BYTES:
             entry = find_entry(self.backend, key)  # slower, but proves the miss
@@ -210,7 +208,6 @@ class Store:
         Raises:
             Compacted, FutureRevision: the revision cannot be read.
         """
-        self.metrics.ranges += 1
         revision: int = request.revision
         if revision <= 0:
             revision = default_revision
@@ -230,7 +227,6 @@ class Store:
         rows, position = self.backend.page(_INDEX, start, end, min(SHORT_ROWS_MAX, self.rows_max), check_row)
         if position is not None:
             return None
-        self.metrics.ranges += 1
         metas: Metas = []
         for key, entry in rows:
             meta = checked_meta(self.backend, key, entry)

@@ -157,20 +157,21 @@ class WriteTxn:
 
     def get(self, key: bytes) -> bytes | None:
         self._operations += 1
+        self._metrics.ranges += 1
         return self._store.get(key)
 
     def open_range(self, request: RangeRequest) -> RangeReader:
         """Like `Store.open_range`. The reader stays usable after the transaction has ended."""
         self._operations += 1
+        self._metrics.ranges += 1
         return self._store.open_range(request)
 
     def short_range(self, start: bytes, end: bytes | None) -> list[tuple[bytes, KeyMeta]] | None:
         metas = self._store.checked_ranges.take(self.revision, start, end)
         if metas is None:
             metas = self._store.read_short_range(start, end)
-        else:
-            self._metrics.ranges += 1
         if metas is not None:
+            self._metrics.ranges += 1
             self._operations += 1
         return metas
 

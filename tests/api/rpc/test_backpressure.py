@@ -174,7 +174,7 @@ async def test_lists_of_a_client_that_has_gone_are_not_read(tmp_path):
         await wait_until(lambda: scene.shared.is_short and scene.shared.waiting_calls(Need.READ) > 100)
         peer.abort()
         await wait_until(lambda: not scene.port.connections and not scene.port.response_bytes)
-        assert scene.member.state.store.metrics.ranges < 100
+        assert scene.member.metrics.reads.count < 100
         assert not scene.shared.queues.size
 
 

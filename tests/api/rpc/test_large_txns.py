@@ -2,11 +2,13 @@
 
 import asyncio
 from typing import TYPE_CHECKING, Any
+from unittest.mock import patch
 
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from etcdpy.api.rpc.services.range_compare_txn import CountedReads
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import KeyValue
 from etcdpy.proto.wire.kv_requests import MessageTxn, convert_compare
@@ -223,9 +225,9 @@ def test_many_compares_share_one_read(stores: tuple[Store, ModelStore], compares
             for number in range(compares)
         ]
     )
-    reads = store.metrics.ranges
-    assert decode(read_txn(store, MessageTxn(request))).succeeded
-    assert store.metrics.ranges == reads + 1
+    reads = CountedReads(store)
+    assert decode(read_txn(reads, MessageTxn(request))).succeeded
+    assert reads.count == 1
 
 
 @pytest.mark.patches
@@ -269,8 +271,10 @@ async def test_range_compares_use_the_state_at_their_start() -> None:
     request = pb.TxnRequest(compare=[unchanged], success=[get(b"k2999")], failure=[get(b"k0000")])
     async with serving_member(member) as client:
         requested = asyncio.ensure_future(client.send(TXN, request, pb.TxnResponse))
-        while member.state.store.metrics.ranges == 0:
-            await asyncio.sleep(0)
+        store = member.state.store
+        with patch.object(store, "open_range", wraps=store.open_range) as open_range:
+            while not open_range.called:
+                await asyncio.sleep(0)
         member.write(b"k2999", b"new")
         response = await requested
         assert response.succeeded

@@ -103,9 +103,9 @@ def test_cached_ranges_are_counted() -> None:
     client = MemoryClient(make_router(member, Health()))
     counts = []
     for _ in range(4):
-        before = member.state.store.metrics.ranges
+        before = member.metrics.reads.count
         client.call(ALL.SerializeToString(), path=RANGE)
-        counts.append(member.state.store.metrics.ranges - before)
+        counts.append(member.metrics.reads.count - before)
     assert counts == [1] * 4
 
 

@@ -195,7 +195,6 @@ def test_estimate_is_within_one_size_class(fields, size):
     store = member.state.store
     estimate = estimate_range(store, pb.RangeRequest(key=b"k", range_end=b"l", **fields))
     assert abs(class_of(estimate) - class_of(size)) <= 1
-    assert store.metrics.ranges == 0
 
 
 @run_async

@@ -60,6 +60,7 @@ def test_a_read_that_has_waited_twice_is_counted_once(bench, read):
     bench.admit()
     assert bench.call.is_finished
     assert bench.call.sent == plain.call.sent
+    assert bench.member.metrics.reads.count == plain.member.metrics.reads.count
     assert bench.member.state.store.metrics.ranges == plain.member.state.store.metrics.ranges
     assert list(bench.member.metrics.requests.histograms) == [("readonly_txn", True)] * (read != "stream")
 

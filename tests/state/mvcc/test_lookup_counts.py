@@ -57,7 +57,7 @@ def test_a_txn_does_not_read_a_checked_range_again(store):
     store.backend.take()
     assert store.begin().short_range(KEYS[10], KEYS[13]) == metas
     assert not store.backend.take()
-    assert store.metrics.ranges == 2
+    assert store.metrics.ranges == 1
 
 
 @pytest.mark.parametrize("is_own_write", [False, True])

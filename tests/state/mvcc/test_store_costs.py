@@ -55,8 +55,8 @@ def test_operations_are_counted_and_two_make_a_transaction(disk: Disk, operation
 
 def test_previous_values_and_compacted_records_are_counted(disk: Disk) -> None:
     disk.put(b"a")
-    disk.store.current(b"a")
     txn = disk.store.begin()
+    txn.current(b"a")
     list(txn.deleting(b"a", b"", True))
     txn.end()
     disk.compact(3)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from etcdpy.api.rpc.services.range_compare_txn import CountedReads
 from etcdpy.proto.rpc_pb2 import TxnRequest
 from etcdpy.proto.wire.kv_requests import MessageTxn
 from etcdpy.server.apply.txn import RESPONSE_BYTES_MAX, read_txn
@@ -28,7 +29,10 @@ def test_fast_path_equals_the_general_one(disk):
     disk.delete(b"deleted")
     keys = (b"a", b"deleted", b"empty", b"missing")
     assert read(disk, gets(*keys)) == read(disk, gets(*keys, limit=1))
-    assert disk.store.metrics.ranges == 2 * len(keys)
+    for fields in ({}, {"limit": 1}):
+        reads = CountedReads(disk.store)
+        read_txn(reads, MessageTxn(TxnRequest(success=gets(*keys, **fields))))
+        assert reads.count == len(keys)
 
 
 @pytest.mark.patches

@@ -117,7 +117,6 @@ class RangeCall(DecodedRange):
 
     def _wait_to_send(self, size: int) -> None:
         """Discard a complete response, and read again once `size` bytes fit the budget."""
-        self._member.state.store.metrics.ranges -= 1
         self._size = size
         call = self._call
         if size <= SMALL_BYTES:  # this queue overtakes large reads, so it must not admit one
@@ -203,7 +202,6 @@ class RangeCall(DecodedRange):
             self._wait_to_read()
 
     def _send_shared(self, revision: int, encoded: EncodedList, grant: int) -> None:
-        self._member.state.store.metrics.ranges += 1
         if self._may_send(encoded.size, encoded.parts, grant):
             self._record_read(True)
             self._call.reply_parts(self._service.header(revision), encoded.parts, encoded.size)
@@ -238,7 +236,6 @@ class RangeCall(DecodedRange):
             return
         reader.close()
         if not reader.at_end:
-            store.metrics.ranges -= 1
             self._wait_to_read()
             return
         size = total_size(kvs)

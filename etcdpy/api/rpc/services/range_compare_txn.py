@@ -24,6 +24,34 @@ if TYPE_CHECKING:
 STEP_ROWS: Final = 256
 
 
+class CountedReads:
+    """Counts the reads of a read-only Txn. An attempt that is discarded must not show in the metrics."""
+
+    def __init__(self, source: Store | StoreAt) -> None:
+        self._source = source
+        self.revision = source.revision
+        self.compact_revision = source.compact_revision
+        self.count = 0
+
+    def current(self, key: bytes) -> KeyMeta | None:
+        self.count += 1
+        return self._source.current(key)
+
+    def get(self, key: bytes) -> bytes | None:
+        self.count += 1
+        return self._source.get(key)
+
+    def open_range(self, request: RangeRequest) -> RangeReader:
+        self.count += 1
+        return self._source.open_range(request)
+
+    def short_range(self, start: bytes, end: bytes | None) -> list[tuple[bytes, KeyMeta]] | None:
+        metas = self._source.short_range(start, end)
+        if metas is not None:
+            self.count += 1
+        return metas
+
+
 class StoreAt:
     """A view of the store at the revision at which this object was created.
 
@@ -75,7 +103,7 @@ class RangeCompareTxn(PagedRead):
 
     def _begin(self, store: Store) -> None:
         compares = self._request.compares()
-        self._reader = StoreAt(store)
+        self._reader = CountedReads(StoreAt(store))
         self._compares = RangeCompares(compares)
         self._steps = self._compares.steps(self._reader)
         if all(key_compare_holds(self._reader, compare) for compare in compares if not compare.range_end):
@@ -118,6 +146,7 @@ class RangeCompareTxn(PagedRead):
         request = self._request
         response = read_branches(self._reader, request, [succeeded])
         self._report_read(success=True)
+        self._store.metrics.ranges += self._reader.count
         self._store.metrics.count_txn(len(request.compares()) + len(request.branch(succeeded)))
         head = self._header(self._reader.revision)
         send_txn_response(self._member, head, self._call, response, size=self._size)

@@ -97,7 +97,6 @@ class RangeStream(PagedRead):
             self._resize(size, chunk_bytes)
         if reader.at_end and reader.has_more and self._request.sort_target == RangeRequest.KEY:
             # Match etcd's metrics: it runs an extra range to count the keys beyond the limit.
-            self._store.metrics.ranges += 1
             reads.observe(0.0)
         return kvs
 

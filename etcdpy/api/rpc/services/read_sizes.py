@@ -46,15 +46,12 @@ def shorten_first_step(reader: RangeReader, request: RangeRequest) -> None:
 
 def estimate_range(store: Store, request: RangeRequest) -> int:
     """Return the size of a range that has not been opened, or 0 if it cannot be read."""
-    ranges_before = store.metrics.ranges
     try:
         with closing(store.open_range(request)) as reader:
             shorten_first_step(reader, request)
             return reader.estimate_size([])
     except FAULTS:
         return 0
-    finally:
-        store.metrics.ranges = ranges_before
 
 
 def estimate_response(response: TxnResponse | LargeTxnResponse) -> int:

@@ -19,7 +19,7 @@ from etcdpy.api.rpc.grpc.backpressure import READ_BYTES, Need
 from etcdpy.api.rpc.grpc.errors import FAULTS
 from etcdpy.api.rpc.services.paged_reads import send_txn_response
 from etcdpy.api.rpc.services.range_call import is_small, run_read
-from etcdpy.api.rpc.services.range_compare_txn import RangeCompareTxn
+from etcdpy.api.rpc.services.range_compare_txn import CountedReads, RangeCompareTxn
 from etcdpy.api.rpc.services.range_stream import RangeStream
 from etcdpy.api.rpc.services.read_sizes import (
     estimate_range,
@@ -150,14 +150,16 @@ class ReadOnlyTxn(StagedRead):
         a response that is too large is discarded.
         """
         is_admitted = self._is_admitted()
-        ranges_before = store.metrics.ranges
+        reads = CountedReads(store)
         try:
-            response = read_txn(store, self._txn)
+            response = read_txn(reads, self._txn)
         except FAULTS as fault:
+            store.metrics.ranges += reads.count
             self._record_fault(fault)
             raise
         if is_admitted or _may_pass(self._call, response):
-            store.metrics.count_txn(store.metrics.ranges - ranges_before)
+            store.metrics.ranges += reads.count
+            store.metrics.count_txn(reads.count)
             self._record(True)
             header = self._service.header(store.revision)
             send_txn_response(self._member, header, self._call, response, size=self._size)
@@ -165,7 +167,6 @@ class ReadOnlyTxn(StagedRead):
         size = estimate_response(response)
         if isinstance(response, LargeTxnResponse):
             response.close()
-        store.metrics.ranges = ranges_before  # the second attempt will count them
         self._wait_for_admission(size)
 
     def _compare_ranges(self, store: Store) -> None:
