@@ -117,6 +117,8 @@ lazy from etcdpy.client.view.changes import AsyncChanges as AsyncChanges
 lazy from etcdpy.client.view.changes import Change as Change
 lazy from etcdpy.client.view.changes import Changes as Changes
 lazy from etcdpy.client.view.changes import ChangeSet as ChangeSet
+lazy from etcdpy.client.view.config import AsyncConfig as AsyncConfig
+lazy from etcdpy.client.view.config import Config as Config
 lazy from etcdpy.client.view.snapshot import ViewSnapshot as ViewSnapshot
 lazy from etcdpy.client.watch import AsyncWatch as AsyncWatch
 lazy from etcdpy.client.watch import Watch as Watch

@@ -172,7 +172,7 @@ class BulkWriteError(EtcdError):
 
 
 class InvalidValue(EtcdError, ValueError):
-    """A view's key exists, but its value could not be decoded. The cause is the exception of `decode`."""
+    """A view's value could not be decoded, or `config` found invalid keys. The cause has the reason."""
 
     def __init__(self, text: str) -> None:
         super().__init__(text, Code.FAILED_PRECONDITION)

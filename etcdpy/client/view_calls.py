@@ -1,4 +1,4 @@
-"""The clients' `view`, `discover` and `register` methods, which import their modules on first use."""
+"""The clients' `view`, `config`, `discover` and `register` methods, which import their modules lazily."""
 
 from collections.abc import Callable
 from typing import Any, Final, Literal, TypedDict, Unpack, overload
@@ -8,6 +8,7 @@ from etcdpy.client.sync_async import PendingResource, run_sync
 lazy from etcdpy.client.keys import Key, Keys
 lazy from etcdpy.client.recipes.discovery import AsyncRegistration, AsyncService, Registration, Service
 lazy from etcdpy.client.view import AsyncView, View
+lazy from etcdpy.client.view.config import AsyncConfig, Config
 
 REGISTRATION_TTL_S: Final = 15
 
@@ -79,6 +80,22 @@ class SyncViewCalls(LeaseCalls):
             EtcdError: the keys could not be read within the client's timeout.
         """
         return run_sync(View(self, keys, decode, keep_last_good, text_keys, allow_stale)._open())
+
+    def config[T](self, prefix: Key, parse: Callable[[Any], T], *, allow_stale: bool = False) -> Config[T]:
+        """Build one object from the keys under a prefix, and build it again whenever they change.
+
+        Args:
+            prefix: ends with `/`, or is empty.
+            parse: validates nested data, for example a pydantic model's `model_validate`. The keys are split
+                at `/` into dictionaries, and one with exactly the names 0, 1, 2 and so on becomes a list.
+                Values are `str`, or `bytes` if they are not UTF-8. If it raises, the last good object stays.
+            allow_stale: as for `view`.
+
+        Raises:
+            InvalidValue: the keys are invalid at the start. The cause is the exception of `parse`.
+            EtcdError: as for `view`.
+        """
+        return run_sync(Config(self, prefix, parse, allow_stale)._open())
 
     def discover(self, service: Key, *, allow_stale: bool = False) -> Service:
         """Return a view of a service's instances, including instances registered by Go programs.
@@ -158,6 +175,12 @@ class AsyncViewCalls(LeaseCalls):
     ) -> PendingResource[AsyncView[Any, Any]]:
         """Load a range of keys into a mapping that stays in sync with the cluster; see `Client.view`."""
         return PendingResource(AsyncView(self, keys, decode, keep_last_good, text_keys, allow_stale)._open())
+
+    def config[T](
+        self, prefix: Key, parse: Callable[[Any], T], *, allow_stale: bool = False
+    ) -> PendingResource[AsyncConfig[T]]:
+        """Build one object from the keys under a prefix, and keep it current; see `Client.config`."""
+        return PendingResource(AsyncConfig(self, prefix, parse, allow_stale)._open())
 
     def discover(self, service: Key, *, allow_stale: bool = False) -> PendingResource[AsyncService]:
         """Return a view of the instances of a service; see `Client.discover`."""

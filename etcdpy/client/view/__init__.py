@@ -4,6 +4,7 @@ follower    the background coroutine that keeps a view current and reconnects; r
 session     one connection: the initial read, the watch, and the checks for a lagging or restored cluster
 snapshot    the immutable contents at one revision
 changes     iterators and callbacks over the changes, each with a bounded backlog
+config      all keys of a view as one validated object
 arguments   validation of the arguments of views and service discovery
 """
 
@@ -52,58 +53,13 @@ class _CopyableKeys[K = bytes](KeysView[K]):
         return iter(self._snapshot)
 
 
-class BaseView[T, K = bytes](Mapping[Any, T]):
-    """Base class of `View` and `AsyncView`. Reads are local and are safe from any thread.
+class Followed:
+    """Base class of the objects that a `Follower` keeps current."""
 
-    Each read, iteration or copy sees one revision; use `snapshot` for several reads at the same revision.
-    Keys can be looked up as `bytes` or `str`. All readers share the decoded values, so do not modify them.
-    Reading a value that could not be decoded raises `InvalidValue`.
-    """
-
-    _omits_invalid = False
-
-    def __init__(
-        self,
-        client: Calls,
-        keys: Keys,
-        decode: Callable[[bytes], T] | None,
-        keep_last_good: bool = False,
-        text_keys: bool = False,
-        allow_stale: bool = False,
-    ) -> None:
-        check_keys(keys)
-        if decode is not None:
-            check_function("decode", decode, "the stored bytes")
-        if inspect.iscoroutinefunction(decode):
-            raise TypeError("`decode` is not awaited, so it cannot be a coroutine function")
-        self._follower = Follower(
-            client._caller,
-            keys,
-            decode,
-            is_async=isinstance(self, AsyncMixin),
-            keep_last_good=keep_last_good,
-            text_keys=text_keys,
-            omits_invalid=self._omits_invalid,
-            allow_stale=allow_stale,
-        )
+    def __init__(self, client: Calls, follower: Follower) -> None:
+        self._follower = follower
         timeout = client._timeout
         self._timeout = client._caller.settings.timeout if isinstance(timeout, Default) else timeout
-        self._copies: _Copies = {}
-
-    def snapshot(self) -> ViewSnapshot[T, K]:
-        """Return the current contents as an immutable mapping, without copying them."""
-        self._follower.resume_if_forked()
-        return self._follower.snapshot
-
-    @property
-    def revision(self) -> int:
-        """The revision that the view shows. It can decrease if the cluster is restored from a backup."""
-        return self.snapshot().revision
-
-    @property
-    def errors(self) -> dict[K, Exception]:
-        """The keys whose values could not be decoded, mapped to the exception that `decode` raised."""
-        return self.snapshot().errors
 
     @property
     def is_connected(self) -> bool:
@@ -151,6 +107,69 @@ class BaseView[T, K = bytes](Mapping[Any, T]):
         """Stop updating the view, and end its iterators and callbacks. Its contents remain readable."""
         self._follower.close()
 
+    async def _open(self) -> Self:
+        await self._follower.start(self._timeout)
+        return self
+
+    async def _exit(self, error: BaseException | None) -> None:
+        self._follower.close()
+
+    def _seconds(self, timeout: Timeout) -> float | None:
+        return self._timeout if isinstance(timeout, Default) else checked_timeout(timeout)
+
+
+class BaseView[T, K = bytes](Followed, Mapping[Any, T]):
+    """Base class of `View` and `AsyncView`. Reads are local and are safe from any thread.
+
+    Each read, iteration or copy sees one revision; use `snapshot` for several reads at the same revision.
+    Keys can be looked up as `bytes` or `str`. All readers share the decoded values, so do not modify them.
+    Reading a value that could not be decoded raises `InvalidValue`.
+    """
+
+    _omits_invalid = False
+
+    def __init__(
+        self,
+        client: Calls,
+        keys: Keys,
+        decode: Callable[[bytes], T] | None,
+        keep_last_good: bool = False,
+        text_keys: bool = False,
+        allow_stale: bool = False,
+    ) -> None:
+        check_keys(keys)
+        if decode is not None:
+            check_function("decode", decode, "the stored bytes")
+        if inspect.iscoroutinefunction(decode):
+            raise TypeError("`decode` is not awaited, so it cannot be a coroutine function")
+        follower = Follower(
+            client._caller,
+            keys,
+            decode,
+            is_async=isinstance(self, AsyncMixin),
+            keep_last_good=keep_last_good,
+            text_keys=text_keys,
+            omits_invalid=self._omits_invalid,
+            allow_stale=allow_stale,
+        )
+        super().__init__(client, follower)
+        self._copies: _Copies = {}
+
+    def snapshot(self) -> ViewSnapshot[T, K]:
+        """Return the current contents as an immutable mapping, without copying them."""
+        self._follower.resume_if_forked()
+        return self._follower.snapshot
+
+    @property
+    def revision(self) -> int:
+        """The revision that the view shows. It can decrease if the cluster is restored from a backup."""
+        return self.snapshot().revision
+
+    @property
+    def errors(self) -> dict[K, Exception]:
+        """The keys whose values could not be decoded, mapped to the exception that `decode` raised."""
+        return self.snapshot().errors
+
     @overload
     def get(self, key: Key, /) -> T | None: ...
     @overload
@@ -196,16 +215,6 @@ class BaseView[T, K = bytes](Mapping[Any, T]):
         contents = f"{len(follower.snapshot)} keys at revision {follower.snapshot.revision}"
         state = "connected" if follower.is_connected else "not connected"
         return f"<{type(self).__name__} of {follower.keys!r}: {contents}, {state}>"
-
-    async def _open(self) -> Self:
-        await self._follower.start(self._timeout)
-        return self
-
-    async def _exit(self, error: BaseException | None) -> None:
-        self._follower.close()
-
-    def _seconds(self, timeout: Timeout) -> float | None:
-        return self._timeout if isinstance(timeout, Default) else checked_timeout(timeout)
 
     def _start_callback(
         self, reader: BaseChanges[T, K], callback: Callable[[ChangeSet[T, K]], object]

@@ -58,6 +58,7 @@ class Follower:
         changed: notified after every change of the state.
         readers: the iterators that receive changes, held by weak references.
         callbacks: the callback of each reader that has one.
+        before_publish: called with the arguments of `_publish`, before any waiter sees the new snapshot.
     """
 
     def __init__(
@@ -82,6 +83,7 @@ class Follower:
         self.is_closed_by_user = False
         self.readers: WeakSet[BaseChanges[Any, Any]] = WeakSet()
         self.callbacks: dict[BaseChanges[Any, Any], Callable[[ChangeSet[Any, Any]], object]] = {}
+        self.before_publish: Callable[[ViewSnapshot[Any, Any], list[Transition] | None], None] | None = None
         self._caller = caller
         self._decode = decode
         self._keep_last_good = keep_last_good
@@ -409,6 +411,8 @@ class Follower:
             kind = type(first.error).__name__
             _log.warning("cannot decode the value of %r%s: %s: %s", first.key, more, kind, first.error)
             self._undecodable = []
+        if self.before_publish is not None:
+            self.before_publish(snapshot, transitions)
         size_bytes = backlog_bytes(transitions) if transitions else 0
         with self.lock:
             self.check_open()
