@@ -11,37 +11,28 @@ import signal
 import socket
 import sys
 import time
+lazy from threading import Event
 
-from etcdpy.client import Client, EtcdError, op
+from etcdpy.client import Client, Election, op
 
 TTL_S = 5  # how long the job pauses after its replica has died
 INTERVAL_S = 1
 
 
-def lead(client: Client, replica: str) -> None:
-    """Wait until this replica leads, and run the job for as long as it does. Then raises NotHeld."""
-    with client.election("report-leader", ttl=TTL_S) as election:
-        print(f"{replica} waits", flush=True)
-        election.campaign(replica)
-        print(f"{replica} leads", flush=True)
-        while election.is_held:
-            report = f"written by {replica} at {time.ctime()}"
-            # The process can be paused right here. The condition stops the write if another one leads now.
-            if not client.txn(election.condition, op.put("report", report)).succeeded:
-                return
-            time.sleep(INTERVAL_S)
-
-
 def main(replica: str) -> None:
-    # An exit leaves the `with` block of the election, so that the next replica need not wait for the TTL.
+    client = Client.from_env().namespace("shop/")
+
+    def write_reports(election: Election, stop: Event) -> None:
+        print(f"{replica} leads", flush=True)
+        while not stop.is_set():
+            # The process can be paused right here. The condition stops the write if another one leads now.
+            client.txn(election.condition, op.put("report", f"written by {replica} at {time.ctime()}"))
+            stop.wait(INTERVAL_S)
+
+    # An exit leaves the `with` block, so that the next replica need not wait for the TTL.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-    with Client.from_env() as client:
-        while True:
-            try:
-                lead(client.namespace("shop/"), replica)
-            except EtcdError as error:
-                print(f"{replica} starts again: {error}", flush=True)
-                time.sleep(INTERVAL_S)
+    with client, client.while_leader("report-leader", write_reports, value=replica, ttl=TTL_S) as job:
+        job.wait()
 
 
 if __name__ == "__main__":

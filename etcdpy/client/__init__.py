@@ -87,6 +87,8 @@ lazy from etcdpy.client.recipes.discovery import Registration as Registration
 lazy from etcdpy.client.recipes.discovery import Service as Service
 lazy from etcdpy.client.recipes.election import AsyncElection as AsyncElection
 lazy from etcdpy.client.recipes.election import Election as Election
+lazy from etcdpy.client.recipes.leader_task import AsyncLeaderTask as AsyncLeaderTask
+lazy from etcdpy.client.recipes.leader_task import LeaderTask as LeaderTask
 lazy from etcdpy.client.recipes.lock import AsyncLock as AsyncLock
 lazy from etcdpy.client.recipes.lock import Lock as Lock
 lazy from etcdpy.client.recipes.queue_item import AsyncQueueItem as AsyncQueueItem

@@ -1,8 +1,9 @@
 """The two clients: `Client`, whose methods block, and `AsyncClient`, whose methods are awaited."""
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from dataclasses import replace
 from typing import Any, Final, Self, Unpack
+lazy from threading import Event
 
 from etcdpy.client.auth import AuthCalls
 from etcdpy.client.cluster import ClusterCalls
@@ -12,7 +13,7 @@ from etcdpy.client.recipes.lock import AsyncLock, Lock
 from etcdpy.client.recipes.transaction import ATTEMPTS_MAX, AsyncTransaction, Transaction, conflict
 from etcdpy.client.recipes.waiting_line import LineCalls
 from etcdpy.client.settings import DEFAULT_ENDPOINT, Settings, Tls, check_not_plain, parse_endpoints
-from etcdpy.client.sync_async import AsyncMixin, SyncMixin, run_sync
+from etcdpy.client.sync_async import AsyncMixin, PendingResource, SyncMixin, run_sync
 from etcdpy.client.transport.async_transport import AsyncTransport
 from etcdpy.client.transport.caller import Caller
 from etcdpy.client.transport.sync_transport import SyncTransport
@@ -20,6 +21,7 @@ from etcdpy.client.view_calls import AsyncViewCalls, SyncViewCalls
 lazy from etcdpy.client.environment import read_settings
 lazy from etcdpy.client.keys import Key
 lazy from etcdpy.client.lease import AsyncLease, Lease
+lazy from etcdpy.client.recipes.leader_task import AsyncLeaderTask, LeaderTask
 lazy from etcdpy.client.recipes.semaphore import AsyncSemaphore, Semaphore
 lazy from etcdpy.client.recipes.work_queue import AsyncWorkQueue, WorkQueue
 lazy from etcdpy.client.settings import SettingsArguments
@@ -109,6 +111,30 @@ class Client(AllCalls, SyncViewCalls, SyncMixin):
     def election(self, name: Key, *, ttl: int = LOCK_TTL_S, lease: Lease | None = None) -> Election:
         """Return an election with this name. No request is sent yet. See `lock` for `ttl` and `lease`."""
         return Election(self, name, ttl, lease)
+
+    def while_leader(
+        self,
+        name: Key,
+        task: Callable[[Election, Event], object],
+        *,
+        value: str | bytes = b"",
+        ttl: int = LOCK_TTL_S,
+    ) -> LeaderTask:
+        """Campaign in the background, and run a task whenever this client leads.
+
+        After a lost leadership, or an exception, which is logged, the client campaigns again. If the task
+        returns without having been stopped, the client resigns for good.
+
+        Args:
+            task: gets the election, and a `threading.Event` that is set when it must stop. With
+                `AsyncClient`, it is a coroutine function that gets only the election, and is cancelled.
+            value: as for `Election.campaign`.
+            ttl: as for `lock`.
+
+        Raises:
+            EtcdError: the cluster cannot be reached at the start, or the user may not write under the name.
+        """
+        return run_sync(LeaderTask(self, name, task, value, ttl)._open())
 
     def semaphore(
         self, name: Key, limit: int, *, ttl: int = LOCK_TTL_S, lease: Lease | None = None
@@ -204,6 +230,17 @@ class AsyncClient(AllCalls, AsyncViewCalls, AsyncMixin):
     def election(self, name: Key, *, ttl: int = LOCK_TTL_S, lease: AsyncLease | None = None) -> AsyncElection:
         """Return an election with this name. No request is sent yet. See `lock` for `ttl` and `lease`."""
         return AsyncElection(self, name, ttl, lease)
+
+    def while_leader(
+        self,
+        name: Key,
+        task: Callable[[AsyncElection], Coroutine[Any, Any, object]],
+        *,
+        value: str | bytes = b"",
+        ttl: int = LOCK_TTL_S,
+    ) -> PendingResource[AsyncLeaderTask]:
+        """Run a task whenever this client leads, and cancel it otherwise; see `Client.while_leader`."""
+        return PendingResource(AsyncLeaderTask(self, name, task, value, ttl)._open())
 
     def semaphore(
         self, name: Key, limit: int, *, ttl: int = LOCK_TTL_S, lease: AsyncLease | None = None

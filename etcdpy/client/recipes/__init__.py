@@ -2,6 +2,7 @@
 
     waiting_line        the wait queue behind most recipes: clients write keys and are served oldest first
     lock, election      `Lock` and `Election`; `lock_queue` writes their keys, one per lease
+    leader_task         `client.while_leader`: a task that runs whenever this client leads
     semaphore           `Semaphore`; `unique_entry` writes its keys and those of queue workers, one per claim
     work_queue          `WorkQueue`: adding items, and listing and retrying dead letters
     queue_item          the worker's side: taking, completing and returning an item
