@@ -1,7 +1,9 @@
 """The programs in `examples/` do what they say, as processes of their own."""
 
+import importlib.util
 import json
 import os
+import shlex
 import subprocess
 import sys
 from pathlib import Path
@@ -10,6 +12,7 @@ from urllib.request import ProxyHandler, build_opener
 import pytest
 
 from etcdpy.client import prefix
+from tests.support.tiers import needs
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.release
@@ -94,6 +97,22 @@ def test_job_runs_on_one_replica_and_moves_when_that_stops(start, shop):
     # It wrote only after the other one had left.
     candidates = shop.get(prefix("report-leader/"), revision=written.revision)
     assert min(candidates, key=lambda kv: kv.create_revision).value.decode() == remaining
+
+
+def find_missing_library():
+    missing = [name for name in ("fastapi", "httpx2") if not importlib.util.find_spec(name)]
+    return f"{missing[0]} is not installed: pip install -r tests/client/requirements.txt" if missing else ""
+
+
+@needs(find_missing_library)
+@pytest.mark.parametrize("kind", ["candidate", "reference"])
+def test_fastapi_service_passes_its_own_tests(kind, request, tmp_path):
+    command = [sys.executable, "-m", "pytest", "-q", "-c", os.devnull, "-p", "no:cacheprovider"]
+    command += [f"--rootdir={EXAMPLES}", f"--basetemp={tmp_path}", EXAMPLES / "test_fastapi_service.py"]
+    if kind == "reference":
+        command.append(f"--etcd-command={shlex.join(map(str, request.getfixturevalue(kind).command))}")
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.returncode, "4 passed" in done.stdout) == (0, True), done.stdout + done.stderr
 
 
 def test_workers_find_each_other(start, shop):

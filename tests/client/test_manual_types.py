@@ -41,6 +41,17 @@ async def main(client: AsyncClient, blocking: Client) -> None:
     plain: View[bytes] = blocking.view("k")
     texts: list[str] = list((await client.view("k", decode=json.loads, text_keys=True)).keys())
     others: list[str] = list(plain.keys())  # wrong
+    blocking.view("k", allow_stail=True)  # wrong
+    size: int = (await client.config("app/", len, allow_stale=True)).value
+    text: str = blocking.config("app/", len).value  # wrong
+    blocking.config("app/", len).on_change(lambda new: new.upper())  # wrong
+    texts_by_name = {"k": "v"}
+    count: int = (await client.put_many(texts_by_name)).count + blocking.put_many([(b"k", "v")]).count
+    blocking.put_many({"k": 1})  # wrong
+    client.get_many(["k"])[0]  # wrong
+    blocking.while_leader("l", lambda election, stop: stop.wait(election.revision)).wait()
+    await client.while_leader("l", lambda election: election.proclaim("v"))
+    await client.while_leader("l", lambda election: election.check())  # wrong
 """
 # Both checkers require an `await` by default only for the exact type `Coroutine`, which has no `async with`.
 UNUSED_CALLS = [
@@ -49,6 +60,8 @@ UNUSED_CALLS = [
     "lease(5)",
     "keep_alive(1)",
     "discover('s')",
+    "config('s/', dict)",
+    "while_leader('l', lambda election: election.resign())",
     "register('s', 'a')",
     "queue('q').get()",
 ]
@@ -85,6 +98,7 @@ def installed(name):
 @pytest.mark.parametrize("checker", [installed(name) for name in CHECKERS])
 def test_examples_are_accepted_and_mistakes_are_not(checker, tmp_path):
     files = {f"page_{name}.py": code for name, code in programs() if code}
+    files |= {path.name: path.read_text() for path in (ROOT / "examples").glob("*fastapi*.py")}
     files |= {"mistakes.py": MISTAKES, "unused.py": UNUSED}
     assert {"page_client_session.py", "page_recipes_session.py", "page_testing_7.py"} <= set(files)
     for name, code in files.items():

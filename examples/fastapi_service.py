@@ -1,0 +1,44 @@
+"""A service with typed settings, feature flags, a registration and a job: `uvicorn fastapi_service:app`."""
+
+import asyncio
+import os
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from fastapi import FastAPI, Request
+from pydantic import BaseModel, PositiveFloat
+
+from etcdpy.client import AsyncClient, AsyncElection, op
+
+
+class Shop(BaseModel):
+    greeting: str  # etcdpyctl put shop/settings/greeting Hello
+    report_seconds: PositiveFloat = 60
+    flags: dict[str, bool] = {}  # etcdpyctl put shop/settings/flags/shout true
+
+
+@asynccontextmanager
+async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, object]]:
+    async def write_reports(election: AsyncElection) -> None:  # runs on one replica at a time
+        while True:
+            await client.txn(election.condition, op.put("report", f"{address} at {time.ctime()}"))
+            await asyncio.sleep(settings.value.report_seconds)
+
+    address = os.environ.get("SHOP_ADDRESS", "127.0.0.1:8000")
+    async with (
+        AsyncClient.from_env().namespace("shop/") as client,
+        client.config("settings/", Shop.model_validate) as settings,
+        client.register("web", address),
+        client.while_leader("reporter", write_reports, value=address),
+    ):
+        yield {"settings": settings}
+
+
+app = FastAPI(lifespan=lifespan)
+
+
+@app.get("/")
+async def greet(request: Request) -> str:
+    shop: Shop = request.state.settings.value
+    return shop.greeting.upper() if shop.flags.get("shout") else shop.greeting
