@@ -4,7 +4,7 @@
 
 A row of sizes does its work at N and at 10 N, each on a new server. It fails if ten times the size costs more
 than 15 times the CPU time, unless etcd grows as fast. It also fails if 10 N takes more than three times
-etcd's CPU time.
+etcd's CPU time. A row that ends in `-grpc`, `-gateway` or `-proxy` names its clients' route.
 
 The rows `repeat-*` and `connect-*` repeat a change or a short connection in six rounds, on a state that does
 not grow. They fail if memory still rises in the last three rounds.
@@ -13,6 +13,7 @@ Memory is the anonymous resident memory after the work. The exit code is 1 if a 
 """
 
 import argparse
+import resource
 import sys
 from fnmatch import fnmatchcase
 from math import ceil
@@ -25,10 +26,13 @@ from tests.support.programs import candidate_kind, reference_kind
 from .repeats import REPEATS, Repeat
 from .scene import Scene, new_scene
 from .sizes import QUANTITIES, Quantity
+from .storms import STORMS
+from .teams import TEAMS
 
 if TYPE_CHECKING:
     from tests.support.programs import Kind
 
+SIZES = QUANTITIES | STORMS | TEAMS
 FACTOR = 10
 GROWTH_MAX = 15
 RATIO_MAX = 3
@@ -51,7 +55,7 @@ def own_mib(scene: Scene) -> float:
 def measure_sizes(kind: Kind, quantity: Quantity, size: int) -> Figures:
     figures: Figures = {"cpu_ms": [], "mib": []}
     for current in (size, FACTOR * size):
-        with new_scene(kind) as scene:
+        with new_scene(kind, *quantity.flags, uses_tls=quantity.uses_tls) as scene:
             figures["cpu_ms"].append(scene.cpu_ms(quantity.prepare(scene, current)))
             figures["mib"].append(own_mib(scene))
     return figures
@@ -72,10 +76,10 @@ def measure_rounds(kind: Kind, repeat: Repeat, repetitions: int) -> Figures:
     return figures
 
 
-def judge_sizes(ours: Figures, theirs: Figures) -> list[str]:
+def judge_sizes(ours: Figures, theirs: Figures | None) -> list[str]:
     """Return the limits that a row of sizes exceeds."""
     small, large = ours["cpu_ms"]
-    their_small, their_large = theirs["cpu_ms"]
+    their_small, their_large = theirs["cpu_ms"] if theirs else (large, large)
     faults = []
     if large / small > max(GROWTH_MAX, their_large / their_small):
         faults.append(f"CPU time grows {large / small:.0f} times")
@@ -93,11 +97,12 @@ def judge_rounds(ours: Figures) -> list[str]:
 def run_row(name: str, candidate: Kind, scale: float) -> dict[str, object]:
     """Measure a row on both servers, print it and return its record."""
     kinds = {"etcd": reference_kind(), "etcdpy": candidate}
-    if name in QUANTITIES:
-        size = max(1, round(QUANTITIES[name].size * scale))
+    if quantity := SIZES.get(name):
+        size = max(1, round(quantity.size * scale))
+        kinds = kinds if quantity.has_reference else {"etcdpy": candidate}
         print(f"{name}, at {size:,} and {FACTOR * size:,}", flush=True)
-        found = {server: measure_sizes(kind, QUANTITIES[name], size) for server, kind in kinds.items()}
-        faults = judge_sizes(found["etcdpy"], found["etcd"])
+        found = {server: measure_sizes(kind, quantity, size) for server, kind in kinds.items()}
+        faults = judge_sizes(found["etcdpy"], found.get("etcd"))
     else:
         size = max(1, round(REPETITIONS * scale))
         print(f"{name}, {ROUNDS} rounds of {size:,}", flush=True)
@@ -112,7 +117,7 @@ def run_row(name: str, candidate: Kind, scale: float) -> dict[str, object]:
 
 
 def main() -> int:
-    names = [*QUANTITIES, *REPEATS]
+    names = [*SIZES, *REPEATS]
     parser = argparse.ArgumentParser(
         description=__doc__,
         epilog="rows:\n  " + "\n  ".join(names),
@@ -127,6 +132,8 @@ def main() -> int:
         if not any(fnmatchcase(name, pattern) for name in names):
             parser.error(f"no row matches {pattern}; --help lists the rows")
     selected = [name for name in names if any(fnmatchcase(name, pattern) for pattern in options.only)]
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # the servers inherit this limit
     candidate = candidate_kind(options.candidate)
     rows = {name: run_row(name, candidate, options.scale) for name in selected}
     if options.save:

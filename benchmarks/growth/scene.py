@@ -1,5 +1,6 @@
 """A new server for one measurement, and the requests that several rows need."""
 
+import resource
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -11,6 +12,7 @@ from benchmarks.tools import cpu_seconds
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.client import Client
 from tests.support.pki import Authority
+from tests.support.proxies import GrpcProxy
 from tests.support.server import Server
 
 if TYPE_CHECKING:
@@ -46,12 +48,17 @@ def get(number: int, **fields: Any) -> pb.RequestOp:
 
 
 class Scene:
-    """A running server with a client. `stack` closes what a row opens."""
+    """A running server with a client. `stack` closes what a row opens.
+
+    Attributes:
+        other_pids: returns the further servers whose CPU time counts.
+    """
 
     def __init__(self, server: Server, authority: Authority, stack: ExitStack) -> None:
         self.server = server
         self.authority = authority
         self.stack = stack
+        self.other_pids: Callable[[], list[int]] = list
         self.client = stack.enter_context(Client(server.endpoint))
 
     def call(self, request: Message) -> Any:
@@ -78,20 +85,32 @@ class Scene:
         wait_for_responses(stream, watchers)
         return stream
 
+    def start_proxy(self, *flags: str) -> Server:
+        """Start the server's own gRPC proxy in front of it."""
+        proxy = GrpcProxy(self.server.kind, self.server.directory / "proxy", [self.server.endpoint], flags)
+        self.stack.enter_context(proxy)
+        self.other_pids = lambda: [proxy.pid]
+        return proxy
+
+    def cpu_seconds(self) -> float:
+        """Return the CPU time of the running servers, and of the servers and tools that have ended."""
+        ended = resource.getrusage(resource.RUSAGE_CHILDREN)
+        return ended.ru_utime + ended.ru_stime + sum(map(cpu_seconds, [self.server.pid, *self.other_pids()]))
+
     def cpu_ms(self, work: Callable[[], object]) -> float:
-        """Return the server's CPU time for some requests, and for the background work that follows them."""
+        """Return the CPU time for some requests, and for the background work that follows them."""
         self.wait_until_idle()
-        before = cpu_seconds(self.server.pid)
+        before = self.cpu_seconds()
         work()
         self.wait_until_idle()
-        return round(1000 * (cpu_seconds(self.server.pid) - before), 1)
+        return round(1000 * (self.cpu_seconds() - before), 1)
 
     def wait_until_idle(self) -> None:
         """Wait for background work, such as a flush, so that it counts for the requests that caused it."""
         for _ in range(IDLE_INTERVALS_MAX):
-            before = cpu_seconds(self.server.pid)
+            before = self.cpu_seconds()
             time.sleep(IDLE_INTERVAL_SECONDS)
-            if cpu_seconds(self.server.pid) - before < IDLE_SHARE * IDLE_INTERVAL_SECONDS:
+            if self.cpu_seconds() - before < IDLE_SHARE * IDLE_INTERVAL_SECONDS:
                 return
 
 

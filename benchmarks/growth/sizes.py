@@ -221,10 +221,13 @@ def lock_waiters(scene: Scene, size: int) -> Work:
 
 
 class Quantity(NamedTuple):
-    """A row, and the smaller of its two sizes."""
+    """A row, and the smaller of its two sizes. It has no reference if etcd lacks what it measures."""
 
     prepare: Callable[[Scene, int], Work]
     size: int
+    has_reference: bool = True
+    uses_tls: bool = False
+    flags: tuple[str, ...] = ()
 
 
 QUANTITIES = {
