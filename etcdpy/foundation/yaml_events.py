@@ -29,7 +29,7 @@ _LINE_HINTS: Final = (
 # Matches the name quoted in a YAML error. That name may be a password, because a value that starts with `*`,
 # `&` or `!` is parsed as an alias, anchor or tag.
 _QUOTED_NAME: Final = re.compile(r"(?:(?<=alias)|(?<=anchor)|(?<=tag)|(?<=handle)) ['\"].*")
-_KEY_OR_COMMENT: Final = re.compile(r"^\s*(#|-|$)|:(\s|$)", re.ASCII)
+_KEY_OR_COMMENT: Final = re.compile(r"^\s*(#|-[^\xa0]*$|$)|:(\s|$)", re.ASCII)
 # What a node counts besides its text, so that empty nodes are limited too.
 _NODE_LETTERS: Final = 32
 

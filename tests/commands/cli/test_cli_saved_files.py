@@ -161,6 +161,7 @@ def test_settings_beside_a_file_are_named():
         ("name: a\ndata-dir:b\nwal-dir: c", 2, "a space after the colon"),
         ("name: a\ndata-dir:\xa0b\n", 2, "invisible character"),
         ("name:\xa0a\ndata-dir: b\n", 1, "invisible character"),
+        ("a:\n- b:\xa0c\n  d: e\n", 2, "invisible character"),
         ('{\n// note\n"name": "a"}', 2, "start a comment with #"),
         ("name: a\ncors: *", 2, "put the value in quotes"),
         ('data-dir: "C:\\data"', 1, "single quotes"),
