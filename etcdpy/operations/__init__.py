@@ -1,6 +1,7 @@
 """Features for operators. A member can run without any of them.
 
     backup      continuous backup to a directory or an object store, and restoring from it
+    past        finds and replays the past of a running cluster in its archive
     join        `--join`: a member without data bootstraps a cluster, joins one or replaces itself
     root_user   `ETCD_ROOT_PASSWORD`: creates root, and enables authentication
     recover     builds a new cluster from the best of the remaining disks, snapshots and archives

@@ -14,11 +14,16 @@ from etcdpy.operations.invocation.time_flags import read_time
 lazy from etcdpy.operations.invocation.options import Options
 
 
+def open_archive(url: str, options: Options, retry_s: float) -> Archive:
+    """Open the archive at a URL, with the keys of `--identity`. Raises BackupError."""
+    files = options.texts("identity") if "identity" in options.given else ()
+    store = RetryingStore(open_store(url), retry_s)
+    return Archive(store, identities=Identities.from_files(map(Path, files)))
+
+
 def open_catalog(url: str, options: Options) -> Catalog:
     """Open the archive at a URL and return its catalog."""
-    files = options.texts("identity") if "identity" in options.given else ()
-    store = RetryingStore(open_store(url), options.seconds("retry-timeout"))
-    archive = Archive(store, identities=Identities.from_files(map(Path, files)))
+    archive = open_archive(url, options, options.seconds("retry-timeout"))
     with Progress("Listing the archive", in_bytes=False):
         return Catalog(archive, Progress)
 

@@ -8,7 +8,7 @@ import pytest
 
 from etcdpy.client import Client
 from etcdpy.commands.ctl.kube import controllers
-from etcdpy.commands.ctl.rollback import archive
+from etcdpy.operations import past
 from tests.commands.ctl.kube_objects import (
     CLAIM,
     CRD,
@@ -122,7 +122,7 @@ def scene(served, tmp_path, capfd, monkeypatch):
     scene.backup, scene.clock = f"--from-backup={served[2]}", Clock()
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     monkeypatch.setattr(controllers, "time", scene.clock)
-    monkeypatch.setattr(archive, "UPLOAD_WAIT_S", 120)
-    monkeypatch.setattr(archive, "UPLOAD_POLL_S", 0.05)
+    monkeypatch.setattr(past, "UPLOAD_WAIT_S", 120)
+    monkeypatch.setattr(past, "UPLOAD_POLL_S", 0.05)
     scene.store(SYSTEM, LEASE, CRD, VOLUME, SHOP, *CONTENTS)
     return scene

@@ -6,7 +6,7 @@ import shutil
 import pytest
 
 from etcdpy.client import Client
-from etcdpy.commands.ctl.rollback import archive
+from etcdpy.operations import past
 from etcdpy.operations.backup.directory_store import TEMPORARY_MARK
 from tests.commands.ctl.file_scene import LOW
 from tests.commands.ctl.undoing import UndoScene
@@ -40,8 +40,8 @@ def served(request, tmp_path_factory):
 @pytest.fixture
 def scene(served, tmp_path, capfd, monkeypatch):
     monkeypatch.setenv("TMPDIR", str(tmp_path))
-    monkeypatch.setattr(archive, "UPLOAD_WAIT_S", 120)
-    monkeypatch.setattr(archive, "UPLOAD_POLL_S", 0.05)
+    monkeypatch.setattr(past, "UPLOAD_WAIT_S", 120)
+    monkeypatch.setattr(past, "UPLOAD_POLL_S", 0.05)
     scene = UndoScene(*served[:2], tmp_path, capfd, monkeypatch)
     scene.archive = served[2]
     scene.source = scene.archive and f"--from-backup={scene.archive.as_uri()}"
@@ -121,7 +121,7 @@ def test_unchanged_since_takes_a_compacted_revision(scene, is_stale, tmp_path, m
     wait_until_archived(scene.archive.as_uri(), scene.put(flashed=None))
     if is_stale:
         use_copy(scene, tmp_path)
-        monkeypatch.setattr(archive, "UPLOAD_WAIT_S", 0)
+        monkeypatch.setattr(past, "UPLOAD_WAIT_S", 0)
     scene.put(rewritten="bad", removed=None, other="theirs", new="theirs")
     compact(scene)
     report = scene.json(good, f"--unchanged-since={mistake}", scene.source, "-y", code=1)
@@ -145,11 +145,13 @@ def test_a_span_with_a_compaction_and_a_base_needs_one_replay(scene, has_gap, tm
     lost = [path.name for path in scene.archive.rglob("*") if path not in earlier and path.is_file()]
     wait_until_archived(url, compact(scene))
     scene.ctl("backup", "now")
-    last, moments, replayed = scene.put(b=None), [], archive._replayed
+    last, moments, replayed = scene.put(b=None), [], past.replayed
     wait_until_archived(url, compact(scene))
     if has_gap:
         use_copy(scene, tmp_path, *lost)
-    monkeypatch.setattr(archive, "_replayed", lambda *both: moments.append(both[1]) or replayed(*both))
+    monkeypatch.setattr(
+        past, "replayed", lambda *both, **more: moments.append(both[1]) or replayed(*both, **more)
+    )
     scene.revert(f"{good + 1}-{last}", scene.source, "-y")
     assert scene.keys == {"a": "old", "b": "old"}
     assert [one.revision for one in moments if one.revision] == ([good, last] if has_gap else [good])

@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 import pytest
 
 from etcdpy.client import Client, rpcs
-from etcdpy.commands.ctl.rollback import archive
+from etcdpy.operations import past
 from etcdpy.operations.backup import change_replay
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog
@@ -38,8 +38,8 @@ def url(tmp_path):
 def start(candidate, url, tmp_path, capfd, monkeypatch):
     """Starts a server, by default with a backup, and returns its scene. The one before is stopped."""
     monkeypatch.setenv("TMPDIR", str(tmp_path))
-    monkeypatch.setattr(archive, "UPLOAD_WAIT_S", 120)
-    monkeypatch.setattr(archive, "UPLOAD_POLL_S", 0.05)
+    monkeypatch.setattr(past, "UPLOAD_WAIT_S", 120)
+    monkeypatch.setattr(past, "UPLOAD_POLL_S", 0.05)
     server = Server(candidate, tmp_path)
     with ExitStack() as stack:
 
@@ -50,7 +50,7 @@ def start(candidate, url, tmp_path, capfd, monkeypatch):
             if has_backup:
                 wait_until_archived(url, 1)
             else:
-                monkeypatch.setattr(archive, "UPLOAD_WAIT_S", 0)
+                monkeypatch.setattr(past, "UPLOAD_WAIT_S", 0)
             return Scene(server.endpoint, client, "/app/", capfd, monkeypatch)
 
         yield start_server

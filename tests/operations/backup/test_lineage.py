@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 import pytest
 
 from etcdpy.client import Client
-from etcdpy.commands.ctl.rollback import archive
+from etcdpy.operations import past
 from etcdpy.operations.backup import forks
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog
@@ -97,8 +97,8 @@ class Generations(KubeScene):
 @pytest.fixture
 def scene(candidate, tmp_path, capfd, monkeypatch):
     monkeypatch.setenv("TMPDIR", str(tmp_path))
-    monkeypatch.setattr(archive, "UPLOAD_WAIT_S", 120)
-    monkeypatch.setattr(archive, "UPLOAD_POLL_S", 0.05)
+    monkeypatch.setattr(past, "UPLOAD_WAIT_S", 120)
+    monkeypatch.setattr(past, "UPLOAD_POLL_S", 0.05)
     with ExitStack() as stack:
         scene = Generations(Server(candidate, tmp_path), stack, capfd, monkeypatch)
         scene.start()

@@ -9,6 +9,7 @@ import pytest
 
 from etcdpy.client import Client, rpcs
 from etcdpy.commands.ctl.rollback import archive
+from etcdpy.operations import past
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
 from etcdpy.operations.backup.directory_store import TEMPORARY_MARK
@@ -27,8 +28,8 @@ pytestmark = pytest.mark.land
 def start(tmp_path, capfd, monkeypatch):
     """Starts a server, and returns its scene. The one before is stopped."""
     monkeypatch.setenv("TMPDIR", str(tmp_path))
-    monkeypatch.setattr(archive, "UPLOAD_WAIT_S", 120)
-    monkeypatch.setattr(archive, "UPLOAD_POLL_S", 0.05)
+    monkeypatch.setattr(past, "UPLOAD_WAIT_S", 120)
+    monkeypatch.setattr(past, "UPLOAD_POLL_S", 0.05)
     with ExitStack() as stack:
 
         def start_server(server):
@@ -96,7 +97,7 @@ def test_compacted_revisions_and_times_come_from_an_encrypted_archive(
     vanishing = shutil.ignore_patterns(f"*{TEMPORARY_MARK}*")
     stale = shutil.copytree(tmp_path / "archive", tmp_path / "stale", ignore=vanishing).as_uri()
     scene.put(a="later")
-    monkeypatch.setattr(archive, "UPLOAD_WAIT_S", 0)
+    monkeypatch.setattr(past, "UPLOAD_WAIT_S", 0)
     now = f"--to-time={datetime.now(UTC).isoformat()}"
     scene.run(*scene.command(now, f"--from-backup={stale}", source[1], "--yes"), code=1)
     assert "the archive ends before that moment" in scene.errors
@@ -131,7 +132,7 @@ def test_the_archive_of_another_cluster_or_timeline_is_refused(
     end = scene.put(b="same")
     wait_until_archived(url, end)
     server.kind, server.flags = reference, QUICK
-    monkeypatch.setattr(archive, "UPLOAD_WAIT_S", 0)  # nothing more is archived
+    monkeypatch.setattr(past, "UPLOAD_WAIT_S", 0)  # nothing more is archived
 
     def refusal(revision=shared):
         before = scene.revision
@@ -185,21 +186,21 @@ def test_writes_during_the_replay_are_left_alone(start, candidate, tmp_path, mon
     wait_until_archived(url, 1)
     good = scene.put(early="good", changed="good", deleted="good", reverted="good", kept="good")
     wait_until_archived(url, scene.put(changed="bad", reverted="bad"))
-    replayed = archive._replayed
+    replayed = past.replayed
 
-    def write_and_replay(timeline, moment):
+    def write_and_replay(timeline, moment, progress):
         if moment.revision == good:
             early = scene.put(early="theirs")
             scene.put(changed="theirs", deleted=None, created="theirs")
             if is_compacted:
                 scene.client.compact(early)
-        return replayed(timeline, moment)
+        return replayed(timeline, moment, progress=progress)
 
-    monkeypatch.setattr(archive, "_replayed", write_and_replay)
+    monkeypatch.setattr(past, "replayed", write_and_replay)
     scene.text(good, f"--from-backup={url}", "--yes", code=1)
     if is_compacted:
         assert (scene.keys["reverted"], "at which this command began" in scene.errors) == ("bad", True)
-        monkeypatch.setattr(archive, "_replayed", replayed)
+        monkeypatch.setattr(past, "replayed", replayed)
         scene.repeat({"command": scene.errors.splitlines()[-1]}, code=1)
     assert scene.keys == {
         "early": "theirs",

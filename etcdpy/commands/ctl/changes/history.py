@@ -77,6 +77,10 @@ class History:
         """Return the cluster's id and its current revision, confirmed by a quorum."""
         return self._count(0).header
 
+    def status(self) -> pb.StatusResponse:
+        """Return the status of one member."""
+        return self.client.try_call(rpcs.STATUS, pb.StatusRequest())
+
     def pairs(self, revision: int, *, keys_only: bool = False) -> Iterator[KeyValue]:
         """Yield the keys at a revision, in order."""
 

@@ -6,21 +6,20 @@ enough rows. It continues in the timeline's ancestors, from each fork. Revisions
 read from the cluster if possible, without their authors.
 """
 
-import time
 from collections import deque
 from functools import partial
 from typing import Final
 
 from etcdpy.commands.ctl.history.changes import Change, Findings, Gap, NewestChanges
-from etcdpy.commands.ctl.rollback import archive as rollback_archive
+from etcdpy.commands.ctl.rollback.archive import UNCONFIRMED, require_named
 from etcdpy.commands.ctl.rollback.evidence import SAMPLE_KEYS, check_keys
-from etcdpy.operations.backup.catalog import Catalog, time_text
+from etcdpy.operations.backup.catalog import time_text
 from etcdpy.operations.backup.errors import DamagedError, MissingError, NotRestorableError, WrongKeyError
 from etcdpy.operations.invocation.progress import Progress
+from etcdpy.operations.past import find_lineage, refusing_other_history
 from etcdpy.proto.kv_pb2 import KeyValue
 lazy from etcdpy.commands.ctl.changes.history import History
 lazy from etcdpy.commands.ctl.history.cluster import ClusterChanges
-lazy from etcdpy.commands.ctl.range_pages import Read
 lazy from etcdpy.operations.backup.authors import Author
 lazy from etcdpy.operations.backup.catalog import TimelineCatalog
 lazy from etcdpy.operations.backup.change_replay import (
@@ -28,7 +27,6 @@ lazy from etcdpy.operations.backup.change_replay import (
     replay_changes,  # requires Unix
 )
 lazy from etcdpy.operations.backup.format import BaseManifest, Mark, SegmentHeader
-lazy from etcdpy.operations.backup.lineage import Lineage
 lazy from etcdpy.operations.invocation.options import Options
 lazy from etcdpy.raft.messages import Entry
 lazy from etcdpy.state.mvcc import Store
@@ -45,19 +43,6 @@ def search_archive(
 ) -> Findings:
     """Return the newest changes since a time. Raises BackupError, CommandError or EtcdError."""
     return ArchiveSearch(history, cluster, options, limit, since_ns).run()
-
-
-def _wait_for_revision(history: History, options: Options, revision: int) -> Lineage:
-    """Return the cluster's lineage once it has a revision, or after `UPLOAD_WAIT_S`."""
-    archive = rollback_archive.connect_archive(options)
-    timeline_id = options.text("timeline").strip()
-    deadline = time.monotonic() + rollback_archive.UPLOAD_WAIT_S
-    with Progress("Reading the archive", in_bytes=False):
-        while True:
-            lineage = rollback_archive.choose_lineage(history, Catalog(archive, Progress), timeline_id)
-            if _end_of(lineage.own).revision >= revision or time.monotonic() >= deadline:
-                return lineage
-            time.sleep(rollback_archive.UPLOAD_POLL_S)
 
 
 def _end_of(timeline: TimelineCatalog) -> Mark:
@@ -83,7 +68,7 @@ class ArchiveSearch:
         self._history = history
         self._cluster = cluster
         self._current = history.header().revision
-        self._lineage = _wait_for_revision(history, options, self._current)
+        self._lineage = find_lineage(history, options, lambda own: _end_of(own).revision >= self._current)
         self._timeline = self._lineage.own  # the one that is being searched
         self._options = options
         self._limit = limit
@@ -102,7 +87,7 @@ class ArchiveSearch:
     def run(self) -> Findings:
         end = _end_of(self._timeline).revision
         newest = self._cluster.read(self._limit, end, max(end, self._current))
-        with rollback_archive.refusing_other_history(self._timeline):
+        with refusing_other_history(self._timeline):
             return self._go_back(newest)
 
     def _go_back(self, newest: Findings) -> Findings:
@@ -220,15 +205,11 @@ class ArchiveSearch:
 
     def _verify(self, store: Store) -> None:
         """Check that a replayed store belongs to the cluster. Raises OtherHistory or NotRestorableError."""
-        read = self._reader(store)
         with Progress("Comparing the archive with the cluster", in_bytes=False):
-            if not check_keys(self._history, read, store.revision, SAMPLE_KEYS):
-                rollback_archive.require_named(self._timeline, self._options)
-                self._found.notes.append(rollback_archive.UNCONFIRMED)
+            if not check_keys(self._history, store, SAMPLE_KEYS):
+                require_named(self._timeline, self._options)
+                self._found.notes.append(UNCONFIRMED)
         self._is_verified = True
-
-    def _reader(self, store: Store) -> Read:
-        return partial(rollback_archive.read_range, store)
 
     def _fill_gap(self, after: int, last: int, reason: str) -> None:
         if after < last and self._rows_left:

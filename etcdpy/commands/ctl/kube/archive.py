@@ -4,24 +4,22 @@ from collections.abc import Callable, Generator
 from functools import partial
 
 from etcdpy.commands.ctl.history.archive import ArchiveSearch
-from etcdpy.commands.ctl.rollback.archive import archive_errors, choose_lineage, connect_archive
-from etcdpy.operations.backup.catalog import Catalog
+from etcdpy.commands.ctl.rollback.archive import archive_errors, read_selected
 from etcdpy.operations.backup.moments import Moment
 from etcdpy.operations.backup.store_reader import StoreReader
 from etcdpy.operations.invocation.progress import Progress
 from etcdpy.operations.invocation.time_flags import read_time
+from etcdpy.operations.past import find_lineage
 from etcdpy.proto.kv_pb2 import KeyValue
 lazy from etcdpy.commands.ctl.changes.history import History
 lazy from etcdpy.commands.ctl.history.changes import Change, Findings
 lazy from etcdpy.commands.ctl.kube.deletions import Deletion, Step
 lazy from etcdpy.commands.ctl.kube.search import DeletionSearch
-lazy from etcdpy.commands.ctl.range_pages import Read
 lazy from etcdpy.operations.backup.authors import Author
 lazy from etcdpy.operations.backup.change_replay import ChangeReplay
 lazy from etcdpy.operations.backup.format import SegmentHeader
 lazy from etcdpy.operations.backup.replay import replayed  # requires Unix
 lazy from etcdpy.raft.messages import Entry
-lazy from etcdpy.state.mvcc import Store
 lazy from etcdpy.state.mvcc.records import Event
 
 
@@ -36,13 +34,13 @@ def search_deletions(
 def read_archived(history: History, timeline_id: str, revision: int) -> Generator[KeyValue]:
     """Yield the selected keys at a revision of a timeline that `search_deletions` has verified."""
     with archive_errors():
-        catalog = Catalog(connect_archive(history.client.options), Progress)
-        timeline = choose_lineage(history, catalog, timeline_id).timeline_at(Moment(revision=revision))
+        lineage = find_lineage(history, history.client.options, lambda _: True, timeline_id)
+        timeline = lineage.timeline_at(Moment(revision=revision))
         with (
             replayed(timeline, Moment(revision=revision), progress=Progress) as replay,
             Progress("Reading the old objects", in_bytes=False),
         ):
-            yield from history.selection.read(StoreReader(replay.store).read)
+            yield from read_selected(history.selection, replay.store)
 
 
 class _StepSearch(ArchiveSearch):
@@ -59,9 +57,6 @@ class _StepSearch(ArchiveSearch):
     @property
     def _is_complete(self) -> bool:
         return self._is_enough(self._search.deletions())
-
-    def _reader(self, store: Store) -> Read:
-        return StoreReader(store).read
 
     def _apply(self, replay: ChangeReplay, header: SegmentHeader, entries: list[Entry]) -> list[Change]:
         steps: list[Step] = []

@@ -10,6 +10,6 @@ the command first ran; keys modified after the baseline are skipped. The package
     own_writes      separates several spans of `--revert` from the writes between them
     moves           refuses to remove the only copy of a moved value
     request         validates the command line
-    archive         reads the target from a backup; `evidence` checks that it belongs to this cluster
+    archive         opens the target in a backup; `evidence` checks that it or a snapshot is this cluster's
     report          the wording of the preview and the result
 """

@@ -9,7 +9,6 @@ from etcdpy.commands.ctl.changes.history import History, net_events, side_by_sid
 from etcdpy.commands.ctl.changes.plan import KeyState, Plan, WriteKind
 from etcdpy.commands.ctl.changes.steps import UNCHANGED, before_writing
 from etcdpy.commands.ctl.from_snapshot import SnapshotClient
-from etcdpy.commands.ctl.rollback.evidence import OtherHistory, check_selected_keys
 from etcdpy.commands.ctl.rollback.merge import content, merge
 from etcdpy.commands.ctl.rollback.own_writes import merge_own_writes
 from etcdpy.commands.ctl.rollback.request import Target, continuing_command
@@ -17,8 +16,10 @@ from etcdpy.foundation.escaping import printable
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.operations.invocation.progress import Progress
 lazy from etcdpy.commands.ctl.changes.revisions import RunRevisions
-lazy from etcdpy.commands.ctl.rollback.archive import ArchivedKeys, open_archive
+lazy from etcdpy.commands.ctl.rollback.archive import open_archive
+lazy from etcdpy.commands.ctl.rollback.evidence import check_selected_keys
 lazy from etcdpy.operations.invocation.options import Options
+lazy from etcdpy.operations.past import ArchivedKeys, OtherHistory
 lazy from etcdpy.proto.kv_pb2 import KeyValue
 
 
@@ -113,12 +114,16 @@ def _compare(plan: Plan, thens: Iterator[KeyValue], nows: Iterator[KeyValue]) ->
 
 def _record_compacted_writes(history: History, plan: Plan, archived: ArchivedKeys) -> int:
     """Record the writes that a watch can no longer report. Return the revision at which one can take over."""
-    end = archived.replay_rest(plan.record)
+
+    def record_jump(earlier: Iterator[KeyValue], later: Iterator[KeyValue]) -> None:
+        for event in net_events(earlier, later):
+            plan.record(event)
+
+    end = archived.replay_rest(plan.record, record_jump)
     if history.has(end):
         return end
     current = history.header().revision
-    for event in net_events(archived.pairs(), history.pairs(current)):
-        plan.record(event)
+    record_jump(archived.pairs(), history.pairs(current))
     sys.stderr.write(
         f"Warning: the replay has ended at revision {end}, which the cluster has compacted. "
         "A key that was created and deleted again after it counts as unchanged.\n"

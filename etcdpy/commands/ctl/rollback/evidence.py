@@ -1,7 +1,8 @@
 """Verifies that a timeline in a backup archive belongs to the running cluster.
 
 The cluster id is not enough: a cluster that is restored or bootstrapped again with the same flags gets the
-same id, but its revisions refer to different writes. The Raft index and the keys are therefore compared too.
+same id, but its revisions refer to different writes. So `past` compares the Raft index too, and
+this module the keys.
 
 That includes keys outside the selection. If the user may not read those, the audit log has a refusal, and the
 command continues.
@@ -11,14 +12,14 @@ from contextlib import suppress
 from itertools import islice
 from typing import Final
 
-from etcdpy.client import rpcs
 from etcdpy.client.errors import CompactedError, PermissionDenied
 from etcdpy.commands.ctl.changes.history import History, Selection, side_by_side
-from etcdpy.proto import rpc_pb2 as pb
+from etcdpy.operations.backup.store_reader import StoreReader
+from etcdpy.operations.past import OtherHistory
 from etcdpy.state.usage.labels import key_label
 lazy from etcdpy.commands.ctl.range_pages import Read
-lazy from etcdpy.operations.backup.catalog import TimelineCatalog
 lazy from etcdpy.proto.kv_pb2 import KeyValue
+lazy from etcdpy.state.mvcc import Store
 
 # Besides the selected keys, a sample from the start of the keyspace is compared. These limit its size.
 SAMPLE_KEYS: Final = 10_000
@@ -26,35 +27,8 @@ SAMPLE_BYTES: Final = 32 << 20
 ALL_KEYS: Final = Selection(b"", is_prefix=True)
 
 
-class OtherHistory(Exception):
-    """The timeline is inconsistent with the cluster. The message gives the reason."""
-
-
-def check_position(history: History, timeline: TimelineCatalog) -> None:
-    """Check a timeline's cluster id, last revision and Raft index. Raises OtherHistory or EtcdError."""
-    end = timeline.newest()
-    header = history.header()
-    if (archived_id := timeline.timeline.cluster_id) != header.cluster_id:
-        raise OtherHistory(f"it is of cluster {archived_id:x}, and this is cluster {header.cluster_id:x}")
-    if end is None:
-        return
-    if end.revision > header.revision:
-        raise OtherHistory(f"it goes up to revision {end.revision}, and the cluster is at {header.revision}")
-    with suppress(PermissionDenied):  # some etcd releases restrict Status to root
-        status = history.client.try_call(rpcs.STATUS, pb.StatusRequest())
-        index = max(status.raftIndex, status.raftAppliedIndex)
-        revision = status.header.revision
-        # Every revision needs at least one Raft entry, so too few entries point to a restore, which resets
-        # the index and may bump the revision.
-        if revision >= end.revision and index - end.index < revision - end.revision:
-            raise OtherHistory(
-                f"it has revision {end.revision} at raft index {end.index}, "
-                f"which cannot lead to the cluster's revision {revision} at index {index}"
-            )
-
-
-def check_keys(history: History, read: Read, revision: int, keys_max: int | None = None) -> bool:
-    """Compare the archive's keys at `revision` with the cluster. Return whether they confirm a match.
+def check_keys(history: History, store: Store, keys_max: int | None = None) -> bool:
+    """Compare the keys of a replayed store with the cluster. Return whether they confirm a match.
 
     Args:
         keys_max: how many of the selected keys to compare; by default all.
@@ -62,6 +36,8 @@ def check_keys(history: History, read: Read, revision: int, keys_max: int | None
     Raises:
         OtherHistory, EtcdError
     """
+    read = StoreReader(store).read
+    revision = store.revision
     try:
         if history.has(revision):
             _compare_all(history, read, revision, revision, keys_max)
