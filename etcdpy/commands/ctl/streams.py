@@ -4,58 +4,23 @@ The client library's `LeaseStream` and `WatchStream` log in, fail over and resum
 """
 
 import queue
+import time
 from collections.abc import Generator, Iterator
-from typing import Any, Final
-
-import grpc
-lazy from google.protobuf.message import Message
+from typing import Final
 
 from etcdpy.client import rpcs
-from etcdpy.client.errors import DeadlineExceeded, LeaseNotFound, error_from_rpc
+from etcdpy.client.errors import DeadlineExceeded, EtcdError, LeaseNotFound
 from etcdpy.client.lease_stream import LeaseStream, clock
-from etcdpy.client.sync_async import iterate_sync, run_sync
+from etcdpy.client.sync_async import run_sync
 from etcdpy.client.watch.stream import ReceivedBatch, Stage, WatchState, WatchStream
 from etcdpy.commands.ctl.client import command_errors, go_error_text
 from etcdpy.operations.invocation.errors import EXIT_BAD_CONNECTION, CommandError
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.client.rpcs import BidirectionalRpc
 lazy from etcdpy.commands.ctl.client import CommandClient
 
 RETRY_SECONDS: Final = 0.5
 # A watch stops reading its stream while the responses that wait for the command are larger than this.
 BACKLOG_BYTES_MAX: Final = 8 << 20
-
-
-class BidirectionalStream:
-    """A bidirectional stream. `send` may be called from any thread."""
-
-    def __init__(self, client: CommandClient, rpc: BidirectionalRpc[Any, Any]) -> None:
-        caller = client.caller
-        self._caller = caller
-        self._endpoint = caller.current_endpoint
-        token = run_sync(caller.token(caller.deadline(client.settings.dial_timeout)))
-        metadata = caller.metadata(token=token, require_leader=True)
-        self._stream = run_sync(client.transport.open_stream(self._endpoint, rpc, metadata))
-        self._is_closed = False
-
-    def send(self, request: Message) -> None:
-        self._stream.send(request)
-
-    def responses(self) -> Iterator[Any]:
-        """Yield the responses. On failure, raise EtcdError and switch new streams to the next endpoint."""
-        try:
-            yield from iterate_sync(self._stream.responses())
-        except grpc.RpcError as error:
-            if not self._is_closed:  # closing the stream ourselves is not an endpoint failure
-                self._caller.mark_failed(self._endpoint)
-            raise error_from_rpc(error) from None
-        finally:
-            self.close()
-
-    def close(self) -> None:
-        """Cancel the stream."""
-        self._is_closed = True
-        self._stream.cancel()
 
 
 def renew_once(client: CommandClient, lease: int) -> pb.LeaseKeepAliveResponse:
@@ -96,38 +61,61 @@ def renewals(client: CommandClient, lease: int) -> Iterator[pb.LeaseKeepAliveRes
 
 
 class ResumingWatch(WatchStream):
-    """One watch on its own stream, which queues the server's responses for a command. It must be closed.
+    """Watches on their own stream, which queues the server's responses for a command. It must be closed.
+
+    The end of one watch ends all of them.
 
     Args:
-        is_limited: end the watch at a response above `--max-recv-bytes`.
+        is_raw: the command prints or copies the responses. `--max-recv-bytes` then applies, and the server's
+            cancellation is a response instead of an error.
+        resumes: False if a broken stream is an error, because the caller draws conclusions from silence.
     """
 
     def __init__(
-        self, client: CommandClient, request: pb.WatchCreateRequest, *, is_limited: bool = True
+        self,
+        client: CommandClient,
+        *requests: pb.WatchCreateRequest,
+        is_raw: bool = True,
+        resumes: bool = True,
     ) -> None:
         super().__init__(client.caller)
-        self._is_limited &= is_limited
+        self._is_limited &= is_raw
+        self._is_raw = is_raw
+        self._resumes = resumes
         self._current = pb.WatchResponse()
         self._backlog: list[pb.WatchResponse] = []
         self._backlog_bytes = 0
+        self._changed = client.transport.new_condition(self.lock)
+        self._ended: WatchState | None = None
         with self.lock:
-            self._watch = self.add(request)
-            self._watch.needs_fragments = request.fragment
+            for request in requests:
+                self.add(request).needs_fragments = request.fragment
 
-    def take(self) -> list[pb.WatchResponse]:
-        """Wait for responses, and return all that have arrived. Return none once the watch has ended.
+    def take(self, timeout: float | None = None) -> list[pb.WatchResponse]:
+        """Wait for responses, and return all that have arrived. Return none after the end or the timeout.
 
-        The server's cancellation is returned too, but not its confirmation of the watch. Raises EtcdError.
+        The server's confirmation of a watch is left out. Raises EtcdError.
         """
-        watch = self._watch
         with self.lock:
-            run_sync(watch.changed.wait_for(lambda: bool(self._backlog) or watch.is_ready, None))
-            if not self._backlog and watch.error is not None:
-                raise watch.error
+            run_sync(self._changed.wait_for(lambda: bool(self._backlog or self._ended), timeout))
+            if not self._backlog and self._ended is not None and self._ended.error is not None:
+                raise self._ended.error
             responses, self._backlog = self._backlog, []
             self._backlog_bytes = 0
-            watch.changed.notify()
+            self._changed.notify()
             return responses
+
+    def poll(self, interval_s: float) -> Iterator[pb.WatchResponse | None]:
+        """Yield responses, or None after an interval without any. Request a progress notification in each."""
+        requested_at = 0.0
+        while True:
+            if time.monotonic() - requested_at >= interval_s:
+                with self.lock:
+                    # A notification says nothing about a watch that the server has yet to create.
+                    if all(watch.stage is Stage.OPEN for watch in self._watches):
+                        self.request_progress()
+                        requested_at = time.monotonic()
+            yield from self.take(interval_s) or [None]
 
     def responses(self) -> Generator[pb.WatchResponse]:
         """Yield the responses of `take` one by one."""
@@ -135,18 +123,29 @@ class ResumingWatch(WatchStream):
             yield from responses
 
     def close(self) -> None:
-        """Cancel the watch, and drop its backlog. May be called from any thread."""
+        """Cancel the watches, and drop the backlog. May be called from any thread."""
         with self.lock:
             self._backlog = []
-            self.cancel(self._watch)
+            for watch in list(self._watches):
+                self.cancel(watch)
+
+    def can_reopen(self, error: EtcdError) -> bool:
+        if not self._resumes and self._target is not None:
+            self.caller.mark_failed(self._target)  # a new attempt goes to the next endpoint
+        return self._resumes and super().can_reopen(error)
 
     def on_response(self, response: pb.WatchResponse) -> None:
-        self._current = response
-        super().on_response(response)
+        if self._ended is None:
+            self._current = response
+            super().on_response(response)
         # Stop reading, so that a slow command cannot fill the memory. The server then holds the events back.
-        watch = self._watch
         if self._backlog_bytes > BACKLOG_BYTES_MAX:
-            run_sync(watch.changed.wait_for(lambda: not self._backlog or watch.is_ready, None))
+            run_sync(self._changed.wait_for(lambda: not self._backlog or self._ended is not None, None))
+
+    def _end_watch(self, watch: WatchState, error: EtcdError | None) -> None:
+        super()._end_watch(watch, error)
+        self._ended = self._ended or watch
+        self._changed.notify()
 
     def _handle_events(self, watch: WatchState, response: pb.WatchResponse) -> None:
         # The base class joins fragments and makes an object for each event, which takes much memory for a
@@ -156,24 +155,24 @@ class ResumingWatch(WatchStream):
             # The last revision of a fragment may be incomplete, so a new stream repeats it.
             following = events[-1].kv.mod_revision + (not response.fragment)
             watch.next_revision = max(watch.next_revision, following)
-            self._queue(watch, response)
+            self._queue(response)
         elif not response.fragment:
             super()._handle_events(watch, response)
 
     def _handle_cancelled(self, watch: WatchState, response: pb.WatchResponse) -> None:
         super()._handle_cancelled(watch, response)
-        if watch.stage is Stage.ENDED:
+        if self._is_raw and watch.stage is Stage.ENDED:
             watch.error = None
-            self._queue(watch, response)
+            self._queue(response)
 
     def _deliver(self, watch: WatchState, batch: ReceivedBatch) -> None:
         response = self._current
         if len(batch.events) < len(response.events):  # the others were delivered before
             response = pb.WatchResponse(header=response.header, events=batch.events)
-        self._queue(watch, response)
+        self._queue(response)
 
-    def _queue(self, watch: WatchState, response: pb.WatchResponse) -> None:
+    def _queue(self, response: pb.WatchResponse) -> None:
         self._backlog.append(response)
         # `ByteSize` encodes its message, and etcd's responses can have many megabytes.
         self._backlog_bytes += response.header.ByteSize() + sum(event.ByteSize() for event in response.events)
-        watch.changed.notify()
+        self._changed.notify()

@@ -109,7 +109,7 @@ def test_mirror_without_a_backlog_keeps_the_revisions_apart(copier, client, monk
 def test_backlog_is_bounded(copier, client, monkeypatch):
     monkeypatch.setattr(streams, "BACKLOG_BYTES_MAX", 0)
     watch = streams.ResumingWatch(copier._source, pb.WatchCreateRequest(key=b"k"))
-    eventually(lambda: watch._watch.was_created)
+    eventually(lambda: all(state.was_created for state in list(watch._watches)))
     revisions = [client.put("k", "").header.revision for _ in range(20)]
     while revisions:
         (response,) = watch.take()

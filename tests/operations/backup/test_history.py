@@ -4,16 +4,23 @@ import base64
 import os
 import random
 import shlex
+from contextlib import closing
 from itertools import count
 from types import SimpleNamespace
 
 import pytest
 
 from etcdpy.client import Client, op
-from etcdpy.client.errors import Code, Unavailable
+from etcdpy.client.errors import Code, CompactedError, Unavailable
+from etcdpy.commands.commandline.parser import parse
+from etcdpy.commands.ctl.changes.history import History, Selection
+from etcdpy.commands.ctl.client import open_client
+from etcdpy.commands.ctl.commands import ROOT
 from etcdpy.commands.ctl.history import cluster, past_events
 from etcdpy.commands.ctl.history.changes import NewestChanges
 from etcdpy.commands.ctl.main import main
+from etcdpy.commands.ctl.streams import ResumingWatch
+from etcdpy.proto import rpc_pb2 as pb
 from tests.operations.backup.histories import history, history_text, run_in_bash
 from tests.operations.backup.rolling_back import PATIENT, QUICK, Scene
 from tests.support.programs import BOTH_KINDS, old_kind
@@ -42,6 +49,11 @@ def put_many(scene, number):
     for first in range(0, number, 100):
         numbers = range(first, min(first + 100, number))
         scene.client.txn([], [op.put(scene.root + b"k%04d" % one, "") for one in numbers])
+
+
+def intercept_responses(monkeypatch, change):
+    poll = ResumingWatch.poll
+    monkeypatch.setattr(ResumingWatch, "poll", lambda *arguments: map(change, poll(*arguments)))
 
 
 def test_changes_are_listed_newest_first(scene):
@@ -80,14 +92,14 @@ def test_no_response_has_all_keys_of_a_large_deletion(scene, monkeypatch):
     monkeypatch.setattr(cluster, "PART_KEYS", 47)
     monkeypatch.setattr(cluster, "FIRST_REVISIONS", 4)
     put_many(scene, 600)
-    deleted, sizes, receive = scene.clear(), [], past_events._Watches.receive
+    deleted = scene.clear()
+    sizes = []
 
-    def record(watches):
-        response = receive(watches)
+    def record(response):
         sizes.append(sum(event.type == event.DELETE for event in response.events) if response else 0)
         return response
 
-    monkeypatch.setattr(past_events._Watches, "receive", record)
+    intercept_responses(monkeypatch, record)
     (change,) = history(scene, "--limit=1")["changes"]
     assert (change["revision"], change["count"]) == (deleted, 600)
     assert base64.b64decode(change["last_key"]) == scene.root + b"k0599"
@@ -139,17 +151,34 @@ def test_compactions_during_every_search_end_it(scene, monkeypatch):
 
 
 def test_a_broken_stream_is_repeated(scene, monkeypatch):
-    written, receive = scene.put(a="1"), past_events._Watches.receive
+    written = scene.put(a="1")
     errors = [Unavailable("connection reset", Code.UNAVAILABLE)]
 
-    def fail_once(watches):
+    def fail_once(response):
         if errors:
             raise errors.pop()
-        return receive(watches)
+        return response
 
-    monkeypatch.setattr(past_events._Watches, "receive", fail_once)
+    intercept_responses(monkeypatch, fail_once)
     monkeypatch.setattr(cluster, "RETRY_SECONDS", 0)
     assert history(scene)["rows"] == [(written, "put", "a")]
+
+
+def test_progress_does_not_hide_the_end_of_one_of_several_watches(scene, server):
+    first = scene.put(a="1")
+    last = scene.put(a="2", b="2")
+    scene.client.compact(last)
+    requests = [
+        pb.WatchCreateRequest(key=scene.root + name, start_revision=start)
+        for name, start in ((b"a", first), (b"b", last))
+    ]
+    options = parse(ROOT, [f"--endpoints={server.endpoint}", *PATIENT, "ls"]).options
+    with closing(open_client(options)) as client, pytest.raises(CompactedError):
+        list(
+            past_events.PastEvents(History(client, Selection(scene.root, is_prefix=True))).read(
+                requests, last
+            )
+        )
 
 
 def test_odd_keys_and_values_are_escaped(scene):
@@ -192,16 +221,16 @@ def test_a_user_needs_only_the_right_to_read_the_prefix(server, tmp_path, capfd,
 
 def test_silence_ends_the_search_if_no_progress_is_sent(scene, monkeypatch):
     """etcd's gRPC proxy ignores progress requests."""
-    written, receive, clock = scene.put(a="1"), past_events._Watches.receive, SimpleNamespace(now=0)
+    written = scene.put(a="1")
+    clock = SimpleNamespace(now=0)
 
-    def drop_progress(watches):
-        response = receive(watches)
+    def drop_progress(response):
         if response is not None and response.events:
             return response
         clock.now += 0.01 if response is None else 10
         return None
 
-    monkeypatch.setattr(past_events._Watches, "receive", drop_progress)
+    intercept_responses(monkeypatch, drop_progress)
     monkeypatch.setattr(past_events, "PROGRESS_INTERVAL_S", 0.01)
     monkeypatch.setattr(past_events, "time", SimpleNamespace(monotonic=lambda: clock.now))
     found = history(scene, "--limit=1", code=1)

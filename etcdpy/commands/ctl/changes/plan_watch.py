@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence
 from contextlib import closing
 from typing import Final, Self
 
-from etcdpy.client.errors import TEXT_COMPACTED, Code, CompactedError, DeadlineExceeded, EtcdError, WatchEnded
+from etcdpy.client.errors import Code, DeadlineExceeded, EtcdError
 from etcdpy.commands.ctl.streams import ResumingWatch
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.kv_pb2 import Event
@@ -116,7 +116,7 @@ class PlanWatch:
         request = pb.WatchCreateRequest(
             key=selection.start, range_end=selection.end, start_revision=baseline + 1, fragment=fragment
         )
-        self._watch = ResumingWatch(history.client, request, is_limited=False)
+        self._watch = ResumingWatch(history.client, request, is_raw=False)
         self._progress_revision = 0
         self._last_event_at = 0.0
         self._error: EtcdError | sqlite3.Error | None = None
@@ -179,10 +179,6 @@ class PlanWatch:
                 self.lock.notify_all()
 
     def _record(self, response: pb.WatchResponse) -> None:
-        if response.compact_revision:
-            raise CompactedError(TEXT_COMPACTED, Code.OUT_OF_RANGE)
-        if response.canceled:
-            raise WatchEnded(response.cancel_reason or "the server has cancelled the watch")
         for event in response.events:
             is_restored = self._plan.record(event)
             self.written_revisions.add(event.kv.mod_revision)

@@ -4,30 +4,22 @@ A watch has no last revision. A progress notification shows that it has caught u
 gRPC proxy sends none, and before etcd 3.5.13 it can overtake events. Only silence ends the watch there.
 """
 
-import queue
-import threading
 import time
 from collections.abc import Generator, Sequence
-from contextlib import closing, suppress
+from contextlib import closing
 from functools import cached_property
+from itertools import takewhile
 from typing import Final
 
-from etcdpy.client import rpcs
 from etcdpy.client.errors import (
-    TEXT_COMPACTED,
     Code,
-    CompactedError,
     DeadlineExceeded,
-    EtcdError,
     PermissionDenied,
-    Unavailable,
 )
-from etcdpy.client.watch.stream import error_from_reason
-from etcdpy.commands.ctl.streams import BidirectionalStream
+from etcdpy.commands.ctl.streams import ResumingWatch
 from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.state.cluster.version import BadVersion, Version
 lazy from etcdpy.commands.ctl.changes.history import History
-lazy from etcdpy.commands.ctl.client import CommandClient
 lazy from etcdpy.proto.kv_pb2 import Event
 
 # Interval between progress requests. They are repeated because a server ignores them while a watch lags.
@@ -37,55 +29,6 @@ ORDERED_PROGRESS_SINCE: Final = Version(3, 5, 13)
 OVERTAKEN_SHARE: Final = 0.2
 # How long a responsive server may search its history without sending an event.
 SILENCE_S_MAX: Final = 600.0
-
-
-class _Watches:
-    """Watches on one stream. A thread reads it, so that `receive` can time out."""
-
-    def __init__(self, client: CommandClient, requests: Sequence[pb.WatchCreateRequest]) -> None:
-        self._stream = BidirectionalStream(client, rpcs.WATCH)
-        # The queue is short, so that flow control holds back what the caller has not processed.
-        self._received: queue.Queue[pb.WatchResponse | EtcdError] = queue.Queue(1)
-        self._uncreated = len(requests)
-        self._requested_at = 0.0
-        for request in requests:
-            self._stream.send(pb.WatchRequest(create_request=request))
-        self._reader = threading.Thread(target=self._read, name="history-watch", daemon=True)
-        self._reader.start()
-
-    def receive(self) -> pb.WatchResponse | None:
-        """Return events or a progress notification, or None if neither arrives soon. Raises EtcdError."""
-        if not self._uncreated and time.monotonic() - self._requested_at >= PROGRESS_INTERVAL_S:
-            self._stream.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
-            self._requested_at = time.monotonic()
-        try:
-            response = self._received.get(timeout=PROGRESS_INTERVAL_S)
-        except queue.Empty:
-            return None
-        if isinstance(response, EtcdError):
-            raise response
-        if response.compact_revision:
-            raise CompactedError(TEXT_COMPACTED, Code.OUT_OF_RANGE)
-        if response.canceled:
-            raise error_from_reason(response.cancel_reason)
-        self._uncreated -= response.created
-        return None if response.created and not response.events else response
-
-    def close(self) -> None:
-        self._stream.close()
-        while self._reader.is_alive():
-            with suppress(queue.Empty):
-                self._received.get_nowait()
-            self._reader.join(0.001)
-
-    def _read(self) -> None:
-        try:
-            for response in self._stream.responses():
-                self._received.put(response)
-        except EtcdError as error:
-            self._received.put(error)
-        else:
-            self._received.put(Unavailable("the server has closed the watch stream", Code.UNAVAILABLE))
 
 
 class PastEvents:
@@ -105,9 +48,8 @@ class PastEvents:
         timeout_s = self._client.command_timeout
         silence_s = timeout_s
         event_at = time.monotonic()
-        with closing(_Watches(self._client, requests)) as watches:
-            while True:
-                response = watches.receive()
+        with closing(self._watch(*requests)) as watch:
+            for response in watch.poll(PROGRESS_INTERVAL_S):
                 if response is not None and response.events:
                     for event in response.events:
                         if event.kv.mod_revision <= last:
@@ -129,11 +71,13 @@ class PastEvents:
                         raise DeadlineExceeded("the watch has stalled", Code.DEADLINE_EXCEEDED)
                     silence_s += timeout_s
 
+    def _watch(self, *requests: pb.WatchCreateRequest) -> ResumingWatch:
+        return ResumingWatch(self._client, *requests, is_raw=False, resumes=False)
+
     @cached_property
     def _has_ordered_progress(self) -> bool:
         try:
-            version = self._client.try_call(rpcs.STATUS, pb.StatusRequest()).version
-            return Version.parse(version) >= ORDERED_PROGRESS_SINCE
+            return Version.parse(self._history.status().version) >= ORDERED_PROGRESS_SINCE
         except PermissionDenied:  # only later releases restrict Status to root
             return True
         except BadVersion:
@@ -144,8 +88,6 @@ class PastEvents:
         """Whether the server sends a progress notification for a watch that does not lag."""
         request = pb.WatchCreateRequest(key=self._history.selection.start)
         deadline = time.monotonic() + self._client.command_timeout
-        with closing(_Watches(self._client, [request])) as watches:
-            while time.monotonic() < deadline:
-                if (response := watches.receive()) is not None and not response.events:
-                    return True
-        return False
+        with closing(self._watch(request)) as watch:
+            responses = takewhile(lambda _: time.monotonic() < deadline, watch.poll(PROGRESS_INTERVAL_S))
+            return any(response is not None and not response.events for response in responses)
