@@ -15,7 +15,7 @@ import pytest
 from etcdpy.commands.ctl.changes.history import History
 from etcdpy.commands.ctl.history.past_events import PastEvents
 from etcdpy.commands.ctl.kube import controllers, live
-from etcdpy.commands.ctl.kube.archive import MAPPED_RECORDS_MAX, _StoreReader
+from etcdpy.operations.backup import store_reader
 from tests.commands.ctl import kube_scene
 from tests.commands.ctl.kube_objects import (
     CLAIM,
@@ -345,10 +345,11 @@ def test_compactions_restart_the_scan_a_few_times(scene, monkeypatch, code):
 
 def test_reading_an_archive_releases_its_memory_map(monkeypatch):
     mapping, store = Mock(), Mock()
-    store.range.return_value.kvs = [b""]
-    monkeypatch.setattr("etcdpy.storage.backend.mapping.Mapping", lambda _path: mapping)
-    reader = _StoreReader(store)
-    for _ in range(3 * MAPPED_RECORDS_MAX - 1):
+    store.revision = 2
+    store.open_range.return_value = SimpleNamespace(read_all=lambda: [b""], has_more=False, count=1)
+    monkeypatch.setattr(store_reader, "Mapping", lambda _path: mapping)
+    reader = store_reader.StoreReader(store)
+    for _ in range(3 * store_reader.MAPPED_RECORDS_MAX - 1):
         reader.read_previous(SimpleNamespace(key=b"key", mod_revision=2))
     assert mapping.release.call_count == 2
 
