@@ -99,6 +99,7 @@ class Member:
             exceeds the commit index. `applied_term` is its term.
         is_learner: whether this member is a non-voting learner.
         is_read_replica: whether it is a learner that serves all requests (`--learner-serves-clients`).
+        is_removed: whether it has applied its own removal.
         is_short_of_disk: whether each new write must be checked against the free disk space.
         is_stopped: whether the member has stopped. Its WAL and backend may then be closed at any time.
         leader_found_at: when the current leader became known, on this member's clock.
@@ -151,6 +152,7 @@ class Member:
         self._is_alone = False
         self.is_learner = False
         self.is_read_replica = False
+        self.is_removed = False
         self.refresh_configuration()
 
     # Properties for response headers, status and metrics.
@@ -386,6 +388,7 @@ class Member:
         self._is_alone = self.node.is_alone
         self.is_learner = self.member_id in self.node.conf_state.learners
         self.is_read_replica = self.is_learner and self.config.learner_serves_clients
+        self.is_removed = self.state.membership.is_removed(self.member_id)
         # A damaged index entry could give a Txn's compare the wrong result. Finding it while the Txn is
         # applied halts the member, and only a peer can repair that. So only a member with peers checks then.
         # A single member checks before it proposes.
@@ -470,6 +473,10 @@ class Member:
         """Fail all pending requests and reject new ones."""
         self.is_stopped = True
         self.wakeup.listen(None)
+        self.fail_requests()
+
+    def fail_requests(self) -> None:
+        """Fail all requests that wait for Raft."""
         self.inbox.clear()
         self.inbox.pending.fail_all(Stopped())
         transfers, self._transfers = self._transfers, []

@@ -40,6 +40,9 @@ if TYPE_CHECKING:
 # How long a member keeps running after applying its own removal. This lets it respond to the client that
 # removed it, and lets its peers learn that the removal is committed.
 REMOVED_STOP_DELAY_S: Final = 1.0
+# A removed member gets no further entries, so its clients would wait in vain until it has stopped. It fails
+# their requests after this time, in which it can still apply the entries that it has.
+REMOVED_WAIT_S: Final = 0.1
 # For these kinds, building the response can cost much more than the writes. Only the member whose client is
 # waiting builds it.
 _READING_KINDS: Final = frozenset({"txn", "delete_range"})
@@ -345,6 +348,7 @@ class CommittedEntries:
             self._on_membership_change()
         if change.node_id == member.member_id and change.type is ConfChangeType.REMOVE_NODE:
             member_log.removed(member.log)
+            self._background.call_later(REMOVED_WAIT_S, member.fail_requests)
             self._background.call_later(REMOVED_STOP_DELAY_S, lambda: member.on_failure(PermanentlyRemoved()))
         if proposal is not None:
             proposal.done(Result(error=error))

@@ -112,6 +112,10 @@ class MemberApi:
         return self._member.is_read_replica
 
     @property
+    def is_removed(self) -> bool:
+        return self._member.is_removed
+
+    @property
     def request_ids(self) -> RequestIds:
         return self._member.request_ids
 
@@ -135,7 +139,8 @@ class MemberApi:
         state = self.state
         if state.membership.cluster_version is not self._checked_version:
             return False  # `is_capable` has to check it
-        return self._is_capable and not self._member.is_learner and state.damage.is_healthy
+        member = self._member
+        return self._is_capable and not (member.is_learner or member.is_removed) and state.damage.is_healthy
 
     def _propose(
         self, kind: str, data: bytes, done: Done, info: AuthInfo = NO_USER, proposer: Proposer | None = None

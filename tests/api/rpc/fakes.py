@@ -249,6 +249,7 @@ class FakeMember:
     leader_id: int = 0x8E9E05C52164694D
     is_learner: bool = False
     is_read_replica: bool = False
+    is_removed: bool = False
     applied_index: int = 0
     is_capable: bool = True
     is_healthy_voter = False  # so that the router asks for each condition

@@ -59,6 +59,7 @@ class NoMember:
     guard = Guard()
     is_learner = False
     is_read_replica = False
+    is_removed = False
     leader_id = 1
     state = SimpleNamespace(auth=SimpleNamespace(is_enabled=False), damage=Damage())
 

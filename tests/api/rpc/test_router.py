@@ -2,6 +2,7 @@
 
 import pytest
 
+from etcdpy.api.rpc.grpc.errors import Unprocessed
 from etcdpy.api.rpc.grpc.router import (
     CHECKED_STREAMS_MAX,
     LEADERLESS_CHECKS_MAX,
@@ -66,6 +67,13 @@ def test_every_rpc_of_etcd_is_served(router: Router) -> None:
         "etcdpy.Top": 1,
         "etcdpy.Usage": 1,
     }
+
+
+def test_a_removed_member_sends_its_clients_elsewhere(member: FakeMember, router: Router) -> None:
+    member.is_removed = True
+    call = start(router, "/etcdserverpb.KV/Put")
+    assert isinstance(call.error, Unprocessed)
+    assert call.error.ends_connection
 
 
 def test_checks_run_in_the_order_of_etcd(member: FakeMember, router: Router) -> None:

@@ -6,7 +6,9 @@ from typing import Any
 import pytest
 
 from etcdpy.proto import rpc_pb2 as pb
-from etcdpy.server.base.errors import Unhealthy
+from etcdpy.raft.messages import MessageType
+from etcdpy.server.base.errors import Stopped, Unhealthy
+from etcdpy.server.loop.committed_entries import REMOVED_STOP_DELAY_S
 from etcdpy.server.requests.membership_changes import CONNECTED_S, Reconfiguration
 from etcdpy.state.cluster.membership import PeerUrlExists, TooManyLearners
 from tests.server.three_members import ThreeMembers
@@ -84,3 +86,19 @@ def test_a_refused_learner_stays_out_of_the_log_also_through_a_lagging_member() 
     change(leader, pb.MemberRemoveRequest(ID=added.ID))
     assert lagging.member.state.membership.learners
     assert add(lagging, 2).error is None
+
+
+@pytest.mark.patches
+def test_a_removed_member_fails_its_waiting_writes_before_it_stops() -> None:
+    cluster = ThreeMembers(strict_reconfig_check=False)
+    leader = cluster.elect()
+    removed = cluster.others(leader)[0]
+    cluster.run_for(5)
+    cluster.is_held = lambda message: message.type is MessageType.PROP
+    results: list[Any] = []
+    removed.member.propose("put", pb.PutRequest(key=b"k").SerializeToString(), results.append)
+    leader.api.change_members(pb.MemberRemoveRequest(ID=removed.member.member_id), lambda _: None)
+    cluster.run_until(lambda: removed.api.is_removed)
+    assert not removed.api.is_healthy_voter
+    cluster.run_for(REMOVED_STOP_DELAY_S / 2)
+    assert [type(result.error) for result in results] == [Stopped]

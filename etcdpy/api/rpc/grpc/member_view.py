@@ -67,12 +67,16 @@ class RoutedMember(Protocol):
         """Whether this member is a learner that serves all requests (`--learner-serves-clients`)."""
 
     @property
+    def is_removed(self) -> bool:
+        """Whether this member has applied its own removal."""
+
+    @property
     def is_capable(self) -> bool:
         """Whether this release can serve clients at the current cluster version."""
 
     @property
     def is_healthy_voter(self) -> bool:
-        """True if this member is known to be capable, no learner and undamaged. It saves three questions."""
+        """True if this member is known to be a capable, undamaged voter. It saves four questions."""
 
     @property
     def guard(self) -> Guard:

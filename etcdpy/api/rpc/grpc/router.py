@@ -27,6 +27,7 @@ from etcdpy.server.base.errors import (
     NoLeader,
     NotCapable,
     NotSupportedForLearner,
+    Stopped,
 )
 
 if TYPE_CHECKING:
@@ -284,6 +285,8 @@ class Router:
         member = self._member
         if not member.is_capable:
             raise NotCapable
+        if member.is_removed:  # it runs for another second, but its peers accept nothing from it
+            raise Unprocessed(Stopped(), ends_connection=True)
         if member.is_learner and not member.is_read_replica:
             _check_learner(method, data)
         if not member.state.damage.is_healthy and not method.while_damaged:

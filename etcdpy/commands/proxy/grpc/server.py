@@ -67,6 +67,7 @@ class RoutedProxy:
 
     is_learner = False
     is_read_replica = False
+    is_removed = False
     is_capable = True
     is_healthy_voter = True
     guard = Guard()
