@@ -115,6 +115,17 @@ groups:
         {{ $labels.instance }} waits {{ $value | humanizeDuration }} for responses of member {{ $labels.To }}.
         Increase --heartbeat-interval and --election-timeout if the network is always as slow.
 
+  - alert: EtcdReplicaLags
+    expr: etcdpy_replica_lag_seconds > 30
+    for: 2m
+    labels:
+      severity: warning
+    annotations:
+      runbook_url: docs/operate/alerts.md#etcdreplicalags
+      description: >-
+        The read replica {{ $labels.instance }} has not been up to date for {{ $value | humanizeDuration }}.
+        A failover to it would lose the writes of that time.
+
   - alert: EtcdQuotaNearlyFull
     expr: etcd_mvcc_db_total_size_in_bytes / (etcd_server_quota_backend_bytes > 0) > 0.9
     for: 10m

@@ -9,6 +9,7 @@ tests:
   - {series: 'up{job="etcd", instance="b"}', values: 1x60}
   - {series: 'up{job="etcd", instance="c"}', values: 1x60}
   - {series: 'etcd_server_has_leader{job="etcd", instance="a"}', values: 1x60}
+  - {series: 'etcdpy_replica_lag_seconds{job="etcd", instance="d"}', values: 1x58 45 1}
   # One election.
   - {series: 'etcd_server_leader_changes_seen_total{job="etcd", instance="a"}', values: 1x20 2x40}
   - {series: 'etcd_server_proposals_failed_total{job="etcd", instance="a"}', values: 0x20 3x40}
@@ -89,6 +90,7 @@ tests:
   - {series: 'etcdpy_backup_protection_lost{job="etcd", instance="a", flag="backup-url"}', values: 1x60}
   - {series: 'etcdpy_db_damaged{job="etcd", instance="a"}', values: 1x60}
   - {series: 'etcdpy_db_disagreements{job="etcd", instance="b"}', values: 2x60}
+  - {series: 'etcdpy_replica_lag_seconds{job="etcd", instance="b"}', values: 1+60x60}
   - {series: 'etcdpy_split_brain{job="etcd", instance="b", cluster_id="1"}', values: 1x60}
   # Only b needs a decision, because a has found damage.
   - {series: 'etcdpy_db_outvoted{job="etcd", instance="a"}', values: 1x60}
@@ -130,6 +132,7 @@ tests:
     - {labels: '{alertname="EtcdProposalsFail"}', value: 1}
     - {labels: '{alertname="EtcdQuorumLost"}', value: 1}
     - {labels: '{alertname="EtcdQuotaNearlyFull"}', value: 1}
+    - {labels: '{alertname="EtcdReplicaLags"}', value: 1}
     - {labels: '{alertname="EtcdScrubOverdue"}', value: 1}
     - {labels: '{alertname="EtcdSlowCommit"}', value: 1}
     - {labels: '{alertname="EtcdSlowFsync"}', value: 1}

@@ -108,6 +108,7 @@ def test_panel_combines_the_series_of_three_members(
 def test_members_export_all_used_metrics(tmp_path: Path) -> None:
     used = set(METRIC.findall("\n".join([*alert_queries(), *dashboard_queries()])))
     assert len(used) > 20
+    used.remove("etcdpy_replica_lag_seconds")  # tests/operations/join has a replica
     used.remove("etcdpy_split_brain")  # it has no series without one; tests/operations/fencing makes one
     used.remove("etcdpy_certificate_expiry_timestamp_seconds")  # needs TLS; tests/embed has such a member
     flags = [f"--backup-url=file://{tmp_path}/archive", "--audit-log-path=/dev/null"]
