@@ -13,8 +13,15 @@ The grid uses Go's client. `50x10 many random` has 50 connections with 10 watche
     full          ten callers put as fast as they can
     etcd-proxy    the watches go through etcd's gRPC proxy; with `own-proxy`, through that of the server
 
-The loads `rate` have 100 or 1,000 watchers of one prefix on ten connections, while ten callers put as fast as
+The loads `rate` have 100 to 5,000 watchers of one prefix on ten connections, while ten callers put as fast as
 they can. Their figures are the events a second, and the server's CPU time for each in microseconds.
+
+Three loads begin with `burst`:
+
+    burst resume    20 clients resume 20,000 watches of keys or prefixes, from equal or different revisions:
+                    the server's CPU time in seconds, and the slowest get of another client
+    burst apart     `30x10` has 30 watches on a stream, and ten puts at once: the responses for 100 events
+    burst quiet     the delay of a put to 1,000 watchers, after a full load and a quiet second
 
 Two crowded loads watch one prefix. Meanwhile, other clients hand a lock over, and request a watch's progress:
 
@@ -32,8 +39,9 @@ slowest read of another client in these phases, and the watches that are left af
 The exit code is 1 if a figure misses its limit. A median delay in the grid may be 1.1 times etcd's.
 Its p99 may be 1.1 times etcd's plus 1 ms; with more than ten watches on a connection, --baseline takes the
 place of etcd. A crowded load gets half of etcd's p99.
-A rate must be 1.5 times etcd's with 100 watchers and equal to it with 1,000, for 0.6 of its CPU
-time. A change of accounts may delay a read by 50 ms, and must leave no watch.
+A rate must be 1.5 times etcd's, or equal to it with 5,000 watchers, for half of its CPU time. No figure of a
+burst may exceed etcd's, and `apart` must be 100.
+A change of accounts may delay a read by 50 ms, and must leave no watch.
 """
 
 import asyncio
@@ -43,6 +51,7 @@ import time
 from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
+from itertools import product
 from math import inf
 from pathlib import Path
 from statistics import median, quantiles
@@ -53,10 +62,11 @@ from tests.support.programs import reference_kind
 from tests.support.proxies import GrpcProxy
 from tests.support.scrape import scrape
 from tests.support.server import Server
+from tests.support.waiting import eventually
 
 from .cases import WATCH_PREFIX
 from .side_by_side import compare, make_parser
-from .tools import loadgen_result, loadgen_samples, servers_cpu_seconds
+from .tools import loadgen_result, loadgen_samples, run_loadgen, servers_cpu_seconds
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -72,7 +82,10 @@ FAN_OUT_MAX = 10_000
 RANDOM_EVENTS_PER_S = 4000
 FULL_LOAD_EVENTS = 300_000
 # For each number of watchers: the puts, and the least multiple of etcd's rate.
-RATE_LOADS = {100: (10_000, 1.5), 1000: (1750, 1.0)}
+RATE_LOADS = {100: (10_000, 1.5), 1000: (1750, 1.5), 5000: (600, 1.0)}
+RESUMED_WATCHES = 20_000
+# The watches on a stream and the simultaneous puts for which etcd sends a response for each revision.
+APART_LOADS = ((30, 10), (3, 100), (1000, 2))
 ACCOUNT_WATCHES = 100_000
 # The streams and the users of each load.
 ACCOUNT_LOADS = ((1, 1), (1000, 1), (1000, 1000), (ACCOUNT_WATCHES, 1000))
@@ -180,6 +193,41 @@ def measure_rate(watchers: int, server: Server) -> dict[str, float]:
     return {f"rate {watchers} {figure}": value for figure, value in figures.items()}
 
 
+def measure_resuming(server: Server) -> dict[str, float]:
+    for _ in range(2):
+        run_loadgen(server.endpoint, "put", count=RESUMED_WATCHES, keys=RESUMED_WATCHES)
+    figures = {}
+    for kind in map(" ".join, product(("keys", "prefixes"), ("equal", "different"))):
+        with loadgen_samples(server.endpoint, "probe-reads") as samples:
+            settings = {"resume": kind, "connections": 20, "servers": server.pid}
+            load = loadgen_result(server.endpoint, "watch-resume", **settings)
+            time.sleep(0.3)  # the probe reports each quarter of a second
+        began_ns = load["began_ns"]
+        during = [sample for sample in samples if 0 <= sample.began_ns - began_ns < load["seconds"] * 1e9]
+        figures[f"burst resume {kind} cpu"] = load["server_cpu_s"]
+        figures[f"burst resume {kind} get"] = max(sample.took_ms for sample in during)
+        eventually(lambda: not scrape(server.endpoint).value("etcd_debugging_mvcc_watcher_total"))
+    return figures
+
+
+def measure_apart(server: Server) -> dict[str, float]:
+    figures = {}
+    for watches, puts in APART_LOADS:
+        settings = {"connections": 1, "watchers": watches, "keys": 1, "callers": puts}
+        load = loadgen_result(server.endpoint, "watch-grid", writes="burst", **settings)["kinds"]["burst"]
+        figures[f"burst apart {watches}x{puts} responses"] = 100 * load["calls"] / load["count"]
+    return figures
+
+
+def measure_quiet(server: Server) -> dict[str, float]:
+    settings = {"connections": 10, "watchers": 100, "keys": 1, "callers": 10, "count": 300}
+    load = loadgen_result(server.endpoint, "watch-grid", writes="full,quiet", **settings)["kinds"]["quiet"]
+    return {f"burst quiet {figure}": load[f"{figure}_ms"] for figure in ("p50", "p99")}
+
+
+BURSTS = {"burst resume": measure_resuming, "burst apart": measure_apart, "burst quiet": measure_quiet}
+
+
 def measure_crowd(name: str, server: Server) -> dict[str, float]:
     with loadgen_samples(server.endpoint, "probe-watches") as samples:
         load = CROWDS[name](server.endpoint)
@@ -245,10 +293,12 @@ def is_within_limit(figure: str, row: dict[str, float]) -> bool:
     ours = row["etcdpy"]
     if load == "accounts":
         return ours <= {"quiet": inf, "left": 0}.get(kind, ACCOUNT_DELAY_MS_MAX)
+    if load == "burst":
+        return ours == 100 if kind == "responses" else ours <= row["etcd"]
     if kind == "events":
         return ours >= RATE_LOADS[int(details[0])][1] * row["etcd"]
     if kind == "cpu":
-        return ours <= 0.6 * row["etcd"]
+        return ours <= 0.5 * row["etcd"]
     if load in ("rate", *CROWDS):
         return kind != "p99" or ours <= row["etcd"] / 2
     if kind == "p50":
@@ -263,6 +313,7 @@ def main() -> int:
     options = parser.parse_args()
     loads = [(shape.name, partial(measure_shape, shape)) for shape in list_shapes()]
     loads += [(f"rate {watchers}", partial(measure_rate, watchers)) for watchers in RATE_LOADS]
+    loads += BURSTS.items()
     loads += [(name, partial(measure_crowd, name)) for name in CROWDS]
     loads += [(name_accounts(*load), partial(measure_accounts, *load)) for load in ACCOUNT_LOADS]
     chosen = [measure for name, measure in loads if name.startswith(tuple(options.only or [""]))]

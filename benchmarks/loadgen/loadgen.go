@@ -46,6 +46,7 @@ type settings struct {
 	watchers      int
 	writes        string
 	writeTo       string
+	resume        string
 	previous      bool
 	prefix        string
 	stride        int
@@ -83,6 +84,8 @@ type outcome struct {
 	ServerCPU float64        `json:"server_cpu_start_s"` // what the servers had used before the first call
 	Replay    *replayOutcome `json:"replay,omitempty"`
 
+	ServerUsed float64 `json:"server_cpu_s,omitempty"` // for -op watch-resume
+
 	WorkerCPU map[int]float64 `json:"workers_cpu_start_s"` // like ServerCPU, for each kernel worker that still runs
 
 	Kinds map[string]outcome `json:"kinds,omitempty"` // for -op mixed and watch-grid
@@ -94,7 +97,7 @@ type operation func(ctx context.Context, client *clientv3.Client, n int) error
 func main() {
 	s := settings{}
 	flag.StringVar(&s.endpoint, "endpoint", "127.0.0.1:2379", "host:port of the server, or https://host:port, whose certificate is not verified")
-	flag.StringVar(&s.operation, "op", "put", "put, noise, get, sget, txn, list, relist, keepalive, fill, mixed, watch or watch-grid; of Kubernetes: stream, pages, update, replace, fresh, apiserver, populate or replay; for overload: bare-list, bare-put, rewatch, gateway-list, busy or large-events; for storms: login, dial or visit; for incidents: batch, grant, role, user, standby, sessions or probe-watches; for changes of accounts: hold-watches or probe-reads")
+	flag.StringVar(&s.operation, "op", "put", "put, noise, get, sget, txn, list, relist, keepalive, fill, mixed, watch, watch-grid or watch-resume; of Kubernetes: stream, pages, update, replace, fresh, apiserver, populate or replay; for overload: bare-list, bare-put, rewatch, gateway-list, busy or large-events; for storms: login, dial or visit; for incidents: batch, grant, role, user, standby, sessions or probe-watches; for changes of accounts: hold-watches or probe-reads")
 	flag.IntVar(&s.connections, "connections", 10, "client connections")
 	flag.IntVar(&s.callers, "callers", 100, "concurrent calls")
 	flag.IntVar(&s.count, "count", 10000, "total number of calls; for watch: of puts")
@@ -103,8 +106,9 @@ func main() {
 	flag.IntVar(&s.past, "past", 0, "for stream and pages: list the objects as they were so many revisions ago")
 	flag.IntVar(&s.valueBytes, "value", 256, "bytes of a value")
 	flag.IntVar(&s.watchers, "watchers", 100, "watchers, for -op watch; for watch-grid: of each connection")
-	flag.StringVar(&s.writes, "writes", "rare", "for -op watch-grid, with commas: rare, consecutive, random (at -rate) or full (-count puts)")
+	flag.StringVar(&s.writes, "writes", "rare", "for -op watch-grid, with commas: rare, quiet, consecutive, burst (-callers puts at once), random (at -rate) or full (-count puts)")
 	flag.StringVar(&s.writeTo, "write-to", "", "for -op watch-grid: the endpoint of the puts, if it is not that of the watches")
+	flag.StringVar(&s.resume, "resume", "keys different", "for -op watch-resume: keys or prefixes, and equal or different revisions")
 	flag.BoolVar(&s.previous, "previous", false, "for -op watch: events contain the previous value, as for Kubernetes")
 	flag.StringVar(&s.prefix, "prefix", "/bench/keys/", "prefix of every key")
 	flag.IntVar(&s.stride, "stride", 1, "key number n is n*stride+offset")
@@ -146,6 +150,8 @@ func main() {
 		result = fanOut(s, connectNow(s))
 	case "watch-grid":
 		result = watchGrid(s)
+	case "watch-resume":
+		result = resumeWatches(s, connectNow(s))
 	case "populate":
 		result = populate(s)
 	case "replay":
@@ -220,10 +226,7 @@ func connectNow(s settings) []*clientv3.Client {
 
 // measure adds processor times to the outcome of a run.
 func measure(s settings, run func() outcome) outcome {
-	var servers float64
-	for _, pid := range processIDs(s.servers) {
-		servers += clockSeconds(processClock(pid))
-	}
+	servers := serverSeconds(s)
 	workers := map[int]float64{}
 	for _, pid := range processIDs(s.workers) {
 		var used unix.Timespec
@@ -236,6 +239,13 @@ func measure(s settings, run func() outcome) outcome {
 	result.ClientCPU, result.ServerCPU = clockSeconds(unix.CLOCK_PROCESS_CPUTIME_ID)-before, servers
 	result.WorkerCPU = workers
 	return result
+}
+
+func serverSeconds(s settings) (seconds float64) {
+	for _, pid := range processIDs(s.servers) {
+		seconds += clockSeconds(processClock(pid))
+	}
+	return seconds
 }
 
 func processIDs(list string) (pids []int) {

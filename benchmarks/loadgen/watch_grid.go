@@ -20,19 +20,22 @@ import (
 const (
 	rareInterval = 30 * time.Millisecond
 	rarePutsMin  = 3
+	bursts       = 10
 )
 
 // audience is s.watchers watches on each connection. They are spread over s.keys keys.
 type audience struct {
 	settings
-	writer  *clientv3.Client
-	fanOut  []int // watches of each key
-	unseen  sync.WaitGroup
-	delays  [][]time.Duration // of each watch
-	nextKey atomic.Int64
+	writer    *clientv3.Client
+	fanOut    []int // watches of each key
+	unseen    sync.WaitGroup
+	delays    [][]time.Duration // of each watch
+	nextKey   atomic.Int64
+	responses atomic.Int64
 }
 
 // watchGrid returns an outcome for each kind in s.writes. A value begins with the time of its put.
+// Calls is the number of responses.
 func watchGrid(s settings) outcome {
 	// With few puts, the p99 would only show whether this program has collected garbage during one.
 	debug.SetGCPercent(400)
@@ -52,10 +55,13 @@ func watchGrid(s settings) outcome {
 		}
 		runtime.GC()
 		time.Sleep(rareInterval)
+		a.responses.Store(0)
 		start := time.Now()
 		a.write(kind, start)
 		a.unseen.Wait()
-		result.Kinds[kind] = summarize(a.delays, time.Since(start))
+		summary := summarize(a.delays, time.Since(start))
+		summary.Calls = int(a.responses.Load())
+		result.Kinds[kind] = summary
 	}
 	return result
 }
@@ -76,6 +82,7 @@ func (a *audience) watch(clients []*clientv3.Client) {
 				for _, event := range response.Events {
 					a.delays[i] = append(a.delays[i], time.Duration(now-int64(binary.BigEndian.Uint64(event.Kv.Value))))
 				}
+				a.responses.Add(1)
 				a.unseen.Add(-len(response.Events))
 			}
 		}()
@@ -93,6 +100,19 @@ func (a *audience) write(kind string, start time.Time) {
 			} else {
 				a.putAndWait(0)
 			}
+		}
+	case "quiet":
+		for range rarePutsMin {
+			time.Sleep(time.Second)
+			a.putAndWait(0)
+		}
+	case "burst":
+		for range bursts {
+			for range a.callers {
+				callers.Go(a.put)
+			}
+			callers.Wait()
+			a.unseen.Wait()
 		}
 	case "random":
 		gaps := rand.New(rand.NewSource(1))
