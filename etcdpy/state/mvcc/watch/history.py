@@ -128,6 +128,7 @@ class HistoryPass:
     def close(self) -> None:
         """Let compactions continue."""
         self._hold.release()
+        self._steps = iter(())  # the generator refers to this pass
 
     def _run(self, admit: Admit, deliver: Deliver, fail: Fail) -> Iterator[bool]:
         cohort = self.cohort
