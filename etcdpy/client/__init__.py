@@ -17,6 +17,7 @@ failover and retries, and `results` converts the response.
     transport/              endpoints, retries, tokens, TLS and forks
     results, errors, rpcs   result types; exceptions; the table of RPCs and which are safe to retry
     settings, environment   connection settings; reading them from `ETCDCTL_*` (rules in `etcdctl_settings`)
+    contexts                the files of such variables in `~/.config/etcdpy`
     namespace, arguments    a key prefix for all requests; validation of timeouts and TTLs
     sync_async              turns one coroutine into a blocking and an awaitable method
 

@@ -18,7 +18,7 @@ from etcdpy.client.transport.async_transport import AsyncTransport
 from etcdpy.client.transport.caller import Caller
 from etcdpy.client.transport.sync_transport import SyncTransport
 from etcdpy.client.view_calls import AsyncViewCalls, SyncViewCalls
-lazy from etcdpy.client.environment import read_settings
+lazy from etcdpy.client.environment import read_context_settings, read_settings
 lazy from etcdpy.client.keys import Key
 lazy from etcdpy.client.lease import AsyncLease, Lease
 lazy from etcdpy.client.recipes.leader_task import AsyncLeaderTask, LeaderTask
@@ -76,6 +76,19 @@ class AllCalls(KvCalls, LineCalls, AuthCalls, ClusterCalls):
         """
         create: Callable[..., Self] = cls
         return create(settings=read_settings(settings))
+
+    @classmethod
+    def from_context(cls, name: str, /, **settings: Unpack[SettingsArguments]) -> Self:
+        """Return a client configured from the file of `etcdpyctl --context=NAME`, as by `from_env`.
+
+        The `ETCDCTL_*` variables of the environment are ignored.
+
+        Raises:
+            ValueError: there is no such context, or its file is invalid.
+            OSError: the file or a TLS file cannot be read.
+        """
+        create: Callable[..., Self] = cls
+        return create(settings=read_context_settings(name, settings))
 
     def _close_streams(self) -> None:
         self._caller.is_closed = True

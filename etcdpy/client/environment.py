@@ -1,8 +1,9 @@
-"""Reads the settings of a client from etcdctl's environment variables."""
+"""Reads the settings of a client from etcdctl's environment variables, or from a context."""
 
 import os
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
 from etcdpy.client.etcdctl_settings import (
@@ -16,8 +17,11 @@ from etcdpy.client.etcdctl_settings import (
 from etcdpy.client.settings import BadEndpoint, Endpoint, Settings
 from etcdpy.foundation.durations import parse_duration
 from etcdpy.foundation.redaction import hide_in_user
-from etcdpy.foundation.text_input import check_variable_names, parse_bool, split_list
+from etcdpy.foundation.text_input import FileError, check_variable_names, parse_bool, split_list
+lazy from etcdpy.client.contexts import find_context, read_context
 lazy from etcdpy.client.transport.srv import srv_endpoints
+
+type Variables = Mapping[str, str]
 
 
 def _parse_timeout(text: str) -> float:
@@ -51,35 +55,51 @@ def read_settings(given: Mapping[str, Any]) -> Settings:
     Raises the same errors as `Client.from_env`.
     """
     check_variable_names(os.environ, VARIABLE_PREFIX)
-    found = _read_credentials(given)
+    variables = dict(os.environ)
+    for name in map(variable_name, ("user", "password")):  # the server needs UTF-8, whatever the locale is
+        variables[name] = os.fsencode(variables.get(name, "")).decode(errors="surrogateescape")
+    return _build_settings(variables, given)
+
+
+def read_context_settings(name: str, given: Mapping[str, Any]) -> Settings:
+    """Build settings like `read_settings`, but from the file of a context instead of the environment."""
+    path = find_context(name, "`from_context`")
+    try:
+        return _build_settings(read_context(path), given)
+    except (FileError, ValueError) as error:
+        raise ValueError(f"{path}: {error}") from None
+
+
+def _build_settings(variables: Variables, given: Mapping[str, Any]) -> Settings:
+    found = _read_credentials(variables, given)
     for name, (flag, parse) in _FLAGS.items():
-        if name not in given and _text(flag):
-            found[name] = _parse(flag, parse, None)
+        if name not in given and _text(variables, flag):
+            found[name] = _parse(variables, flag, parse, None)
     if "tls" not in given:
-        found["tls"] = TlsOptions.from_flags(_text, _is_set).load()
-    if "endpoints" not in given and (endpoints := _read_endpoints()):
+        found["tls"] = TlsOptions.from_flags(partial(_text, variables), partial(_is_set, variables)).load()
+    if "endpoints" not in given and (endpoints := _read_endpoints(variables)):
         found["endpoints"] = endpoints
     settings = Settings(**{**found, **given})
     # A shell often keeps the certificates of another cluster, and etcdctl ignores them for `http://`. With a
     # login or a demand for TLS they stay, so that the client refuses the endpoint and sends no secret.
     has_secret = settings.password is not None or settings.token
-    is_optional = "tls" not in given and not has_secret and _is_set("insecure-transport")
+    is_optional = "tls" not in given and not has_secret and _is_set(variables, "insecure-transport")
     if is_optional and not any(Endpoint.parse(text).is_secure(settings.tls) for text in settings.endpoints):
         return replace(settings, tls=None)
     return settings
 
 
-def _read_credentials(given: Mapping[str, Any]) -> dict[str, Any]:
+def _read_credentials(variables: Variables, given: Mapping[str, Any]) -> dict[str, Any]:
     if given.get("token") or ("user" in given and (given["user"] is None or "password" in given)):
         return {}
-    token = _text("auth-jwt-token")
+    token = _text(variables, "auth-jwt-token")
     if token and not given.keys() & {"user", "password", "token"}:
         return {"token": token}
     if "user" in given:
         user = given["user"]
-        password = _text("password") or None
+        password = _text(variables, "password") or None
     else:
-        user, password = split_user(_text("user"), _text("password"))
+        user, password = split_user(_text(variables, "user"), _text(variables, "password"))
     if not user:
         return {}
     if "password" in given:
@@ -89,12 +109,12 @@ def _read_credentials(given: Mapping[str, Any]) -> dict[str, Any]:
     return {"user": user, "password": password}
 
 
-def _read_endpoints() -> tuple[str, ...]:
-    domain = _text("discovery-srv")
+def _read_endpoints(variables: Variables) -> tuple[str, ...]:
+    domain = _text(variables, "discovery-srv")
     if not domain:
-        return _parse("endpoints", _parse_endpoints, ())
-    https_only = not _is_set("insecure-discovery")
-    return srv_endpoints(domain, name=_text("discovery-srv-name"), https_only=https_only)
+        return _parse(variables, "endpoints", _parse_endpoints, ())
+    https_only = not _is_set(variables, "insecure-discovery")
+    return srv_endpoints(domain, name=_text(variables, "discovery-srv-name"), https_only=https_only)
 
 
 def _parse_endpoints(text: str) -> tuple[str, ...]:
@@ -104,22 +124,19 @@ def _parse_endpoints(text: str) -> tuple[str, ...]:
     return endpoints
 
 
-def _is_set(flag: str) -> bool:
-    return _parse(flag, parse_bool, flag in ("insecure-discovery", "insecure-transport"))
+def _is_set(variables: Variables, flag: str) -> bool:
+    return _parse(variables, flag, parse_bool, flag in ("insecure-discovery", "insecure-transport"))
 
 
-def _parse[T](flag: str, parse: Callable[[str], T], default: T) -> T:
+def _parse[T](variables: Variables, flag: str, parse: Callable[[str], T], default: T) -> T:
     """Parse a flag's environment variable. If it is invalid, raise a ValueError that names the variable."""
-    text = _text(flag)
+    text = _text(variables, flag)
     try:
         return parse(text) if text else default
     except ValueError as error:
         raise type(error)(f"{variable_name(flag)}: {error}") from None
 
 
-def _text(flag: str) -> str:
+def _text(variables: Variables, flag: str) -> str:
     """Return the text of a flag's environment variable, or an empty string if it is not set."""
-    text = os.environ.get(variable_name(flag), "")
-    if flag in ("user", "password"):  # the server needs UTF-8, whatever the locale is
-        text = os.fsencode(text).decode(errors="surrogateescape")
-    return variable_value(flag, text)
+    return variable_value(flag, variables.get(variable_name(flag), ""))

@@ -10,6 +10,7 @@
     durations       Go's syntax for durations
     key_prefixes    the end of the keys with a prefix
     text_input      encodings, quotes and lists in user input
+    env_file        the parser of `.env` files
     yaml_events     the parser of all YAML, its limits, and the remedies for its errors
     advice          what errors say about data that cannot be used
     escaping        makes untrusted text safe to print

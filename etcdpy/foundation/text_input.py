@@ -16,9 +16,36 @@ _TRUE: Final = ("1", "t", "T", "TRUE", "true", "True")
 _FALSE: Final = ("0", "f", "F", "FALSE", "false", "False")
 
 
+class FileError(Exception):
+    """A file is invalid. The message never quotes a value, because it may be a secret."""
+
+    def __init__(self, line: int | None, problem: str) -> None:
+        super().__init__(f"line {line}: {problem}" if line else problem)
+
+
 def decode_text(data: bytes, errors: str = "strict") -> str:
     """Decode a file in UTF-8, UTF-16 or UTF-32, without its byte order mark. Raises UnicodeDecodeError."""
     return data.decode(json.detect_encoding(data), errors)
+
+
+def decode_source(data: bytes) -> str:
+    """Decode UTF-8, UTF-16 or UTF-32 to a text whose lines end with LF. Raises FileError."""
+    try:
+        text = decode_text(data)
+    except UnicodeDecodeError as error:
+        line = _with_line_feeds(error.object[: error.start].decode(error.encoding)).count("\n") + 1
+        encoding = error.encoding.upper().removesuffix("-LE").removesuffix("-BE")
+        raise FileError(line, f"the text is not valid {encoding}; save the file as UTF-8") from None
+    return _with_line_feeds(text.lstrip(BOM))
+
+
+def _with_line_feeds(text: str) -> str:
+    return text.replace("\r\n", "\n").replace("\r", "\n")
+
+
+def line_at(text: str, position: int) -> int:
+    """Return the number of the line that contains a position."""
+    return text.count("\n", 0, position) + 1
 
 
 def text_bytes(text: str) -> bytes:

@@ -10,11 +10,12 @@ import yaml
 from etcdpy.commands.commandline.parser import parse
 from etcdpy.commands.ctl.commands import ROOT
 from etcdpy.commands.ctl.files import key_file
-from etcdpy.commands.ctl.files.formats import env, folder, tree
+from etcdpy.commands.ctl.files.formats import folder, tree
 from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX, SizeLimit
 from etcdpy.commands.ctl.files.key_file import parse_key_file, read_key_file
 from etcdpy.commands.ctl.files.request import read_target
-from etcdpy.commands.ctl.files.tokens import FileError
+from etcdpy.foundation import env_file
+from etcdpy.foundation.text_input import FileError
 from etcdpy.foundation.yaml_events import LEVELS_MAX
 from etcdpy.operations.invocation.errors import CommandError
 from tests.deploy.manifests import DEPLOY
@@ -179,7 +180,7 @@ def test_values_of_an_env_file():
         ("env", "A=\u201csecret\u201d\n", "line 1: .*curved quote"),
         ("env", 'A="C:\\secret\\new"\n', "line 1: .*use single quotes"),
         ("env", "A=1\nB\0=\0", "line 2: the character U.0000"),
-        ("env", 'A=1\nB="' + "x" * env.QUOTED_LETTERS_MAX + '"', "line 2: the quotes do not end within"),
+        ("env", 'A=1\nB="' + "x" * env_file.QUOTED_LETTERS_MAX + '"', "line 2: the quotes do not end within"),
         ("etcdctl", "/key\nsecret\n", "line 1: .*etcdctl get -w json"),
         ("etcdctl", ETCDCTL.replace('"count":4', '"more":true'), "line 1: .*without --limit"),
         ("etcdctl", ETCDCTL.replace('"count":4', '"count":5'), "line 1: the list is incomplete"),

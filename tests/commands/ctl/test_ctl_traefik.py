@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from etcdpy.commands.ctl.files.key_file import parse_key_file
-from etcdpy.commands.ctl.files.tokens import FileError
+from etcdpy.foundation.text_input import FileError
 from etcdpy.testing.ports import free_ports
 from tests.support.programs import clean_environment, conda_program
 from tests.support.server import Server

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from etcdpy.commands.ctl.files import yaml_aliases
 from etcdpy.commands.ctl.files.formats.content import WARNED_NAMES_MAX
 from etcdpy.commands.ctl.files.key_file import parse_key_file
-from etcdpy.commands.ctl.files.tokens import FileError
+from etcdpy.foundation.text_input import FileError
 from etcdpy.foundation.yaml_events import LEVELS_MAX
 from tests.support.alias_bombs import BOMBS
 

@@ -12,9 +12,8 @@ from etcdpy.commands.ctl.files.formats.dump_fields import check_complete
 from etcdpy.commands.ctl.files.formats.tree import nested_tokens
 from etcdpy.commands.ctl.files.key_file import syntax_of, syntax_of_dump
 from etcdpy.commands.ctl.files.output import as_text
-from etcdpy.commands.ctl.files.source import decode_source, file_errors, read_source
+from etcdpy.commands.ctl.files.source import file_errors, read_source
 from etcdpy.commands.ctl.files.tokens import (
-    FileError,
     Kind,
     Token,
     base64_bytes,
@@ -24,7 +23,7 @@ from etcdpy.commands.ctl.files.tokens import (
     token_bytes,
 )
 from etcdpy.foundation.paths import is_present
-from etcdpy.foundation.text_input import read_password_file
+from etcdpy.foundation.text_input import FileError, decode_source, read_password_file
 from etcdpy.state.auth import ROOT
 from etcdpy.state.auth.passwords import PASSWORD_BYTES_MAX
 from etcdpy.storage.bolt.page import KEY_BYTES_MAX

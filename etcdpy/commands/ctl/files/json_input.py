@@ -9,7 +9,8 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from etcdpy.commands.ctl.files.tokens import LIST_PROBLEM, NULL_PROBLEM, FileError, Kind, Token
+from etcdpy.commands.ctl.files.tokens import LIST_PROBLEM, NULL_PROBLEM, Kind, Token
+from etcdpy.foundation.text_input import FileError
 
 _SPACE: Final = re.compile(r"[ \t\n]*")
 _SPACE_OR_COMMENTS: Final = re.compile(r"(?>[ \t\n]++|//.*+|/\*(?s:.*?)\*/|#.*+)*+")

@@ -5,31 +5,30 @@ exist in several. Many broken JSON and TOML files are valid YAML, so no second p
 """
 
 import re
+from collections.abc import Callable
 from pathlib import PurePath
 from typing import Final
 
+from etcdpy.commands.ctl.files.formats.content import KeyFile
 from etcdpy.commands.ctl.files.formats.dump_fields import parse_dump
-from etcdpy.commands.ctl.files.formats.env import parse_env
 from etcdpy.commands.ctl.files.formats.exports import parse_consul, parse_etcdctl
 from etcdpy.commands.ctl.files.formats.folder import read_folder
 from etcdpy.commands.ctl.files.formats.traefik import parse_traefik
 from etcdpy.commands.ctl.files.formats.tree import parse_tree
-from etcdpy.commands.ctl.files.source import (
-    STANDARD_INPUT,
-    decode_source,
-    file_errors,
-    read_source,
-    source_name,
-)
-from etcdpy.commands.ctl.files.tokens import FileError
+from etcdpy.commands.ctl.files.source import STANDARD_INPUT, file_errors, read_source, source_name
+from etcdpy.foundation.env_file import parse_env
 from etcdpy.foundation.paths import is_directory
+from etcdpy.foundation.text_input import FileError, decode_source
 from etcdpy.operations.invocation.errors import EXIT_BAD_ARGUMENTS, CommandError
 from etcdpy.operations.invocation.progress import Progress
-lazy from etcdpy.commands.ctl.files.formats.content import KeyFile
 
 # The formats that can have several documents.
 NESTED_PARSERS: Final = {"tree": parse_tree, "traefik": parse_traefik}
-_FLAT_PARSERS: Final = {"env": parse_env, "etcdctl": parse_etcdctl, "consul": parse_consul}
+_FLAT_PARSERS: Final[dict[str, Callable[[str, Callable[[int], None]], KeyFile]]] = {
+    "env": lambda text, show_line: KeyFile(values=parse_env(text, show_line)),
+    "etcdctl": parse_etcdctl,
+    "consul": parse_consul,
+}
 FORMATS: Final = ("dump", *NESTED_PARSERS, *_FLAT_PARSERS, "dir")
 SYNTAXES: Final = {"dump": ("yaml", "json"), **dict.fromkeys(NESTED_PARSERS, ("yaml", "json", "toml"))}
 _SYNTAX_BY_SUFFIX: Final = {

@@ -16,8 +16,7 @@ from etcdpy.commands.ctl.files.key_file import (
 )
 from etcdpy.commands.ctl.files.prefixes import check_new_prefix, warn, warn_about_destination
 from etcdpy.commands.ctl.files.source import STANDARD_INPUT, source_name
-from etcdpy.commands.ctl.files.tokens import FileError
-from etcdpy.foundation.text_input import text_bytes
+from etcdpy.foundation.text_input import FileError, text_bytes
 from etcdpy.operations.invocation.errors import (
     EXIT_BAD_ARGUMENTS,
     EXIT_INVALID_INPUT,

@@ -1,4 +1,4 @@
-"""Reads the text of a file or of standard input, for `apply`, `auth apply` and `--context`."""
+"""Reads the text of a file or of standard input, for `apply` and `auth apply`."""
 
 import sys
 from collections.abc import Iterator
@@ -6,8 +6,7 @@ from contextlib import contextmanager, nullcontext
 from typing import Final
 
 from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX, SizeLimit
-from etcdpy.commands.ctl.files.tokens import FileError
-from etcdpy.foundation.text_input import BOM, decode_text
+from etcdpy.foundation.text_input import FileError
 from etcdpy.operations.invocation.errors import EXIT_INVALID_INPUT, CommandError
 
 STANDARD_INPUT: Final = "-"
@@ -36,18 +35,3 @@ def read_source(path: str) -> bytes:
         raise CommandError("cannot read standard input: it is closed")
     with nullcontext(sys.stdin.buffer) if path == STANDARD_INPUT else open(path, "rb") as file:
         return SizeLimit("a file", FILE_BYTES_MAX).read(file)
-
-
-def decode_source(data: bytes) -> str:
-    """Decode UTF-8, UTF-16 or UTF-32 to a text whose lines end with LF. Raises FileError."""
-    try:
-        text = decode_text(data)
-    except UnicodeDecodeError as error:
-        line = _with_line_feeds(error.object[: error.start].decode(error.encoding)).count("\n") + 1
-        encoding = error.encoding.upper().removesuffix("-LE").removesuffix("-BE")
-        raise FileError(line, f"the text is not valid {encoding}; save the file as UTF-8") from None
-    return _with_line_feeds(text.lstrip(BOM))
-
-
-def _with_line_feeds(text: str) -> str:
-    return text.replace("\r\n", "\n").replace("\r", "\n")

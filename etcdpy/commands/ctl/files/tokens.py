@@ -1,10 +1,11 @@
-"""The tokens that the YAML, JSON and TOML parsers produce, and the error for an unusable file."""
+"""The tokens that the YAML, JSON and TOML parsers produce."""
 
 import base64
 from collections.abc import Iterator
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
+from etcdpy.foundation.text_input import FileError
 from etcdpy.state.usage.labels import key_label
 
 # Maximum number of bytes of a key that an error quotes.
@@ -47,21 +48,9 @@ class Token(NamedTuple):
     anchor: str = ""
 
 
-class FileError(Exception):
-    """A file is invalid. The message never quotes a value, because it may be a secret."""
-
-    def __init__(self, line: int | None, problem: str) -> None:
-        super().__init__(f"line {line}: {problem}" if line else problem)
-
-
 def is_null(token: Token) -> bool:
     """Return whether a value is JSON's null, or YAML's `null`, `~` or nothing."""
     return token.kind in (Kind.NULL, Kind.NOTHING) or (token.is_unquoted and token.text in _NULLS)
-
-
-def line_at(text: str, position: int) -> int:
-    """Return the number of the line that contains a position."""
-    return text.count("\n", 0, position) + 1
 
 
 def map_entries(tokens: Iterator[Token]) -> Iterator[tuple[Token, Token]]:

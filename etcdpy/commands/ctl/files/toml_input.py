@@ -5,7 +5,8 @@ import tomllib
 from collections.abc import Iterator
 from typing import Final
 
-from etcdpy.commands.ctl.files.tokens import FileError, Kind, Token, line_at
+from etcdpy.commands.ctl.files.tokens import Kind, Token
+from etcdpy.foundation.text_input import FileError, line_at
 from etcdpy.foundation.yaml_events import DEPTH_PROBLEM, LEVELS_MAX
 
 # Without the optional ends, each quote in a string that is not closed would start another search.

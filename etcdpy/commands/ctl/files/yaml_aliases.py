@@ -6,15 +6,8 @@ PyYAML's composer is not used, because it holds the whole document in memory, an
 from collections.abc import Iterator
 from typing import Final
 
-from etcdpy.commands.ctl.files.tokens import (
-    BRANCHES,
-    FileError,
-    Kind,
-    Token,
-    map_entries,
-    quote_name,
-    token_bytes,
-)
+from etcdpy.commands.ctl.files.tokens import BRANCHES, Kind, Token, map_entries, quote_name, token_bytes
+from etcdpy.foundation.text_input import FileError
 
 # Maximum number of tokens that anchors, aliases and merges may store or repeat. Nine lines with ten aliases
 # each stand for a billion. A key costs about 200 bytes of memory, however short it is.

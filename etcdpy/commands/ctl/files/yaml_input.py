@@ -6,7 +6,8 @@ from typing import Any, Final
 
 import yaml
 
-from etcdpy.commands.ctl.files.tokens import LIST_PROBLEM, FileError, Kind, Token, line_at
+from etcdpy.commands.ctl.files.tokens import LIST_PROBLEM, Kind, Token
+from etcdpy.foundation.text_input import FileError, line_at
 from etcdpy.foundation.yaml_events import YamlError, read_events
 
 # With only the limit for the whole input, a few lines could take several hundred MiB before they are refused.

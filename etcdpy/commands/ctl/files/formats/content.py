@@ -7,10 +7,8 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import IO, Final
 
-from etcdpy.commands.ctl.files.tokens import (
-    FileError,
-    quote_name,
-)
+from etcdpy.commands.ctl.files.tokens import quote_name
+from etcdpy.foundation.text_input import FileError
 
 # The file is held in memory, at times more than once.
 FILE_BYTES_MAX: Final = 256 << 20

@@ -7,7 +7,6 @@ from etcdpy.commands.ctl.files.formats.content import KeyFile
 from etcdpy.commands.ctl.files.json_input import json_tokens
 from etcdpy.commands.ctl.files.tokens import (
     NULL_PROBLEM,
-    FileError,
     Kind,
     Token,
     base64_bytes,
@@ -18,6 +17,7 @@ from etcdpy.commands.ctl.files.tokens import (
 )
 from etcdpy.commands.ctl.files.yaml_input import yaml_tokens
 from etcdpy.commands.ctl.files.yaml_output import BEGIN_MARK, END_MARK
+from etcdpy.foundation.text_input import FileError
 from etcdpy.foundation.yaml_events import syntax_hint
 
 _FIELDS: Final = ("prefix", "keys", "base64_keys")

@@ -11,8 +11,9 @@ from pathlib import Path
 from typing import Final
 
 from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX, KeyFile, SizeLimit
-from etcdpy.commands.ctl.files.tokens import FileError, quote_name
+from etcdpy.commands.ctl.files.tokens import quote_name
 from etcdpy.foundation.paths import is_link
+from etcdpy.foundation.text_input import FileError
 from etcdpy.foundation.yaml_events import LEVELS_MAX
 
 # Without a limit, a few folders that each have two links to the next one would yield billions of names.

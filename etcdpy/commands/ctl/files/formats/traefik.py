@@ -10,7 +10,8 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from etcdpy.commands.ctl.files.formats.tree import nested_tokens, read_nested
-from etcdpy.commands.ctl.files.tokens import FileError, Kind, is_null, line_at, quote_name, token_bytes
+from etcdpy.commands.ctl.files.tokens import Kind, is_null, quote_name, token_bytes
+from etcdpy.foundation.text_input import FileError, line_at
 lazy from etcdpy.commands.ctl.files.formats.content import KeyFile
 lazy from etcdpy.commands.ctl.files.formats.tree import Node
 lazy from etcdpy.commands.ctl.files.tokens import Token

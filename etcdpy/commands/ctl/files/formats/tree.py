@@ -8,7 +8,6 @@ from etcdpy.commands.ctl.files.formats.content import FILE_BYTES_MAX, KeyFile, S
 from etcdpy.commands.ctl.files.json_input import json_tokens
 from etcdpy.commands.ctl.files.tokens import (
     BRANCHES,
-    FileError,
     Kind,
     Token,
     is_null,
@@ -19,6 +18,7 @@ from etcdpy.commands.ctl.files.tokens import (
 from etcdpy.commands.ctl.files.toml_input import toml_tokens
 from etcdpy.commands.ctl.files.yaml_aliases import expand_aliases
 from etcdpy.commands.ctl.files.yaml_input import yaml_tokens
+from etcdpy.foundation.text_input import FileError
 from etcdpy.foundation.yaml_events import DEPTH_PROBLEM, LEVELS_MAX, syntax_hint
 
 # Traefik needs a key for `tls: {}`, and sorts the items of a list as text: 0, 1, 10, 2.

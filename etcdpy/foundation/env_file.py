@@ -10,8 +10,7 @@ from typing import Final
 
 lazy from dotenv.parser import Binding, parse_stream
 
-from etcdpy.commands.ctl.files.formats.content import KeyFile
-from etcdpy.commands.ctl.files.tokens import FileError, line_at
+from etcdpy.foundation.text_input import FileError, line_at
 
 # The library needs over 100 bytes of memory for each character in quotes. A request has 1.5 MiB by default.
 QUOTED_LETTERS_MAX: Final = 2 << 20
@@ -53,27 +52,30 @@ _VARIABLE_PROBLEM: Final = (
 )
 
 
-def parse_env(text: str, show_line: Callable[[int], None]) -> KeyFile:
+def parse_env(text: str, show_line: Callable[[int], None]) -> dict[bytes, bytes]:
     """Parse lines of the form NAME=value. Raises FileError, also for a variable in a value."""
     if found := _FORBIDDEN.search(text):
         problem = f"the character U+{ord(found[0]):04X} is not allowed; remove it, and save the file as UTF-8"
         raise FileError(line_at(text, found.start()), problem)
-    file = KeyFile()
+    values: dict[bytes, bytes] = {}
     position = 0
     _check_next_length(text, position)
     for binding in parse_stream(io.StringIO(text)):
         source = binding.original.string  # begins with the preceding blank lines
         line = binding.original.line + source.count("\n", 0, len(source) - len(source.lstrip()))
         if binding.error or binding.key is not None:
-            file.add(line, *_name_and_value(binding, line))
+            name, value = _name_and_value(binding, line)
+            if name in values:
+                raise FileError(line, f'duplicate key "{name.decode():.200}"')
+            values[name] = value
             if _differs_in_compose(binding):
                 raise FileError(line, _VARIABLE_PROBLEM)
         show_line(line)
         position += len(source)
         _check_next_length(text, position)
-    if not file.values:
+    if not values:
         raise FileError(1, "the file is empty; it needs lines of the form NAME=value")
-    return file
+    return values
 
 
 def _differs_in_compose(binding: Binding) -> bool:
