@@ -9,7 +9,6 @@ from unittest import mock
 import pytest
 
 from etcdpy.client import Client
-from etcdpy.client.transport import srv
 from etcdpy.commands.ctl.changes import steps
 from tests.commands.ctl.undoing import UndoScene
 from tests.support.console import PASSWORD, enable_auth
@@ -130,7 +129,7 @@ def test_an_unusable_connection_variable_is_refused(scene, monkeypatch, name, te
 
 
 def test_a_domain_without_a_usable_record_does_not_select_the_default_cluster(scene, monkeypatch):
-    monkeypatch.setattr(srv, "find_urls", lambda *_: ())
+    monkeypatch.setattr("etcdpy.commands.ctl.client.find_urls", lambda *_: ())
     monkeypatch.delenv("ETCDCTL_ENDPOINTS")
     scene.run("--discovery-srv=production.test", "--insecure-discovery=false", "get", "a", code=1)
     assert "production.test has no SRV record for TLS" in scene.errors

@@ -9,7 +9,6 @@ import pytest
 
 from etcdpy.client import Client, op, rpcs
 from etcdpy.client.errors import Code, DeadlineExceeded, NoSpace
-from etcdpy.client.transport import srv
 from etcdpy.commands.ctl.changes import writer
 from etcdpy.commands.ctl.changes.plan import KeyState, Plan
 from etcdpy.commands.ctl.history.past_events import PastEvents
@@ -230,7 +229,10 @@ def test_a_pasted_command_does_not_follow_the_srv_records_of_the_shell(scene, mo
     then = scene.put(a="1")
     scene.put(a="2")
     monkeypatch.setenv("ETCDCTL_DISCOVERY_SRV", "production.test")
-    monkeypatch.setattr(srv, "find_urls", lambda *_: (f"http://{scene.endpoint.removeprefix('http://')}",))
+    monkeypatch.setattr(
+        "etcdpy.commands.ctl.client.find_urls",
+        lambda *_: (f"http://{scene.endpoint.removeprefix('http://')}",),
+    )
     scene.run(
         f"--endpoints=unix://{scene.file}", "rollback", f"{scene.prefix}a", f"--to-rev={then}", "-y", code=128
     )
