@@ -39,7 +39,7 @@ _EXPLANATIONS: Final = {
     Cause.CLOSED_PORT: (
         "nothing listens at this address",
         "If the member is stopped, start it. If it runs, read its log: with --join, it opens this port only "
-        "when it has found its cluster, and it closes the port if a recovery has fenced it. Otherwise "
+        "when it has found its cluster, and it closes the port while it is fenced. Otherwise "
         "compare address and port with its --listen-client-urls.",
     ),
     Cause.NO_ROUTE: (
