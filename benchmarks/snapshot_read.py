@@ -10,6 +10,7 @@ import os
 import shutil
 import statistics
 import subprocess
+import sys
 import tempfile
 import time
 from pathlib import Path
@@ -21,21 +22,22 @@ from .tools import cpu_seconds, machine, memory_bytes, report
 
 MEMORY_MIB_MAX = 100
 VALUE_BYTES = 100
+# A child's peak memory begins at that of its parent, so a small process starts the command.
+LAUNCHER = """import os, sys
+usage = os.wait4(os.posix_spawn(sys.argv[1], sys.argv[1:], os.environ), 0)[2]
+print(usage.ru_utime + usage.ru_stime, usage.ru_maxrss)"""
 
 
 def read_with_etcdpy(snapshot: Path, name: bytes) -> dict[str, float]:
     command = (own_tool(candidate_kind("etcdpy"), "ctl"), "get", name, f"--from-snapshot={snapshot}")
+    launcher = (sys.executable, "-S", "-c", LAUNCHER)
     started = time.monotonic()
-    with subprocess.Popen(command, stdout=subprocess.PIPE, env=clean_environment()) as process:
-        output = process.stdout.read()
-        _, status, usage = os.wait4(process.pid, 0)
-    if status or output.split() != [name, b"v" * VALUE_BYTES]:
+    output = subprocess.check_output((*launcher, *command), env=clean_environment())
+    seconds = time.monotonic() - started
+    *pair, cpu_s, peak_kib = output.split()
+    if pair != [name, b"v" * VALUE_BYTES]:
         raise RuntimeError(f"get has printed {output!r}")
-    return {
-        "seconds": time.monotonic() - started,
-        "cpu_s": usage.ru_utime + usage.ru_stime,
-        "memory_mib": usage.ru_maxrss >> 10,
-    }
+    return {"seconds": seconds, "cpu_s": float(cpu_s), "memory_mib": int(peak_kib) >> 10}
 
 
 def start_etcd(snapshot: Path, directory: Path) -> dict[str, float]:
