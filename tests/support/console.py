@@ -4,6 +4,7 @@ import json
 from typing import TYPE_CHECKING, Any
 
 from etcdpy.client import prefix
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from http.client import HTTPConnection
@@ -46,3 +47,8 @@ def sign_in(page: Page, user: str, password: str = PASSWORD) -> None:
     dialog.get_by_label("User name").fill(user)
     dialog.get_by_label("Password").fill(password)
     dialog.get_by_role("button", name="Sign in").click()
+
+
+def run_clock_until_visible(part: Locator) -> None:
+    """Advance the page's clock until an element is visible. Requests can time out meanwhile."""
+    eventually(lambda: part.page.clock.fast_forward(3000) or part.is_visible())

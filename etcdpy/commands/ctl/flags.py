@@ -335,8 +335,8 @@ TOP: Final = (
     Flag("rows", 10, "Number of rows in each table, heaviest first"),
 )
 USAGE: Final = (
-    Flag("depth", 2, "Number of levels below the prefix to show"),
+    Flag("depth", DEPTH_DEFAULT, "Number of levels below the prefix to show"),
     Flag("separator", "/", "Separator between the levels of a key"),
-    Flag("prefixes", 20, "Number of prefixes to show, largest first"),
+    Flag("prefixes", PREFIXES_DEFAULT, "Number of prefixes to show, largest first"),
     Flag("keys", 5, "Number of keys in the lists of largest and most rewritten keys"),
 )

@@ -18,7 +18,7 @@ from etcdpy.api.rpc.services.readable import readable_store
 from etcdpy.net.http1.messages import Response
 from etcdpy.net.http1.responses import JSON, error_response, method_not_allowed, not_found, redirect
 from etcdpy.operations.console.activity import INTERVAL_S, Activity
-from etcdpy.operations.console.findings import Findings
+from etcdpy.operations.console.findings import Findings, findings_json
 from etcdpy.operations.console.member_calls import METHODS, MemberCalls
 from etcdpy.operations.console.member_tokens import MemberTokens
 from etcdpy.operations.console.pages import find_page
@@ -29,6 +29,7 @@ from etcdpy.proto.load import TOP
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.kv_requests import DecodedRange
 from etcdpy.state.auth import InvalidAuthToken
+from etcdpy.state.auth.store import ROOT
 from etcdpy.state.cluster.urls import is_loopback
 lazy from etcdpy.api.rpc.grpc.call import Call
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
@@ -151,10 +152,13 @@ class Console:
             self._require_login(call)
             response: dict[str, object] = {"samples": list(self._activity.samples)}
         elif name == "findings":  # like status and metrics, doctor's report is open to every user
-            response = await self._findings.report(self._member_tokens.for_others(self._require_login(call)))
+            token = self._require_login(call)
+            login = self._login_flags(call)
+            response = findings_json(
+                await self._findings.report(self._member_tokens.for_others(token)), login
+            )
         elif name == "session":
-            self._check_session(call)
-            response = {}
+            response = self._describe_session(call)
         elif name == "password":
             response = await check_password(self._member, call, body)
         elif name == "versions":
@@ -163,7 +167,7 @@ class Console:
             response = self._list_versions(call, key, before)
         elif name == "usage":
             self._log_as(call, "/etcdpy.Usage/Scan", b"")
-            response = await scan_usage(self._member, request, call, body)
+            response = await scan_usage(self._member, request, call, body, self._login_flags(call))
         elif name == "top" and self._router is not None:
             send = partial(self._forward, TOP, body, self._require_login(call))
             response = await count_traffic(self._member, self._router, call, body, send)
@@ -203,11 +207,25 @@ class Console:
             raise InvalidAuthToken
         return token_of(call)
 
-    def _check_session(self, call: Call) -> None:
+    def _describe_session(self, call: Call) -> dict[str, object]:
         """Require a logged-in user, without the use of a simple token that would extend its lifetime."""
-        token = token_of(call)
-        if token is None or self._member.state.auth.session_of(token) is None:
+        auth = self._member.state.auth
+        if not auth.is_enabled:
+            return {"is_root": True, "seconds_left": None}
+        token = token_of(call) or ""
+        session = auth.session_of(token)
+        if session is None:
             self._require_login(call)
+        name = (session or user_info(self._member, call)).username
+        return {"is_root": auth.has_role(name, ROOT), "seconds_left": auth.seconds_left(token)}
+
+    def _login_flags(self, call: Call) -> list[str]:
+        """Return the flags of `etcdpyctl` for advised commands, most of which need the role root."""
+        auth = self._member.state.auth
+        if not auth.is_enabled:
+            return []
+        name = user_info(self._member, call).username
+        return [f"--user={name if auth.has_role(name, ROOT) else ROOT}"]
 
     def _list_versions(self, call: Call, key: bytes, before: int) -> dict[str, object]:
         """Return one page of a key's versions, newest first. Pass `next` as `before` to get the next page.

@@ -8,7 +8,8 @@ import asyncio
 import math
 import time
 from collections.abc import Callable, Iterable
-from typing import Final
+from functools import partial
+from typing import Any, Final
 
 from etcdpy.net.tasks import cancel_all
 from etcdpy.operations.console.member_calls import client_tls
@@ -20,7 +21,7 @@ lazy from etcdpy.foundation.metrics import Family
 lazy from etcdpy.operations.console.local_source import LocalSource
 lazy from etcdpy.operations.doctor.gathering import gather
 lazy from etcdpy.operations.doctor.observations import TlsPort
-lazy from etcdpy.operations.doctor.report import report_json
+lazy from etcdpy.operations.doctor.report import DoctorReport, plain_command, report_json, safe_text
 lazy from etcdpy.operations.doctor.rules import judge
 lazy from etcdpy.operations.doctor.sources import Access
 
@@ -28,6 +29,8 @@ STEP_S: Final = 2.0
 EXAMINATIONS_MAX: Final = 2
 # How long to cache the results of TLS probes without a client certificate. Members log every rejected probe.
 HANDSHAKES_S: Final = 60.0
+# Each test write is an entry in the log. After they have all committed, they pause for this long.
+WRITES_PAUSE_S: Final = 60.0
 
 
 class Findings:
@@ -41,13 +44,14 @@ class Findings:
         self._config = config
         self._member = member
         self._families = families
-        self._running: dict[str | None, asyncio.Task[dict[str, object]]] = {}
+        self._running: dict[str | None, asyncio.Task[DoctorReport]] = {}
         self._slots = asyncio.Semaphore(EXAMINATIONS_MAX)
         self._ports: dict[str, TlsPort | None] = {}
         self._ports_since = -math.inf
+        self._written_at = -math.inf
 
-    async def report(self, token: str | None) -> dict[str, object]:
-        """Return the report as JSON."""
+    async def report(self, token: str | None) -> DoctorReport:
+        """Return the report of a running or a new examination."""
         if token not in self._running:
             task = asyncio.create_task(self._run(token))
             self._running[token] = task
@@ -58,16 +62,29 @@ class Findings:
         """Stop waiting for running checks. Their threads exit when their timeouts expire."""
         await cancel_all(self._running.values())
 
-    async def _run(self, token: str | None) -> dict[str, object]:
+    async def _run(self, token: str | None) -> DoctorReport:
         async with self._slots:
             if time.monotonic() - self._ports_since > HANDSHAKES_S:
                 self._ports = {}
                 self._ports_since = time.monotonic()
             return await asyncio.wrap_future(threads.start(self._examine, asyncio.get_running_loop(), token))
 
-    def _examine(self, loop: asyncio.AbstractEventLoop, token: str | None) -> dict[str, object]:
+    def _examine(self, loop: asyncio.AbstractEventLoop, token: str | None) -> DoctorReport:
         local = LocalSource(self._config, self._member, self._families, loop, STEP_S)
         tls = client_tls(self._config)
         settings = Settings(endpoints=(local.url,), token=token, tls=tls, timeout=STEP_S, dial_timeout=STEP_S)
-        access = Access(settings, uses_certificate_user=False, ports=self._ports)
-        return report_json(judge(gather(access, local)))
+        tries_writes = time.monotonic() - self._written_at > WRITES_PAUSE_S
+        access = Access(settings, uses_certificate_user=False, ports=self._ports, tries_writes=tries_writes)
+        seen = gather(access, local)
+        writes = [member.contact.write for member in seen.members if member.contact and member.contact.write]
+        if writes and not any(write.error for write in writes):
+            self._written_at = time.monotonic()
+        return judge(seen)
+
+
+def findings_json(report: DoctorReport, login: list[str]) -> dict[str, Any]:
+    """Return doctor's JSON, in which each finding also has its `advice`. Commands get the flags `login`."""
+    result: dict[str, Any] = report_json(report, partial(plain_command, *login))
+    for fields, finding in zip(result["findings"], report.findings, strict=True):
+        fields["advice"] = safe_text(finding.advice)
+    return result

@@ -107,7 +107,8 @@ class _Examination:
             hash_problem = ""
         # Revisions can be compared only between members at the same applied index. Each test write adds an
         # entry to the log and so moves those indexes, which is why the writes come last.
-        threads.map_at_once(Visit.try_write, present)
+        if self._access.tries_writes:
+            threads.map_at_once(Visit.try_write, present)
         if self._access.hash_timeout_s is not None and not self._access.hashes_only_if_cheap:
             self._accounts = read_accounts(present, self._access.hash_timeout_s)
         members = threads.map_at_once(

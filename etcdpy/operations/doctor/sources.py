@@ -70,6 +70,7 @@ class Access:
         uses_certificate_user: whether requests run as the user named in the client certificate.
         hash_timeout_s: the timeout for hashes; None skips them.
         hashes_only_if_cheap: skip hashes for large databases, and tolerate a refused hash request.
+        tries_writes: whether to send a test write through each member.
         ports: cached handshakes without a certificate, by URL. A member logs each handshake that it rejects,
             so repeated examinations share this cache.
     """
@@ -78,6 +79,7 @@ class Access:
     uses_certificate_user: bool = True
     hash_timeout_s: float | None = None
     hashes_only_if_cheap: bool = False
+    tries_writes: bool = True
     ports: dict[str, TlsPort | None] = field(default_factory=dict)
 
     def dialer(self, url: str) -> Dialer:

@@ -103,18 +103,29 @@ class JwtTokens(Tokens):
 
     def identify(self, token: str, revision: int) -> AuthInfo | None:
         """Return a token's user and the revision at which it was signed, or None if the token is invalid."""
-        try:
-            payload = self._jws.decode(token, self._load(self._keys.verifying), algorithms=[self._method])
-            claims = json.loads(payload)
-        except jwt.PyJWTError, ValueError:  # ValueError: bad JSON or Unicode, or a key on the wrong curve
-            return None
-        if not isinstance(claims, dict) or not self._is_valid_now(claims):
+        claims = self._valid_claims(token)
+        if claims is None:
             return None
         username = claims.get("username")
         signed_at = _number(claims.get("revision"))
         if not isinstance(username, str) or signed_at is None:
             return None
         return AuthInfo(username, max(int(signed_at), 0), str(claims.get(_PASSWORD_ID, "")))
+
+    def seconds_left(self, token: str) -> float | None:
+        claims = self._valid_claims(token)
+        if claims is None:
+            return 0
+        expires_at = _number(claims.get("exp"))
+        return None if expires_at is None else expires_at - self._clock()
+
+    def _valid_claims(self, token: str) -> dict[str, Any] | None:
+        try:
+            payload = self._jws.decode(token, self._load(self._keys.verifying), algorithms=[self._method])
+            claims = json.loads(payload)
+        except jwt.PyJWTError, ValueError:  # ValueError: bad JSON or Unicode, or a key on the wrong curve
+            return None
+        return claims if isinstance(claims, dict) and self._is_valid_now(claims) else None
 
     def _load(self, key: Any) -> Any:
         """Return a key in the form that PyJWT expects.

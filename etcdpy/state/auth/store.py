@@ -166,6 +166,10 @@ class AuthStore:
         """Return the session of a valid simple token, or None."""
         return self.tokens.session_of(token.removeprefix(_BEARER))
 
+    def seconds_left(self, token: str) -> float | None:
+        """Return how long a valid token lives without another use, or None if it never expires."""
+        return self.tokens.seconds_left(token.removeprefix(_BEARER))
+
     def login_of(self, username: str) -> Login:
         """Return the login of a user whose password has just been checked. It is empty without the user."""
         login = self._logins.get(username)

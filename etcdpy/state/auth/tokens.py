@@ -78,6 +78,10 @@ class Tokens:
         """Return the session of a valid simple token, or None. This does not count as a use of the token."""
         return None
 
+    def seconds_left(self, token: str) -> float | None:
+        """Return how long a valid token lives without another use, or None if it never expires."""
+        return 0
+
     def required_index(self, token: str) -> int:
         """Return the log index that has to be applied before `identify` can check the token, or 0."""
         return 0
@@ -154,6 +158,10 @@ class SimpleTokens(Tokens):
         if self._clock() - used_at > self._ttl_s:
             return None
         return self._sessions.setdefault(username, Session(username))
+
+    def seconds_left(self, token: str) -> float | None:
+        use = self._uses.get(token)
+        return 0 if use is None else use[1] + self._ttl_s - self._clock()
 
     def required_index(self, token: str) -> int:
         """Return 0 for a known or malformed token, otherwise the token's log index plus one."""

@@ -7,3 +7,9 @@ An etcdpy member builds the report from its store. For etcd, `etcdpyctl usage` b
     json_report  the report as JSON
     labels       keys as text that is safe to display
 """
+
+from typing import Final
+
+# The size of the report of `etcdpyctl usage`. The advice names the largest prefix among its rows.
+DEPTH_DEFAULT: Final = 2
+PREFIXES_DEFAULT: Final = 20

@@ -146,7 +146,7 @@ def test_an_alarm_is_explained_and_disarmed(page: Page, etcd_client: Client) -> 
     )
     page.clock.fast_forward(3000)
     expect(page.get_by_role("heading", name="The cluster has an alarm")).to_be_visible()
-    assert "compact the history" in confirm(page, "Disarm NOSPACE", "Disarm")
+    assert "Free space" in confirm(page, "Disarm NOSPACE", "Disarm")
     expect(page.get_by_role("heading", name="The cluster is healthy")).to_be_visible()
     assert etcd_client.alarms() == []
 
@@ -159,7 +159,7 @@ def test_disarming_corrupt_needs_its_name_and_leaves_other_alarms(page, etcd_cli
     page.clock.fast_forward(3000)
     page.get_by_role("button", name="Disarm CORRUPT").click()
     dialog = page.get_by_role("dialog")
-    expect(dialog).to_contain_text("clients may read wrong values")
+    expect(dialog).to_contain_text("finds no difference")
     dialog.get_by_label("Type CORRUPT to confirm").fill("yes")
     dialog.get_by_role("button", name="Disarm").click()
     expect(dialog.get_by_role("alert")).to_have_text("The text differs.")

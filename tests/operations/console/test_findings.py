@@ -34,14 +34,16 @@ def test_a_member_examines_itself_without_its_advertised_url(tmp_path):
 
         try:
             async with AsyncClient(url) as client:
+                index, revision = server.member.applied_index, server.member.state.store.revision
                 first, second = await asyncio.gather(findings(), findings())
                 assert (first["status"], first["findings"], first["unchecked"]) == ("healthy", [], [])
                 assert second["members"][0]["role"] == "leader"
 
-                index, revision = server.member.applied_index, server.member.state.store.revision
-                await findings()
                 assert server.member.applied_index > index  # the test write
                 assert server.member.state.store.revision == revision
+                index = server.member.applied_index
+                await findings()
+                assert server.member.applied_index == index
 
                 alarm = pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, memberID=1, alarm=pb.NOSPACE)
                 await client.call(rpcs.ALARM, alarm)

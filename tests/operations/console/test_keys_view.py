@@ -262,10 +262,43 @@ def test_versions_before_a_deletion_can_be_compared(console: Page, etcd_client: 
     expect(versions.filter(has_text="shown above")).to_contain_text(f"Revision {revision + 2}")
     open_key(console, f"k&revision={revision}")
     expect(versions.filter(has_text="shown above")).to_contain_text(f"Revision {revision}")
-    # After a compaction, the version is listed with the first revision at which it can be read.
-    etcd_client.compact(etcd_client.put("other", "").header.revision)
+
+
+@pytest.mark.release
+def test_a_version_keeps_its_revision_after_a_compaction(console: Page, etcd_client: Client) -> None:
+    written = etcd_client.put("k", "before").header.revision
+    compacted = etcd_client.put("other", "").header.revision
+    etcd_client.put("k", "after")
+    etcd_client.compact(compacted)
     open_key(console, "k")
-    expect(versions.filter(has_text="shown above")).to_contain_text(f"Revision {revision + 3}")
+    oldest = console.get_by_role("region", name="History").get_by_role("listitem").nth(1)
+    expect(oldest).to_contain_text(f"Revision {written}")
+    oldest.get_by_role("button", name=f"Compare with revision {written}").click()
+    difference = console.get_by_role("region", name="Difference")
+    expect(difference).to_contain_text(f"Revision {written}")
+    expect(difference).to_contain_text("beforeafter")
+    oldest.get_by_role("link", name=f"Keys at revision {compacted}").click()
+    expect(value(console)).to_have_text("before")
+
+
+@pytest.mark.release
+def test_a_comparison_is_scrolled_into_view(console: Page, etcd_client: Client) -> None:
+    revisions = [etcd_client.put("k", "line\n" * 100 + str(number)).header.revision for number in range(40)]
+    console.set_viewport_size({"width": 1000, "height": 500})
+    open_key(console, "k")
+    console.get_by_role("button", name=f"Compare with revision {revisions[0]}", exact=True).click()
+    expect(console.get_by_role("region", name="Difference")).to_be_in_viewport(ratio=0.9)
+
+
+@pytest.mark.release
+def test_a_revision_is_any_whole_number(console: Page, etcd_client: Client) -> None:
+    for number in range(2, 12):
+        etcd_client.put(f"k{number}", "")
+    console.get_by_label("As of revision").fill("1e1")
+    console.get_by_role("button", name="Show").click()
+    expect(console.get_by_text("9 keys")).to_be_visible()
+    open_key(console, "k2&revision=1.5")
+    expect(console.get_by_role("alert")).to_contain_text("revision must be a whole number")
 
 
 @pytest.mark.release
@@ -354,6 +387,7 @@ def test_typed_value_survives_a_cancelled_review(console: Page, etcd_client: Cli
     dialog.get_by_role("button", name="Review").click()
     dialog.get_by_role("button", name="Save").click()
     expect(value(console)).to_have_text("corrected")
+    assert console.evaluate("document.activeElement.closest('main') !== null")
 
 
 @pytest.mark.release

@@ -66,6 +66,18 @@ def test_a_lease_is_opened_by_its_hex_name(console: Page, etcd: Etcd, etcd_clien
         expect(console.get_by_label("Selected lease")).to_contain_text(text)
 
 
+def test_a_lease_is_opened_by_its_decimal_id(console: Page, etcd_client: Client) -> None:
+    ids = (100, 7587883541234567890)
+    for lease_id in ids:
+        etcd_client.put(f"/{lease_id}", "", lease=etcd_client.lease(500, id=lease_id))
+    console.get_by_role("link", name="Leases").click()
+    expect(console.get_by_text("2 leases")).to_be_visible()
+    for lease_id in ids:
+        console.get_by_label("Lease ID").fill(str(lease_id))
+        console.get_by_role("button", name="Open").click()
+        expect(console.get_by_role("link", name=f"/{lease_id}")).to_be_visible()
+
+
 def test_a_short_lease_that_lives_never_shows_zero(console: Page, etcd_client: Client) -> None:
     etcd_client.lease(500)
     console.route("**/timetolive", lambda route: route.fulfill(json={"grantedTTL": "2"}))

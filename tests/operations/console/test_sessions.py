@@ -36,7 +36,7 @@ def page(root, etcd, new_page):
 
 def without_checks(page):
     """Keep the page from checking its token by itself, so that the test decides which request is rejected."""
-    page.route("**/console/session", lambda route: route.fulfill(json={}))
+    page.route("**/console/session", lambda route: route.fulfill(json={"is_root": True}))
     return page
 
 
@@ -123,6 +123,40 @@ def test_a_watch_ends_with_its_session(page, root, etcd):
     answer(page, "bob")
     expect(page.get_by_role("note")).to_contain_text("do not give you access")
     assert SECRET not in page.content()
+
+
+@pytest.mark.parametrize("kind", ["simple", "jwt"])
+def test_a_page_without_a_network_is_cleared_when_its_token_expires(etcd_servers, new_page, tmp_path, kind):
+    (tmp_path / "key").write_text("k" * 32)
+    jwt = f"--auth-token=jwt,sign-method=HS256,ttl=1h,priv-key={tmp_path / 'key'}"
+    with etcd_servers.single("--bcrypt-cost=4", jwt if kind == "jwt" else "--auth-token-ttl=3600") as etcd:
+        with etcd.client() as client:
+            client.put("/allowed/a", SECRET)
+            enable_auth(client)
+        page = new_page()
+        page.clock.install()
+        page.goto(f"{etcd.url}/console/#/keys?prefix=/allowed/&key=/allowed/a")
+        sign_in(page, "alice")
+        expect(page.get_by_text("version 1, shown above")).to_be_visible()
+        page.context.set_offline(True)
+        page.clock.fast_forward("55:00")
+        assert SECRET in page.content()
+        page.clock.fast_forward("05:10")
+        assert SECRET not in page.content()
+        page.context.set_offline(False)
+        answer(page, "alice")
+        expect(value(page)).to_have_text(SECRET)
+        page.close()
+
+
+@pytest.mark.release
+def test_edit_mode_ends_with_its_session(page):
+    start_editing(page)
+    page.get_by_role("button", name="Sign out alice").click()
+    sign_in(page, "root")
+    expect(page.get_by_role("treeitem", name="/allowed/")).to_be_visible()
+    expect(page.get_by_role("switch", name="Edit")).not_to_be_checked()
+    expect(page.get_by_role("button", name="New key")).to_have_count(0)
 
 
 @pytest.mark.release

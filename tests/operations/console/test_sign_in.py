@@ -117,5 +117,46 @@ def test_administration_is_offered_only_with_the_root_role(signed_out: Page) -> 
     expect(page.get_by_role("main").get_by_role("button")).to_have_count(0)
     page.get_by_role("button", name="Sign out alice").click()
     sign_in(page, "root")
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    page.get_by_role("switch", name="Edit").check()
     for name in ("Compact", "Defragment", "Download a snapshot"):
         expect(page.get_by_role("button", name=name)).to_be_visible()
+
+
+def test_the_buttons_follow_the_roles_of_a_session(signed_out: Page, etcd: Etcd) -> None:
+    page = signed_out
+    page.clock.install()
+    page.goto(f"{etcd.url}/console/#/cluster")
+    page.reload()
+    sign_in(page, "alice")
+    expect(page.get_by_role("heading", name="The cluster is")).to_be_visible()
+    page.get_by_role("switch", name="Edit").check()
+    compact = page.get_by_role("button", name="Compact the history")
+    expect(compact).to_have_count(0)
+    with etcd.client(user="root", password=PASSWORD) as root:
+        for change, count in ((root.user_grant_role, 1), (root.user_revoke_role, 0)):
+            change("alice", "root")
+            page.clock.fast_forward(5000)
+            expect(compact).to_have_count(count)
+
+
+@pytest.mark.parametrize(("address", "result"), [("usage", "Largest keys"), ("keys?search=b", "1 found")])
+def test_a_refused_scan_has_links_to_what_is_allowed(
+    signed_out: Page, etcd: Etcd, address: str, result: str
+) -> None:
+    page = signed_out
+    page.goto(f"{etcd.url}/console/#/{address}")
+    sign_in(page, "alice")
+    page.get_by_role("link", name="keys that start with /allowed/").click()
+    expect(page.get_by_text(result).first).to_be_visible()
+
+
+def test_root_is_kept_with_a_reason(signed_out: Page, etcd: Etcd) -> None:
+    page = signed_out
+    page.goto(f"{etcd.url}/console/#/users?user=root")
+    sign_in(page, "root")
+    expect(page.get_by_role("heading", name="User root")).to_be_visible()
+    page.get_by_role("switch", name="Edit").check()
+    page.get_by_role("button", name="Delete user").click()
+    page.get_by_role("dialog").get_by_role("button", name="Delete").click()
+    expect(page.get_by_role("alert")).to_contain_text("the user root must exist")

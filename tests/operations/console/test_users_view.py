@@ -57,10 +57,11 @@ def test_authentication_is_enabled_step_by_step(users: Page, etcd: Etcd) -> None
     sign_in(page, "root")
     expect(page.get_by_role("heading", name="Authentication is enabled")).to_be_visible()
 
+    page.get_by_label("Edit").check()
     page.get_by_role("button", name="Disable authentication").click()
     dialog.get_by_label("Type disable to confirm").fill("disable")
     dialog.get_by_role("button", name="Disable").click()
-    expect(enable).to_be_enabled()
+    expect(page.get_by_role("heading", name="Authentication is disabled")).to_be_visible()
     expect(page.get_by_role("button", name="Sign out")).to_have_count(0)
 
 

@@ -78,6 +78,26 @@ def test_a_difference_of_line_ends_is_visible(console, etcd_client):
     expect(console.get_by_role("region", name="Difference")).to_contain_text("line␍line")
 
 
+def test_a_difference_of_invisible_characters_is_visible(console, etcd_client):
+    cases = [
+        ("a\0b", "a\1b", [r"\x00", r"\x01"]),
+        ("admin", "ad\N{ZERO WIDTH SPACE}min", [r"\xe2\x80\x8b"]),
+        ('{"a": "b"}', '{"a": "b\N{VARIATION SELECTOR-16}"}', [r"\xef\xb8\x8f"]),
+        ("a b", "a\N{NO-BREAK SPACE}b", [" ", r"\xc2\xa0"]),
+        ("caf\xe9", "cafe\N{COMBINING ACUTE ACCENT}", [r"\xc3\xa9", r"e\xcc\x81"]),
+        (r"\x00", "\0", [r"\x5cx00", r"\x00"]),
+        ("gr\xfcn", "gr\xf6n", ["\xfc", "\xf6"]),
+    ]
+    for number, (before, after, marks) in enumerate(cases):
+        revision = etcd_client.put(f"k{number}", before).header.revision
+        etcd_client.put(f"k{number}", after)
+        open_key(console, f"k{number}&compare={revision}")
+        expect(console.get_by_role("region", name="Difference").locator("mark")).to_have_text(marks)
+    start_editing(console)
+    dialog = review(console, "k1", lambda _: "admin")
+    expect(dialog.locator("mark")).to_have_text([r"\xe2\x80\x8b"])
+
+
 def test_yaml_is_shown_as_yaml(console, etcd_client):
     cases = {"---\r\n# note\r\na:\r\n  - 1\r\n": "# note", "{a: 1}": "{a: 1}", '\ufeff{"b": 2}': "b: 2"}
     for number, (text, shown) in enumerate(cases.items()):

@@ -6,7 +6,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from etcdpy.testing.ports import free_ports
 from tests.support.console import PASSWORD, enable_auth, expect, sign_in
+from tests.support.relay import Relay
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -60,6 +62,57 @@ def test_events_appear_while_they_happen(console: Page, etcd_client: Client) -> 
     with sockets[-1].expect_event("close"):
         console.mouse.up()
     expect(console.get_by_role("heading", name="/a/2")).to_be_visible()
+
+
+def test_back_restores_the_filter(console: Page, etcd: Etcd, etcd_client: Client) -> None:
+    for key in ("first", "second"):
+        etcd_client.put(key, "")
+    console.goto(f"{etcd.url}/console/#/watch?revision=1&search=first")
+    names = console.get_by_role("grid").locator(".name")
+    expect(names).to_have_text(["first"])
+    console.get_by_label("Contains").fill("")
+    console.get_by_label("Contains").blur()
+    console.wait_for_url("**/watch?revision=1")
+    console.go_back()
+    expect(names).to_have_text(["first"])
+    expect(console.get_by_label("Contains")).to_have_value("first")
+
+
+def test_back_continues_the_watch(console: Page, etcd_client: Client) -> None:
+    start = console.get_by_role("navigation").get_by_role("link", name="Watch")
+    start.click()
+    expect(console.get_by_text("Watching from revision 2.")).to_be_visible()
+    etcd_client.put("before", "")
+    console.get_by_role("link", name="before").click()
+    expect(console.get_by_role("heading", name="before")).to_be_visible()
+    etcd_client.put("meanwhile", "")
+    console.go_back()
+    names = console.get_by_role("grid").locator(".name")
+    expect(names).to_have_text(["meanwhile", "before"])
+    # A link starts a new watch.
+    console.get_by_role("link", name="before").click()
+    start.click()
+    expect(console.get_by_text("Watching from revision 4.")).to_be_visible()
+    expect(names).to_have_count(0)
+
+
+def test_a_gap_after_a_compaction_is_marked(etcd: Etcd, etcd_client: Client, new_page) -> None:
+    etcd_client.put("key", "before")
+    with Relay(free_ports(1)[0], etcd.port) as relay:
+        page = new_page()
+        page.goto(f"http://{relay.endpoint}/console/#/watch?revision=2&search=key")
+        rows = page.get_by_role("grid").get_by_role("row")
+        expect(rows).to_have_count(1)
+        relay.delay_s = lambda _: None
+        relay.end_refused()
+        expect(page.get_by_text("Trying again")).to_be_visible()
+        for text in ("lost", "also lost", "after"):
+            revision = etcd_client.put("key", text).header.revision
+        etcd_client.compact(revision)
+        relay.delay_s = lambda _: 0
+        expect(rows).to_contain_text(["after", "revisions 3 to 4 are compacted", "before"])
+        expect(page.get_by_text("2 of 2 events")).to_be_visible()
+        page.close()
 
 
 def test_history_is_replayed_and_survives_a_restart(console: Page, etcd: Etcd, etcd_client: Client) -> None:

@@ -3,6 +3,7 @@
 import {prefixEnd} from "./bytes.js";
 import {CallError, DEADLINE_EXCEEDED, UNAUTHENTICATED, UNAVAILABLE, UnknownResult, isAborted} from "./errors.js";
 import {currentSession, renewSession} from "./session.js";
+import {startWaiting} from "./waiting.js";
 
 /** Browsers allow 6 connections per server. Views that read in bulk must leave some free for other calls. */
 export const READS_MAX = 4;
@@ -14,6 +15,8 @@ const TIMEOUT_MS = 30_000;
 const NO_RESPONSE = "The member does not respond.";
 // With this header, a member without a leader refuses at once. Otherwise it would time out with an unknown result.
 const NEEDS_LEADER = {"Grpc-Metadata-Hasleader": "true"};
+// Only the leader knows the remaining time of a lease, and even the reads of users and roles go through the Raft log.
+const LEADER_METHODS = /^(?:auth\/|lease\/(?!leases))/;
 // A request that is refused in this way is repeated for longer than an election takes.
 const LEADER_ATTEMPTS = 8;
 const LEADER_PAUSE_MS = 500;
@@ -25,8 +28,7 @@ const GRPC_CODE_MAX = 16;
  * Time that the user spends signing in does not count towards the timeout.
  */
 export function call(method, request = {}, signal = undefined, timeoutMs = TIMEOUT_MS) {
-  // Even the reads of users and roles go through the Raft log.
-  const headers = method.startsWith("auth/") ? NEEDS_LEADER : {};
+  const headers = LEADER_METHODS.test(method) ? NEEDS_LEADER : {};
   return post(`/v3/${method}`, request, {signal, timeoutMs, headers});
 }
 
@@ -106,8 +108,17 @@ export function parseStreamMessage(text) {
 /** Check a password, and return a login for `startSession`. */
 export async function authenticate(name, password) {
   const {token} = await send("/v3/auth/authenticate", {name, password}, {headers: NEEDS_LEADER});
-  const roles = await send("/v3/auth/user/get", {name}, {token}).then(({roles = []}) => roles, () => null);
-  return {name, token, roles};
+  return {name, token, ...decodeSession(await send("session", {}, {token}))};
+}
+
+/** Return `isRoot` and `expiresAt` of the current session. This does not extend the life of its token. */
+export async function readSession() {
+  return decodeSession(await callConsole("session"));
+}
+
+function decodeSession({is_root: isRoot, seconds_left: secondsLeft}) {
+  // Unlike `performance.now()`, this clock also advances while the computer sleeps.
+  return {isRoot, expiresAt: Date.now() + 1000 * (secondsLeft ?? Infinity)};
 }
 
 /** Return whether the member is known to have no leader. This needs no user. */
@@ -140,7 +151,11 @@ async function post(path, request, options) {
   }
 }
 
-async function send(path, request, options) {
+function send(path, request, options) {
+  return sendDuringElection(path, request, options).finally(startWaiting());
+}
+
+async function sendDuringElection(path, request, options) {
   for (let attempt = 1; ; attempt += 1) {
     try {
       return await sendOnce(path, request, options);

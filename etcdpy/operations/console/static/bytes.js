@@ -6,8 +6,8 @@
 const decoder = new TextDecoder("utf-8", {fatal: true, ignoreBOM: true});
 const lenientDecoder = new TextDecoder("utf-8", {ignoreBOM: true});
 const encoder = new TextEncoder();
-// Control characters, invisible characters, those that change the text direction, and those that look like a space.
-const HIDDEN = /(?! )[\p{Cc}\p{Cf}\p{Z}]/gu;
+// Control characters, invisible or unassigned ones, those that change the text direction, and those that look like a space.
+const HIDDEN = /(?! )[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}\u2800]/gu;
 // Nobody can see a space at either end of a name, and browsers show several spaces as one.
 const HIDDEN_SPACES = / {2,}|^ | $/g;
 const PIECE = 8192;
@@ -88,12 +88,21 @@ export function nameLabel(name) {
 
 /** Like `keyLabel`, but leave all spaces as they are. */
 export function valueLabel(value) {
-  const unambiguous = value.replace(/\\(?=x[0-9A-Fa-f]{2})/g, "\\x5c");
-  const text = toText(unambiguous);
+  const text = toText(escapeBackslashes(value));
   if (text === null) {
-    return unambiguous.replace(/[^ -~]/g, escapeByte);
+    return asciiLabel(value);
   }
   return text.replace(HIDDEN, (character) => fromText(character).replace(/[^]/g, escapeByte));
+}
+
+/** Like `valueLabel`, but escape all bytes that are not printable ASCII. */
+export function asciiLabel(value) {
+  return escapeBackslashes(value).replace(/[^ -~]/g, escapeByte);
+}
+
+/** Keep text that looks like an escape apart from a real one. */
+function escapeBackslashes(bytes) {
+  return bytes.replace(/\\(?=x[0-9A-Fa-f]{2})/g, escapeByte);
 }
 
 /** Parse a key typed by the user. It may contain escapes such as `\x00`. */

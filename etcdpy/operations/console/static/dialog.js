@@ -3,8 +3,9 @@
 // Every change goes through `confirmChange`, which ends it in a message: done, refused, or unknown.
 
 import {fromLabel} from "./bytes.js";
-import {button, element, field} from "./dom.js";
+import {button, element, field, readForm} from "./dom.js";
 import {CallError, UnknownResult, isAborted, sentences} from "./errors.js";
+import {reloadView} from "./location.js";
 import {notify, warn} from "./notices.js";
 import {currentSession, sessionEvents, whenResumed} from "./session.js";
 
@@ -47,7 +48,8 @@ export function openPrompt(options) {
  * cannot compare it: nothing is changed unless `reread()` still returns the same. Other options are `openDialog`'s.
  *
  * Returns null if the user has cancelled without an attempt. Otherwise it returns `{isDone, isUnknown}` when the last
- * attempt has ended, even if the user has closed the dialog before.
+ * attempt has ended, even if the user has closed the dialog before. It then also reloads the current view, which
+ * after the browser's Back button is not the one that has opened the dialog.
  */
 export async function confirmChange({content, action, typed = null, shown = null, reread = null, ...options}) {
   const {signal} = currentSession();
@@ -115,6 +117,9 @@ export async function confirmChange({content, action, typed = null, shown = null
   } else if (outcome?.isUnknown && !outcome.isDone) {
     warn(`${options.title} ${new UnknownResult("No response has come").message}`);
   }
+  if (outcome) {
+    reloadView();
+  }
   return outcome;
 }
 
@@ -167,6 +172,10 @@ class Dialog {
     if (!this.signal.aborted) {
       this.element.close();
       this.element.remove();
+      // The button that has opened the dialog may be gone.
+      if (document.activeElement === document.body) {
+        document.getElementById("view")?.focus({preventScroll: true});
+      }
       lastClosedAt = performance.now();
       this.#closing.abort();
     }
@@ -176,7 +185,7 @@ class Dialog {
     this.confirm.disabled = true;
     this.message.hidden = true;
     try {
-      this.#result = await submit(Object.fromEntries(new FormData(this.form)));
+      this.#result = await submit(readForm(this.form));
       this.close();
     } catch (error) {
       this.message.textContent = error.message;

@@ -1,5 +1,8 @@
 // Creates HTML elements. Content is always inserted as text: nothing in the console parses HTML.
 
+/** The numbers in requests have 64 bits. */
+export const NUMBER_MAX = 2n ** 63n - 1n;
+
 /**
  * Create an element.
  *
@@ -23,8 +26,21 @@ export function element(tag, properties = {}, ...children) {
 
 /** Replace all children of an element. */
 export function replaceChildren(parent, ...children) {
+  const hadFocus = parent.contains(document.activeElement);
   parent.replaceChildren();
   append(parent, children);
+  // If the focused element is removed, the focus would go to the top of the page.
+  if (hadFocus && document.activeElement === document.body) {
+    focusOn(parent);
+  }
+}
+
+/** Give the focus to any element, without scrolling. */
+export function focusOn(target) {
+  if (target.tabIndex < 0) {
+    target.tabIndex = -1;
+  }
+  target.focus({preventScroll: true});
 }
 
 /** Replace all children of an element if they differ, so that focus and selection survive most refreshes. */
@@ -32,7 +48,7 @@ export function refreshChildren(parent, ...children) {
   const next = parent.cloneNode(false);
   append(next, children);
   if (!next.isEqualNode(parent)) {
-    parent.replaceChildren(...next.childNodes);
+    replaceChildren(parent, [...next.childNodes]);
   }
 }
 
@@ -72,6 +88,31 @@ export function labelled(label, control) {
 /** Create a text field with its label. */
 export function field(label, properties = {}) {
   return labelled(label, element("input", properties));
+}
+
+/** Create a field for a positive whole number, with its label. */
+export function numberField(label, properties = {}) {
+  return field(label, {type: "number", min: "1", max: NUMBER_MAX, ...properties});
+}
+
+/** Return the fields of a valid form by name. Browsers accept numbers such as `1e2`, which become digits here. */
+export function readForm(form) {
+  const fields = Object.fromEntries(new FormData(form));
+  for (const {name, value, valueAsNumber} of form.querySelectorAll("input[type=number]")) {
+    fields[name] = /^\d*$/.test(value) ? value : String(BigInt(Math.round(valueAsNumber)));
+  }
+  return fields;
+}
+
+/** Return the nodes for advice that was written for a terminal, where code is in backticks. */
+export function adviceText(text) {
+  const parts = text.split(/(?<![^\s(])`([^`]+)`/).map(commandText);
+  return parts.map((part, index) => (index % 2 ? element("code", {}, part) : part));
+}
+
+/** Return the nodes for text with flags. Browsers would break a line after any hyphen of a flag. */
+export function commandText(text) {
+  return text.split(/(?<![^\s(])(--\S+)/).map((part, index) => (index % 2 ? element("span", {class: "flag"}, part) : part));
 }
 
 /** Create a table. Each row is a list of cells: nodes or text. Columns with buttons have an empty heading. */

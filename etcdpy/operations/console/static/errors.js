@@ -22,6 +22,8 @@ const NO_SPACE = "etcdserver: mvcc: database space exceeded";
 const EXPLANATIONS = {
   [NO_LEADER]: "This member has no quorum: it does not reach a majority of the members.",
   "etcdserver: request timed out": "This member may have lost its quorum.",
+  "etcdserver: invalid auth management":
+    "While authentication is enabled, the user root must exist and keep the role root. Disable authentication first.",
   "CommonName of client":
     "Your browser has sent a client certificate with a common name. While authentication is enabled, the console " +
     "needs a certificate without one.",

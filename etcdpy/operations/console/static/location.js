@@ -1,6 +1,9 @@
 // The address of a view: `#/keys?prefix=/a/&revision=7`. Parameters are byte strings, because they contain keys.
 
 import {fromUrl, toUrl} from "./bytes.js";
+import {NUMBER_MAX} from "./dom.js";
+
+const NUMBER_PARAMETERS = ["revision", "compare", "depth"];
 
 /** Return the address of a view. Empty parameters are omitted. */
 export function link(view, parameters = {}) {
@@ -21,12 +24,27 @@ export function parseLocation(defaultView) {
   return {name: path || defaultView, parameters: Object.fromEntries(pairs)};
 }
 
+/** Throw if an address that was typed has something else in place of a number. */
+export function checkNumbers(parameters) {
+  for (const name of NUMBER_PARAMETERS) {
+    const text = parameters[name] ?? "";
+    if (!/^\d*$/.test(text) || BigInt(text) > NUMBER_MAX) {
+      throw new Error(`In the address, ${name} must be a whole number from 0 to ${NUMBER_MAX}.`);
+    }
+  }
+}
+
 /** Go to a view. Navigating to the current address shows the view again. */
 export function navigate(view, parameters = {}) {
   const address = link(view, parameters);
   if (address === window.location.hash) {
-    window.dispatchEvent(new HashChangeEvent("hashchange"));
+    reloadView();
   } else {
     window.location.hash = address;
   }
+}
+
+/** Let the current view read again what its address names. */
+export function reloadView() {
+  window.dispatchEvent(new HashChangeEvent("hashchange"));
 }

@@ -4,7 +4,7 @@ import {call} from "./api.js";
 import {keyLabel, prefixEnd} from "./bytes.js";
 import {element, replaceChildren} from "./dom.js";
 import {link} from "./location.js";
-import {currentUser} from "./sign_in.js";
+import {currentUser, errorView} from "./sign_in.js";
 
 export const ACCESS_LABELS = {READ: "Read", WRITE: "Write", READWRITE: "Read and write"};
 
@@ -47,33 +47,35 @@ export function describePermission(permission) {
 }
 
 /**
- * Return links to the keys that the user may read. They are shown when access to other keys is denied.
+ * Like `errorView`, for a read of the keys under `parameters.prefix`. A denial has links to the keys that the user may read.
  *
- * `view` is "keys", or another view with the parameter `prefix`.
+ * The links lead to `view`, with the other `parameters`.
  */
-export function readableKeys(view, signal) {
-  const container = element("div", {class: "hint"});
-  fillReadableKeys(container, view, signal).catch(() => {
-    // Ignore the error: the denied call already shows its own message.
-  });
-  return container;
+export function prefixErrorView(error, retry, {view, parameters, signal}) {
+  const links = error.isPermissionDenied && element("div", {class: "hint"});
+  if (links) {
+    fillReadableKeys(links, view, parameters, signal).catch(() => {
+      // Ignore the error: the denied call already shows its own message.
+    });
+  }
+  return [errorView(error, retry, parameters.prefix ? "all keys with this prefix" : "all keys"), links];
 }
 
-async function fillReadableKeys(container, view, signal) {
+async function fillReadableKeys(container, view, parameters, signal) {
   const roles = await readUser(currentUser(), signal);
   const permissions = (await Promise.all(roles.map((role) => readRole(role, signal)))).flat();
   const readable = permissions.filter(({access}) => access !== "WRITE");
   replaceChildren(
     container,
     element("p", {}, readable.length ? "You may read:" : "Your roles do not allow you to read any key."),
-    element("ul", {}, readable.map((one) => element("li", {}, keysLink(view, one)))),
+    element("ul", {}, readable.map((one) => element("li", {}, keysLink(view, parameters, one)))),
   );
 }
 
-function keysLink(view, {key, rangeEnd}) {
+function keysLink(view, parameters, {key, rangeEnd}) {
   const description = describeKeys({key, rangeEnd});
   const isLinked = rangeEnd ? isPrefix({key, rangeEnd}) : view === "keys";
-  return isLinked ? element("a", {href: link(view, rangeEnd ? {prefix: key} : {key})}, description) : description;
+  return isLinked ? element("a", {href: link(view, rangeEnd ? {...parameters, prefix: key} : {key})}, description) : description;
 }
 
 function isEverything({key, rangeEnd}) {

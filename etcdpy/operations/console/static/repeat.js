@@ -23,3 +23,9 @@ export function repeat(refresh, pauseMs, signal) {
 
   return {ended: run(), now: () => endPause()};
 }
+
+/** Call `action` at a fixed interval until the signal is aborted, also while the page is hidden. */
+export function every(intervalMs, action, signal) {
+  const timer = setInterval(action, intervalMs);
+  signal.addEventListener("abort", () => clearInterval(timer));
+}

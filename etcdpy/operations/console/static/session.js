@@ -8,14 +8,18 @@
  */
 export const sessionEvents = new EventTarget();
 
-/** A user with a token, or nobody. `roles` is null if they are unknown. `signal` is aborted when the session ends. */
+/**
+ * A user with a token, or nobody. `signal` is aborted when the session ends.
+ *
+ * `isRoot` and `expiresAt`, the token's end by the browser's clock, are as the member has last reported them.
+ */
 class Session {
   #ending = new AbortController();
   signal = this.#ending.signal;
 
   /** `isDeclined` says that the user has cancelled the prompt. It then opens only on request. */
-  constructor({name = "", token = null, roles = null, isDeclined = false}) {
-    Object.assign(this, {name, token, roles, isDeclined});
+  constructor({name = "", token = null, isRoot = false, expiresAt = Infinity, isDeclined = false}) {
+    Object.assign(this, {name, token, isRoot, expiresAt, isDeclined});
   }
 
   end() {
@@ -31,7 +35,7 @@ export function currentSession() {
   return current;
 }
 
-/** End the current session, and start one for `{name, token, roles}`. Without them, nobody is signed in. */
+/** End the current session, and start one for a login from `authenticate`. Without one, nobody is signed in. */
 export function startSession(login = {}) {
   const ended = current;
   current = new Session(login);
@@ -48,7 +52,7 @@ export function setPrompt(handler) {
 }
 
 /**
- * Prompt for a password after the token was rejected. All calls that need a user wait for one prompt.
+ * Prompt for a password after the token was rejected or has expired. All calls that need a user wait for one prompt.
  *
  * The session continues only if the same user signs in, so that an expired token does not cost typed text.
  */

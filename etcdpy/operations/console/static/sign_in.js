@@ -1,13 +1,16 @@
 // Signing in: the dialog for the name and password, and the button in the header.
 
-import {authenticate, callConsole, hasNoLeader} from "./api.js";
+import {authenticate, hasNoLeader, readSession} from "./api.js";
 import {nameLabel} from "./bytes.js";
 import {openPrompt} from "./dialog.js";
-import {button, element, field} from "./dom.js";
-import {repeat} from "./repeat.js";
-import {currentSession, sessionEvents, setPrompt, startSession} from "./session.js";
+import {button, element, field, oneAtATime} from "./dom.js";
+import {every} from "./repeat.js";
+import {currentSession, renewSession, sessionEvents, setPrompt, startSession} from "./session.js";
 
-const CHECK_MS = 10_000;
+const CHECK_MS = 5000;
+// A request can extend the life of a token after the last check. The next check must have time to report that.
+const GRACE_MS = CHECK_MS + 3000;
+const DEADLINE_TICK_MS = 1000;
 const NO_QUORUM =
   "This member has no quorum, and nobody can sign in without one. Start the members that are down, or open the " +
   "console of another member. etcdpyctl doctor shows which members respond.";
@@ -51,6 +54,11 @@ export function errorView(error, retry, subject = "this") {
   );
 }
 
+/** Return the message for a transient error in a view that repeats its reads. */
+export function retryNotice(error) {
+  return element("p", {class: "notice"}, `Trying again: ${error.message}`);
+}
+
 /** Return a box that must be ticked before a form with a password is sent over the network without TLS. */
 export function plainTextConsent() {
   const box = element("input", {type: "checkbox", required: true});
@@ -64,17 +72,24 @@ async function changeUser() {
   }
 }
 
-/** Notice the end of a token even if the view makes no request. A rejection opens the prompt, like any other. */
+/** Notice new roles and the end of a token, even if the view makes no request or the member does not respond. */
 function keepChecking() {
-  const {name, signal} = currentSession();
-  if (name) {
-    repeat(() => callConsole("session").catch(() => {}), CHECK_MS, signal);
+  const session = currentSession();
+  async function check() {
+    // A rejection opens the prompt, like any other. After other errors, the known end of the token stands.
+    Object.assign(session, await readSession().catch(() => ({})));
+    showUser();
+  }
+  if (session.name) {
+    every(CHECK_MS, oneAtATime(check), session.signal);
+    // A single long timer would stand still while the computer sleeps.
+    every(DEADLINE_TICK_MS, () => Date.now() > session.expiresAt + GRACE_MS && renewSession(), session.signal);
   }
 }
 
 function showUser() {
-  const {name, roles, isDeclined} = currentSession();
-  document.body.classList.toggle("restricted", roles !== null && !roles.includes("root"));
+  const {name, isRoot, isDeclined} = currentSession();
+  document.body.classList.toggle("restricted", name !== "" && !isRoot);
   account.textContent = name ? `Sign out ${nameLabel(name)}` : "Sign in";
   account.hidden = !name && !isDeclined;
 }

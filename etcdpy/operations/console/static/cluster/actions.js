@@ -2,18 +2,10 @@
 
 import {NO_TIMEOUT, call, change} from "../api.js";
 import {confirmChange} from "../dialog.js";
-import {element, field} from "../dom.js";
+import {element, numberField} from "../dom.js";
 import {formatBytes, formatNumber} from "./units.js";
 
 const COMPACTED = "etcdserver: mvcc: required revision has been compacted";
-const ALARM_ADVICE = {
-  NOSPACE:
-    "First make room, otherwise the alarm returns: compact the history, then defragment each member. " +
-    "Or restart the members with a larger --quota-backend-bytes.",
-  CORRUPT:
-    "First find out which member has wrong data, remove it from the cluster, and add it again with an empty data " +
-    "directory. Otherwise clients may read wrong values.",
-};
 
 /** Buttons in the row of a member. `run` resolves when the action is done or cancelled. */
 export const MEMBER_ACTIONS = [
@@ -74,7 +66,7 @@ export async function compact() {
         "Keys keep the value that they have at this revision, and later ones. Older versions are gone for good: nobody " +
           "can read, compare, restore or watch them any more.",
       ),
-      field("Up to revision", {name: "revision", type: "number", min: "1", max: header.revision, value: header.revision, required: true}),
+      numberField("Up to revision", {name: "revision", max: header.revision, value: header.revision, required: true}),
     ],
     submitLabel: "Compact",
     action: async ({revision}) => {
@@ -91,11 +83,15 @@ export async function compact() {
   });
 }
 
-/** Disarm an alarm of a member. An early NOSPACE only returns, but without CORRUPT, clients may read wrong values. */
-export function disarm({memberId, type}, cluster) {
+/**
+ * Disarm an alarm of a member. `advice` is the content of the dialog.
+ *
+ * An early NOSPACE only returns, but without CORRUPT, clients may read wrong values.
+ */
+export function disarm({memberId, type}, advice, cluster) {
   return confirmChange({
     title: `Disarm ${type} of ${cluster.name(memberId)}?`,
-    content: element("p", {}, ALARM_ADVICE[type] ?? "First remove the cause of the alarm."),
+    content: advice,
     submitLabel: "Disarm",
     typed: type === "CORRUPT" ? type : null,
     action: async () => {

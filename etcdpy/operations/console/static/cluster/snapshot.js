@@ -7,6 +7,7 @@ import {element} from "../dom.js";
 import {isTemporary} from "../errors.js";
 import {download} from "../keys/value.js";
 import {notify} from "../notices.js";
+import {startWaiting} from "../waiting.js";
 import {formatBytes} from "./units.js";
 
 const PART_BYTES = 8 * 1024 * 1024;
@@ -56,15 +57,20 @@ export async function downloadSnapshot(cluster) {
 
 async function save(fileName, report, signal) {
   const file = window.showSaveFilePicker ? await openChosenFile(fileName) : new DownloadedFile(fileName);
+  let stopWaiting = () => {};
   try {
     await checkIsCurrent(signal);
     for await (const {part, received, total} of readParts(signal)) {
       await file.write(part);
       report(received, total);
+      stopWaiting();
+      stopWaiting = startWaiting();
     }
   } catch (error) {
     await file.abort();
     throw error;
+  } finally {
+    stopWaiting();
   }
   await file.close();
 }

@@ -3,7 +3,7 @@
 import {callConsole} from "../api.js";
 import {button, element, refreshChildren, replaceChildren} from "../dom.js";
 import {repeat} from "../repeat.js";
-import {MEMBER_ACTIONS, compact, disarm} from "./actions.js";
+import {MEMBER_ACTIONS, compact} from "./actions.js";
 import {activityCharts} from "./charts.js";
 import {Cluster} from "./cluster.js";
 import {MemberTable} from "./members.js";
@@ -13,29 +13,23 @@ import {summary} from "./summary.js";
 const PAUSE_MS = 3000;
 
 /** Show the view until the user leaves it. */
-export async function show(container, _parameters, signal) {
+export function show(container, _parameters, signal, fail) {
   const health = element("section", {role: "status", "aria-label": "Health"});
   const activity = element("section", {class: "charts", "aria-label": "Recent activity"});
   let report = null;
-  const showReport = () => refreshChildren(health, summary(report, cluster, (alarm) => run(disarm, alarm)));
+  const showReport = () => refreshChildren(health, summary(report, cluster));
   const cluster = new Cluster(() => {
     showReport();
     table.refresh();
   }, signal);
-  const table = new MemberTable(cluster, MEMBER_ACTIONS, run);
+  const table = new MemberTable(cluster, MEMBER_ACTIONS, (action, member) => action(member, cluster));
   const maintenance = element(
     "div",
     {class: "toolbar edit-only root-only"},
-    button("Compact the history", () => run(compact)),
-    button("Download a snapshot", () => run(downloadSnapshot)),
+    button("Compact the history", compact),
+    button("Download a snapshot", () => downloadSnapshot(cluster)),
   );
   container.append(health, table.element, maintenance, activity);
-
-  /** Run an action, then show its effect. */
-  async function run(action, ...parameters) {
-    await action(...parameters, cluster);
-    refreshing.now();
-  }
 
   async function refresh() {
     try {
@@ -58,5 +52,6 @@ export async function show(container, _parameters, signal) {
   }
 
   const refreshing = repeat(refresh, PAUSE_MS, signal);
-  await refreshing.ended;
+  refreshing.ended.catch(fail);
+  return refreshing.now;
 }

@@ -1,5 +1,6 @@
 // Shows the difference between two values side by side.
 
+import {asciiLabel, fromText, valueLabel} from "../bytes.js";
 import {button, counted, element, replaceChildren} from "../dom.js";
 import {compareCharacters, compareLines} from "./diff.js";
 import {FORMATS, bestFormat} from "./formats.js";
@@ -75,6 +76,7 @@ function comparedRow(row, limits) {
   }
   const [left, right] = visibleLines(row);
   const parts = kind === "changed" ? compareCharacters(left, right) : [{isSame: kind === "same", left, right}];
+  const visibleParts = parts.map(withEscapes);
   const isLong = Math.max(left.length, right.length) > LONG_LINE_CHARACTERS;
   const content = (isSame, text) => {
     if (isSame) {
@@ -86,8 +88,20 @@ function comparedRow(row, limits) {
     "tr",
     {class: kind},
     element("td", {"aria-label": kind === "same" ? null : kind}, SIGNS[kind]),
-    ["left", "right"].map((side) => element("td", {}, parts.map((part) => content(part.isSame, part[side])))),
+    ["left", "right"].map((side) => element("td", {}, visibleParts.map((part) => content(part.isSame, part[side])))),
   );
+}
+
+/** Escape the characters of a changed part that would not show the change. Tabs stay in a line that only one side has. */
+function withEscapes({isSame, left, right}, _index, parts) {
+  if (isSame) {
+    return {isSame, left, right};
+  }
+  // An accented letter can be one character or two.
+  const label = left.normalize("NFKC") === right.normalize("NFKC") ? asciiLabel : valueLabel;
+  const escaped = parts.length === 1 && !(left && right) ? /[^\t]+/g : /[^]+/g;
+  const escape = (text) => text.replace(escaped, (piece) => label(fromText(piece)));
+  return {isSame, left: escape(left), right: escape(right)};
 }
 
 /** Return both lines of a row. A carriage return at their end is shown only if they differ in it. */

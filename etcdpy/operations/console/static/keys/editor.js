@@ -2,13 +2,13 @@
 
 import {fromHex, fromLabel, fromText, keyLabel, toEditableText, toHex} from "../bytes.js";
 import {openDialog} from "../dialog.js";
-import {element, field, labelled} from "../dom.js";
+import {element, field, labelled, numberField} from "../dom.js";
 import {TTL_S_MAX} from "../leases/lease.js";
 import {readKey, saveValue} from "./changes.js";
 import {restoreLineEnds} from "./line_ends.js";
 
-/** Let the user edit a value and save it. Returns whether the key may have changed. */
-export async function editValue(current) {
+/** Let the user edit a value and save it. */
+export function editValue(current) {
   const text = toEditableText(current.value);
   const area = element("textarea", {
     rows: "16",
@@ -16,7 +16,7 @@ export async function editValue(current) {
     "aria-label": text === null ? "Value as hex digits" : "Value",
     value: text ?? toDigits(current.value),
   });
-  const key = await editAndSave({
+  return editAndSave({
     title: `Edit ${keyLabel(current.key)}`,
     content: [text === null && element("p", {class: "hint"}, "This value is not text. Edit its bytes as hex digits."), area],
     submit: () => ({
@@ -25,7 +25,6 @@ export async function editValue(current) {
       value: text === null ? fromDigits(area.value) : fromText(restoreLineEnds(text, area.value)),
     }),
   });
-  return key !== null;
 }
 
 /** Prompt for a new key and its value. Returns the key, or null if there was no attempt to save it. */
@@ -36,7 +35,7 @@ export function createKey(prefix) {
     content: [
       field("Key", {name: "key", value: keyLabel(prefix), required: true, autocomplete: "off", spellcheck: "false"}),
       labelled("Value", area),
-      field("TTL in seconds", {name: "ttl", type: "number", min: "1", max: TTL_S_MAX, placeholder: "never expires"}),
+      numberField("TTL in seconds", {name: "ttl", max: TTL_S_MAX, placeholder: "never expires"}),
     ],
     submit: async (fields) => {
       const key = fromLabel(fields.key);

@@ -1,7 +1,7 @@
 // Shows the uncompacted versions of a key, and lets the user compare and restore them.
 
 import {callConsole, encodeBytes} from "../api.js";
-import {button, element, replaceChildren} from "../dom.js";
+import {button, element, focusOn, replaceChildren} from "../dom.js";
 import {isAborted} from "../errors.js";
 import {link} from "../location.js";
 import {readKey, saveValue} from "./changes.js";
@@ -9,7 +9,7 @@ import {comparison} from "./comparison.js";
 import {expand} from "./compression.js";
 
 /** Return a section with the history. `current` is the KeyValue of the key, null if it is deleted. */
-export function historyView(current, parameters, {open, onRestored, signal}) {
+export function historyView(current, parameters, {open, reloadList, signal}) {
   const {key, compare} = parameters;
   const list = element("ol", {class: "versions"});
   const compared = element("div");
@@ -29,16 +29,20 @@ export function historyView(current, parameters, {open, onRestored, signal}) {
     }
     const old = await readKey(key, compare, signal);
     const restore = async () => {
-      if (await saveValue({key, current, value: old.value, source: old})) {
-        onRestored();
+      if ((await saveValue({key, current, value: old.value, source: old})) && current === null) {
+        reloadList();
       }
     };
     const contents = [old, current].map(async (version) => version && (await expand(version.value)).content);
     replaceChildren(
       compared,
-      comparison(...(await Promise.all(contents)), [`Revision ${compare}`, "Shown version"]),
+      comparison(...(await Promise.all(contents)), [`Revision ${old?.mod_revision ?? compare}`, "Shown version"]),
       old !== null && !parameters.revision && button("Restore this version", restore, {class: "edit-only"}),
     );
+    compared.scrollIntoView({block: "nearest"});
+    if (document.activeElement.contains(compared)) {
+      focusOn(compared);
+    }
   }
 
   for (const step of [load(), showCompared()]) {
@@ -51,15 +55,16 @@ export function historyView(current, parameters, {open, onRestored, signal}) {
   return element("section", {"aria-label": "History"}, element("h2", {}, "History"), compared, list, more);
 }
 
-function versionItem({revision, version}, isShown, parameters, open) {
+/** A version that was written before the last compaction can be read only at a later `revision`. */
+function versionItem({revision, mod_revision: written, version}, isShown, parameters, open) {
   const isDeleted = version === "0";
   const isCompared = parameters.compare === revision;
   return element(
     "li",
     {"aria-current": isCompared && "true"},
-    element("span", {}, `Revision ${revision}`),
+    element("span", {}, `Revision ${written}`),
     element("span", {class: "hint"}, isDeleted ? "deleted" : `version ${version}${isShown ? ", shown above" : ""}`),
-    !isDeleted && !isShown && button("Compare", () => open({compare: revision}), {"aria-label": `Compare with revision ${revision}`}),
-    element("a", {href: link("keys", {...parameters, compare: "", revision})}, "Keys at this revision"),
+    !isDeleted && !isShown && button("Compare", () => open({compare: revision}), {"aria-label": `Compare with revision ${written}`}),
+    element("a", {href: link("keys", {...parameters, compare: "", revision})}, written === revision ? "Keys at this revision" : `Keys at revision ${revision}`),
   );
 }

@@ -2,9 +2,9 @@
 
 import {keyLabel} from "../bytes.js";
 import {button, counted, element, replaceChildren} from "../dom.js";
-import {isAborted} from "../errors.js";
 import {leaseName} from "../leases/lease.js";
-import {link} from "../location.js";
+import {load} from "../loading.js";
+import {link, reloadView} from "../location.js";
 import {errorView} from "../sign_in.js";
 import {readKey} from "./changes.js";
 import {deleteKey} from "./deletion.js";
@@ -17,36 +17,24 @@ import {valueView} from "./value.js";
  *
  * `open(changes)` updates the view's parameters. `reloadList` is called after the key is deleted or recreated.
  */
-export async function showKey(container, parameters, {open, reloadList, signal}) {
+export function showKey(container, parameters, {open, reloadList, signal}) {
   const {key, revision = ""} = parameters;
   if (!key) {
     replaceChildren(container, element("p", {class: "empty"}, "Select a key to see its value."));
     return;
   }
-  const reload = () => showKey(container, parameters, {open, reloadList, signal});
-  const reloadWithList = () => {
-    reloadList();
-    reload();
-  };
-  const back = button("Back to the keys", () => open({key: ""}), {class: "back"});
-  const title = element("h1", {}, keyLabel(key));
-  try {
+  async function read() {
     const current = await readKey(key, revision, signal);
-    replaceChildren(
-      container,
-      back,
-      title,
+    return [
       current === null ? element("p", {class: "empty"}, "The key does not exist at this revision.") : [
         metadata(current),
-        await valueView(current.value, fileName(key), !revision && editButtons(current, reload, reloadWithList)),
+        await valueView(current.value, fileName(key), !revision && editButtons(current, reloadList)),
       ],
-      historyView(current, parameters, {open, onRestored: current ? reload : reloadWithList, signal}),
-    );
-  } catch (error) {
-    if (!isAborted(error)) {
-      replaceChildren(container, back, title, errorView(error, reload, "this key"));
-    }
+      historyView(current, parameters, {open, reloadList, signal}),
+    ];
   }
+  const heading = [button("Back to the keys", () => open({key: ""}), {class: "back"}), element("h1", {}, keyLabel(key))];
+  load(container, read, {signal, heading, explain: (error) => errorView(error, reloadView, "this key")});
 }
 
 function metadata({version, create_revision, mod_revision, lease, value}) {
@@ -64,18 +52,13 @@ function metadata({version, create_revision, mod_revision, lease, value}) {
   );
 }
 
-function editButtons(current, onSaved, onDeleted) {
-  const edit = async () => {
-    if (await editValue(current)) {
-      onSaved();
-    }
-  };
+function editButtons(current, onDeleted) {
   const remove = async () => {
     if (await deleteKey(current)) {
       onDeleted();
     }
   };
-  return [button("Edit", edit, {class: "edit-only"}), button("Delete", remove, {class: "danger edit-only"})];
+  return [button("Edit", () => editValue(current), {class: "edit-only"}), button("Delete", remove, {class: "danger edit-only"})];
 }
 
 function fileName(key) {

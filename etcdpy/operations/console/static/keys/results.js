@@ -3,6 +3,7 @@
 import {keyLabel} from "../bytes.js";
 import {button, counted, element, replaceChildren} from "../dom.js";
 import {isAborted} from "../errors.js";
+import {prefixErrorView} from "../permissions.js";
 import {VirtualList} from "../virtual_list.js";
 import {searchKeys} from "./search.js";
 
@@ -18,11 +19,10 @@ export class ResultList {
       render: (index) => this.#row(this.keys[index]),
       onActivate: (index) => onSelect(this.keys[index]),
     });
-    this.summary = element("span", {role: "status"});
+    this.summary = element("div", {role: "status"});
     this.stop = button("Stop", () => this.stopping.abort());
-    this.element = element("div", {class: "key-list"}, element("p", {class: "summary"}, this.summary, this.stop), this.list.element);
-    const options = {prefix, text: search, isInValues: Boolean(values), revision};
-    this.#run({...options, signal: AbortSignal.any([signal, this.stopping.signal])});
+    this.element = element("div", {class: "key-list"}, element("div", {class: "summary"}, this.summary, this.stop), this.list.element);
+    this.#run({prefix, search, values, revision}, AbortSignal.any([signal, this.stopping.signal]));
   }
 
   /** Mark a key as the selected one. */
@@ -36,7 +36,13 @@ export class ResultList {
     return element("div", properties, element("span", {class: "name"}, keyLabel(key)));
   }
 
-  async #run(options) {
+  async #run(parameters, signal) {
+    const {prefix, search, values, revision} = parameters;
+    const options = {prefix, text: search, isInValues: Boolean(values), revision, signal};
+    this.keys = [];
+    this.list.setCount(0);
+    replaceChildren(this.summary, "Searching…");
+    this.stop.hidden = false;
     try {
       for await (const {found, searched, total} of searchKeys(options)) {
         this.keys.push(...found);
@@ -45,11 +51,13 @@ export class ResultList {
         this.summary.textContent = `${this.keys.length.toLocaleString("en")} found, searched ${progress}`;
       }
     } catch (error) {
-      if (!isAborted(error)) {
-        replaceChildren(this.summary, element("span", {class: "error"}, error.message));
+      if (isAborted(error)) {
+        this.summary.append(" (stopped)");
+      } else {
+        replaceChildren(this.summary, prefixErrorView(error, () => this.#run(parameters, signal), {view: "keys", parameters, signal}));
       }
     } finally {
-      this.stop.remove();
+      this.stop.hidden = true;
     }
   }
 }

@@ -41,6 +41,8 @@ export class Tree {
     this.signal = signal;
     this.root = new Directory(prefix, "", 0);
     this.root.isOpen = true;
+    /** The revision of the store when the first page was read, or null. */
+    this.listedAt = null;
   }
 
   /**
@@ -55,12 +57,13 @@ export class Tree {
     }
     directory.isLoading = true;
     try {
-      const {kvs = [], more = false} = await this.#range({
+      const {header, kvs = [], more = false} = await this.#range({
         key: encodeBytes(directory.next),
         range_end: encodeBytes(prefixEnd(directory.prefix)),
         limit: PAGE_KEYS,
         keys_only: true,
       });
+      this.listedAt ??= header.revision;
       let last = directory.children.at(-1);
       for (const {key: encoded} of kvs) {
         const key = atob(encoded);

@@ -3,8 +3,7 @@
 import {keyLabel} from "../bytes.js";
 import {button, counted, element, isEditing, replaceChildren} from "../dom.js";
 import {isAborted} from "../errors.js";
-import {readableKeys} from "../permissions.js";
-import {errorView} from "../sign_in.js";
+import {prefixErrorView} from "../permissions.js";
 import {VirtualList} from "../virtual_list.js";
 import {Directory, NextPage, Tree} from "./tree.js";
 
@@ -35,6 +34,11 @@ export class TreeList {
     this.summary = element("div", {class: "summary", role: "status"});
     this.element = element("div", {class: "key-list"}, this.summary, this.list.element);
     this.#refresh();
+  }
+
+  /** The revision after which writes may be missing from the list, or null if it shows nothing yet. */
+  get listedAt() {
+    return this.tree.listedAt;
   }
 
   /** Mark a key as the selected one. */
@@ -95,11 +99,8 @@ export class TreeList {
     };
     // Nothing else can be shown without the first page.
     this.list.element.hidden = !this.tree.root.children.length;
-    replaceChildren(
-      this.summary,
-      errorView(error, retry, this.tree.root.prefix ? "all keys with this prefix" : "all keys"),
-      error.isPermissionDenied && readableKeys("keys", this.tree.signal),
-    );
+    const {root, signal} = this.tree;
+    replaceChildren(this.summary, prefixErrorView(error, retry, {view: "keys", parameters: {prefix: root.prefix}, signal}));
   }
 
   #indentedRow(node) {

@@ -1,7 +1,7 @@
 // The keys view: a tree or search results on the left, and the selected key on the right.
 
 import {fromLabel, keyLabel} from "../bytes.js";
-import {button, element, field, oneAtATime, replaceChildren} from "../dom.js";
+import {button, element, field, numberField, oneAtATime, readForm, replaceChildren} from "../dom.js";
 import {link, navigate} from "../location.js";
 import {deletePrefix} from "./deletion.js";
 import {downloadPrefix} from "./dump.js";
@@ -59,9 +59,8 @@ export function show(container, parameters, signal) {
   }
 
   const removePrefix = oneAtATime(async (prefix) => {
-    if (await deletePrefix(prefix)) {
+    if (await deletePrefix(prefix, rows.listedAt)) {
       showList();
-      update(shown); // the selected key may be among the deleted ones
     }
   });
 
@@ -92,7 +91,7 @@ function filterForm(shown, reload) {
       role: "search",
       onsubmit: (event) => {
         event.preventDefault();
-        const fields = Object.fromEntries(new FormData(event.target));
+        const fields = readForm(event.target);
         reload({
           prefix: fromLabel(fields.prefix),
           separator: fields.separator === SEPARATOR ? "" : fromLabel(fields.separator),
@@ -108,7 +107,7 @@ function filterForm(shown, reload) {
     field("Separator", {name: "separator", value: keyLabel(separatorOf(shown)), size: "2", autocomplete: "off"}),
     field("Contains", {name: "search", type: "search", value: keyLabel(shown.search ?? ""), spellcheck: "false"}),
     element("label", {class: "field inline"}, isInValues, element("span", {}, "also in values")),
-    field("As of revision", {name: "revision", type: "number", min: "1", value: shown.revision ?? "", placeholder: "current"}),
+    numberField("As of revision", {name: "revision", value: shown.revision ?? "", placeholder: "current"}),
     element("button", {type: "submit"}, "Show"),
     shown.revision
       ? button("Back to the current state", () => reload({revision: ""}))

@@ -3,8 +3,8 @@
 import {change} from "../api.js";
 import {keyLabel} from "../bytes.js";
 import {confirmChange} from "../dialog.js";
-import {counted, element, field} from "../dom.js";
-import {navigate} from "../location.js";
+import {counted, element, numberField} from "../dom.js";
+import {navigate, reloadView} from "../location.js";
 import {notify} from "../notices.js";
 import {Lease, TTL_S_MAX, leaseName, seconds} from "./lease.js";
 
@@ -13,11 +13,11 @@ const KEYS_NAMED_MAX = 10;
 export function grantLease() {
   return confirmChange({
     title: "New lease",
-    content: field("Seconds until it expires", {name: "ttl", type: "number", min: "1", max: TTL_S_MAX, value: "60", required: true}),
+    content: numberField("Seconds until it expires", {name: "ttl", max: TTL_S_MAX, value: "60", required: true}),
     submitLabel: "Create",
     kind: "primary",
     action: async ({ttl}) => {
-      const {ID: id, TTL: granted} = await change("lease/grant", {TTL: String(Number(ttl))});
+      const {ID: id, TTL: granted} = await change("lease/grant", {TTL: ttl});
       navigate("leases", {id});
       return `Created a lease of ${seconds(Number(granted))}.`;
     },
@@ -29,6 +29,7 @@ export async function revokeLease(id) {
   const keys = await readKeys(id);
   if (keys === null) {
     notify("The lease has already ended.");
+    reloadView();
     return {isDone: true, isUnknown: false};
   }
   return confirmChange({

@@ -16,14 +16,20 @@ export function leaseName(id) {
 }
 
 /** Return the decimal id of a lease with this name, or null if the text is no name. */
-export function parseLeaseName(text) {
+function parseLeaseName(text) {
   const [, sign, digits] = /^(-?)(?:0x)?([0-9a-f]{1,16})$/i.exec(text.trim()) ?? [];
   return digits ? checkedId(`${sign}${BigInt(`0x${digits}`)}`) : null;
 }
 
 /** Like `parseLeaseName`, for an address. Links have the decimal id, which has no letter and no leading zero. */
 export function parseLeaseParameter(text) {
-  return /^-?[1-9]\d*$/.test(text) ? checkedId(text) : parseLeaseName(text);
+  return (/^-?[1-9]\d*$/.test(text) ? checkedId(text) : null) ?? parseLeaseName(text);
+}
+
+/** Like `parseLeaseName`, for a typed name or decimal id. Digits that can be both are a name, unless only the id is in `leases`. */
+export function parseTypedLease(text, leases) {
+  const ids = [parseLeaseName(text), parseLeaseParameter(text.trim())].filter(Boolean);
+  return ids.find((id) => leases.some((lease) => lease.id === id)) ?? ids[0] ?? null;
 }
 
 function checkedId(id) {

@@ -1,9 +1,10 @@
 // Shows all leases. TTLs and keys are read only for the visible rows and the selected lease.
 
 import {READS_MAX, call} from "../api.js";
-import {counted, element, replaceChildren} from "../dom.js";
+import {counted, element, refreshChildren} from "../dom.js";
 import {isTemporary} from "../errors.js";
-import {errorView} from "../sign_in.js";
+import {every} from "../repeat.js";
+import {errorView, retryNotice} from "../sign_in.js";
 import {VirtualList} from "../virtual_list.js";
 import {Lease, REREAD_MS, seconds} from "./lease.js";
 
@@ -26,6 +27,8 @@ export class LeaseList {
     this.isReading = false;
     this.hasFailed = false;
     this.summary = element("div", {class: "summary", role: "status"});
+    /** Has the error of the last read, until all reads succeed again. It concerns the selected lease too. */
+    this.problem = element("div", {role: "status", hidden: true});
     this.empty = element("p", {class: "empty", hidden: true}, EMPTY);
     this.list = new VirtualList({
       label: "Leases",
@@ -66,8 +69,7 @@ export class LeaseList {
 
   /** Count down until the user leaves the view. */
   start() {
-    const timer = setInterval(() => document.hidden || this.#refresh(), TICK_MS);
-    this.signal.addEventListener("abort", () => clearInterval(timer));
+    every(TICK_MS, () => document.hidden || this.#refresh(), this.signal);
   }
 
   /** Draw the visible rows. This also re-reads stale data. */
@@ -90,6 +92,7 @@ export class LeaseList {
         await Promise.all(due.slice(start, start + READS_MAX).map((one) => one.read(this.signal)));
         this.#refresh();
       }
+      this.problem.hidden = true;
     } catch (error) {
       if (!this.signal.aborted) {
         this.#showError(error);
@@ -120,7 +123,8 @@ export class LeaseList {
   #showError(error) {
     this.loadedAt = -Infinity;
     this.hasFailed = !isTemporary(error);
-    replaceChildren(this.summary, this.hasFailed ? errorView(error, () => this.reload()) : `Trying again: ${error.message}`);
+    this.problem.hidden = false;
+    refreshChildren(this.problem, this.hasFailed ? errorView(error, () => this.reload()) : retryNotice(error));
   }
 }
 

@@ -1,25 +1,24 @@
 // The leases view: the list on the left, and the selected lease on the right.
 
 import {keyLabel} from "../bytes.js";
-import {button, element, field, replaceChildren} from "../dom.js";
-import {link, navigate} from "../location.js";
+import {button, element, field, readForm, replaceChildren} from "../dom.js";
+import {link, navigate, reloadView} from "../location.js";
 import {errorView} from "../sign_in.js";
 import {grantLease, revokeLease} from "./changes.js";
-import {parseLeaseName, parseLeaseParameter, seconds} from "./lease.js";
+import {parseLeaseParameter, parseTypedLease, seconds} from "./lease.js";
 import {LeaseList} from "./list.js";
 
 const KEYS_SHOWN_MAX = 1000;
-const NO_ID = "This is no lease ID. An ID has up to 16 hex digits, such as 694d77aa9e38260f.";
+const NO_ID = "This is no lease ID. An ID has up to 16 hex digits, such as 694d77aa9e38260f, or is a decimal number.";
 
 /** Show the view. Its parameter `id` is the selected lease. */
 export function show(container, parameters, signal) {
   const detail = element("section", {class: "detail", "aria-label": "Selected lease"});
   const remaining = element("dd");
-  let selectedText = "";
+  let selectedText = null;
   let drawn = null;
 
   const leases = new LeaseList({signal, onSelect: (id) => navigate("leases", {id}), onRefresh: drawDetail});
-  const reload = () => leases.reload();
 
   /** Replace the elements only if more than the remaining time has changed, because one may have the focus. */
   function drawDetail() {
@@ -32,20 +31,24 @@ export function show(container, parameters, signal) {
         detail,
         selectedText && button("Back to the leases", () => navigate("leases"), {class: "back"}),
         lease
-          ? [element("h1", {}, `Lease ${lease.name}`), leaseDetail(lease, remaining, reload)]
+          ? [element("h1", {}, `Lease ${lease.name}`), leaseDetail(lease, remaining)]
           : element("p", {class: "empty"}, selectedText ? NO_ID : "Select a lease to see its keys."),
       );
     }
   }
 
   function update({id = ""}) {
+    if (id === selectedText) {
+      leases.reload();
+    }
     selectedText = id;
     container.classList.toggle("has-detail", Boolean(id));
     leases.select(parseLeaseParameter(id));
   }
 
   container.append(
-    element("div", {class: "toolbar"}, openForm(), button("New lease", async () => (await grantLease()) && reload(), {class: "edit-only"})),
+    element("div", {class: "toolbar"}, openForm(leases), button("New lease", grantLease, {class: "edit-only"})),
+    leases.problem,
     element("div", {class: "panes"}, element("section", {class: "list", "aria-label": "Leases"}, leases.element), detail),
   );
   update(parameters);
@@ -53,11 +56,11 @@ export function show(container, parameters, signal) {
   return update;
 }
 
-/** Return a form that opens a lease by its name. Users who may not list all leases can still open their own. */
-function openForm() {
+/** Return a form that opens a lease by its ID. Users who may not list all leases can still open their own. */
+function openForm(list) {
   const onsubmit = (event) => {
     event.preventDefault();
-    navigate("leases", {id: parseLeaseName(new FormData(event.target).get("name")) ?? "invalid"});
+    navigate("leases", {id: parseTypedLease(readForm(event.target).name, list.leases) ?? "invalid"});
   };
   return element(
     "form",
@@ -67,21 +70,20 @@ function openForm() {
   );
 }
 
-function leaseDetail(lease, remaining, reload) {
+function leaseDetail(lease, remaining) {
   if (lease.readAt === null) {
     return element("p", {class: "empty"}, "Loading…");
   }
   if (lease.denial) {
-    return errorView(lease.denial, reload, "all keys of this lease");
+    return errorView(lease.denial, reloadView, "all keys of this lease");
   }
   if (lease.hasEnded) {
     return element("p", {class: "empty"}, "This lease has expired or was revoked.");
   }
   const pair = (name, value) => element("div", {}, element("dt", {}, name), value);
-  const revoke = async () => (await revokeLease(lease.id)) && reload();
   return [
     element("dl", {class: "metadata"}, pair("Granted", element("dd", {}, seconds(lease.granted))), pair("Remaining", remaining)),
-    element("div", {class: "toolbar edit-only"}, button("Revoke", revoke, {class: "danger"})),
+    element("div", {class: "toolbar edit-only"}, button("Revoke", () => revokeLease(lease.id), {class: "danger"})),
     element("h2", {}, "Keys"),
     keyLinks(lease),
   ];

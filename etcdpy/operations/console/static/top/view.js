@@ -2,14 +2,16 @@
 
 import {callConsole, encodeBytes} from "../api.js";
 import {fromLabel, keyLabel} from "../bytes.js";
-import {element, field, refreshChildren, table} from "../dom.js";
+import {element, field, numberField, readForm, refreshChildren, table} from "../dom.js";
+import {isTemporary} from "../errors.js";
 import {link, navigate} from "../location.js";
 import {repeat} from "../repeat.js";
+import {retryNotice} from "../sign_in.js";
 
 const DURATION_MS = 2000;
 
 /** Show the view until the user leaves it. Its parameters are `depth` and `separator`. */
-export async function show(container, parameters, signal) {
+export function show(container, parameters, signal, fail) {
   const separator = parameters.separator || "/";
   const depth = parameters.depth || "2";
   const request = {duration_ms: DURATION_MS, depth, separator: encodeBytes(separator)};
@@ -23,26 +25,31 @@ export async function show(container, parameters, signal) {
     }
     // Refusals come at once, so a refresh without this minimum duration would flood the members.
     const duration = new Promise((resolve) => setTimeout(resolve, DURATION_MS));
-    const report = await callConsole("top", request, signal);
+    const content = await callConsole("top", request, signal).then(reportTables, (error) => {
+      if (!isTemporary(error)) {
+        throw error;
+      }
+      return retryNotice(error);
+    });
     if (!paused.checked) {
-      refreshChildren(tables, reportTables(report));
+      refreshChildren(tables, content);
     }
     await duration;
   }
 
-  await repeat(refresh, 0, signal).ended;
+  repeat(refresh, 0, signal).ended.catch(fail);
 }
 
 function settingsForm(depth, separator, paused) {
   function submit(event) {
     event.preventDefault();
-    const fields = Object.fromEntries(new FormData(event.target));
+    const fields = readForm(event.target);
     navigate("top", {depth: fields.depth, separator: fields.separator === "/" ? "" : fromLabel(fields.separator)});
   }
   return element(
     "form",
     {class: "toolbar", onsubmit: submit},
-    field("Levels of a prefix", {name: "depth", type: "number", min: "1", max: "64", value: depth, required: true}),
+    numberField("Levels of a prefix", {name: "depth", max: "64", value: depth, required: true}),
     field("Separator", {name: "separator", value: keyLabel(separator), size: "4", required: true}),
     element("button", {type: "submit"}, "Apply"),
     element("label", {}, paused, " Pause"),

@@ -1,7 +1,7 @@
 // The database size compared with its quota, and the steps to free space.
 
 import {formatBytes} from "../cluster/units.js";
-import {element} from "../dom.js";
+import {adviceText, commandText, element} from "../dom.js";
 import {bar, swatch} from "./bar.js";
 
 /** Return the elements for the database section of a report. */
@@ -29,8 +29,8 @@ function step({text, command, frees_bytes: bytes}) {
   return element(
     "li",
     {},
-    text,
+    adviceText(text),
     bytes && ` This frees about ${formatBytes(bytes)}.`,
-    command && element("pre", {class: "value"}, command),
+    command && element("pre", {class: "value"}, commandText(command)),
   );
 }

@@ -2,9 +2,10 @@
 
 import {NO_TIMEOUT, callConsole, encodeBytes} from "../api.js";
 import {fromLabel, keyLabel} from "../bytes.js";
-import {element, field, replaceChildren} from "../dom.js";
-import {link, navigate} from "../location.js";
-import {errorView} from "../sign_in.js";
+import {adviceText, element, field, readForm} from "../dom.js";
+import {load} from "../loading.js";
+import {link, navigate, reloadView} from "../location.js";
+import {prefixErrorView} from "../permissions.js";
 import {databaseSummary} from "./database.js";
 import {keyTable, legend, prefixTable} from "./tables.js";
 
@@ -12,30 +13,16 @@ const PREFIXES_MAX = 50;
 const KEYS_MAX = 10;
 
 /** Show the view. Its parameters are `prefix` and `separator`. Every navigation starts a new scan. */
-export async function show(container, parameters, signal) {
+export function show(container, parameters, signal) {
   const prefix = parameters.prefix ?? "";
   const separator = parameters.separator || "/";
   const addressOf = (other) => link("usage", {...parameters, prefix: other});
-  const waiting = element("p", {class: "empty", role: "status"}, "Scanning the keys…");
   const toolbar = element("div", {class: "toolbar"}, scanForm(prefix, separator));
-  replaceChildren(container, waiting);
-  const request = {prefix: encodeBytes(prefix), separator: encodeBytes(separator), depth: 1};
-  let report;
-  try {
-    report = await callConsole("usage", {...request, prefixes_max: PREFIXES_MAX, keys_max: KEYS_MAX}, signal, NO_TIMEOUT);
-  } catch (error) {
-    if (!error.isPermissionDenied) {
-      throw error;
-    }
-    // The user needs the form to name another prefix.
-    const retry = () => show(container, parameters, signal).catch((next) => replaceChildren(container, errorView(next, retry)));
-    replaceChildren(container, toolbar, errorView(error, retry, prefix ? "all keys with this prefix" : "all keys"));
-    return;
-  }
-  signal.throwIfAborted();
-  replaceChildren(
-    container,
-    element(
+
+  async function scan() {
+    const request = {prefix: encodeBytes(prefix), separator: encodeBytes(separator), depth: 1};
+    const report = await callConsole("usage", {...request, prefixes_max: PREFIXES_MAX, keys_max: KEYS_MAX}, signal, NO_TIMEOUT);
+    return element(
       "div",
       {class: "usage"},
       report.database.size_bytes !== null && databaseSummary(report),
@@ -45,9 +32,13 @@ export async function show(container, parameters, signal) {
       prefixTable(report, prefix, addressOf),
       keyTable("Largest keys", report.largest_keys),
       keyTable("Most rewritten keys", report.rewritten_keys),
-      report.notes.map((note) => element("p", {class: "hint"}, note)),
-    ),
-  );
+      report.notes.map((note) => element("p", {class: "hint"}, adviceText(note))),
+    );
+  }
+
+  // The user needs the form to name another prefix.
+  const explain = (error) => [toolbar, prefixErrorView(error, reloadView, {view: "usage", parameters, signal})];
+  load(container, scan, {signal, progress: "Scanning the keys…", explain});
 }
 
 /** Return the breadcrumbs for a prefix. All but the last are links. */
@@ -66,7 +57,7 @@ function pathLinks(prefix, separator, addressOf) {
 function scanForm(prefix, separator) {
   function submit(event) {
     event.preventDefault();
-    const fields = Object.fromEntries(new FormData(event.target));
+    const fields = readForm(event.target);
     navigate("usage", {prefix: fromLabel(fields.prefix), separator: fields.separator === "/" ? "" : fromLabel(fields.separator)});
   }
   return element(

@@ -7,7 +7,7 @@ import {authenticate, call, callConsole, change, encodeBytes} from "../api.js";
 import {nameLabel} from "../bytes.js";
 import {confirmChange} from "../dialog.js";
 import {element, field, labelled} from "../dom.js";
-import {navigate} from "../location.js";
+import {navigate, reloadView} from "../location.js";
 import {notify} from "../notices.js";
 import {ACCESS_LABELS, describeKeys, describePermission, readRole, readUser} from "../permissions.js";
 import {currentSession, startSession} from "../session.js";
@@ -202,6 +202,7 @@ export async function revokePermission(role, {key, rangeEnd}) {
   const permissions = await read();
   if (!permissions.length) {
     notify(["The role no longer has a permission for ", describeKeys({key, rangeEnd}), "."]);
+    reloadView();
     return {isDone: true, isUnknown: false};
   }
   return confirmChange({

@@ -2,6 +2,7 @@
 
 import {call} from "../api.js";
 import {button, element} from "../dom.js";
+import {reloadView} from "../location.js";
 import {readUser} from "../permissions.js";
 import {currentUser, errorView} from "../sign_in.js";
 import {addRole, addUser, disableAuthentication, enableAuthentication, readPassword} from "./changes.js";
@@ -11,7 +12,7 @@ import {userPage} from "./user.js";
 const ROOT = "root";
 
 /** Return the elements of the page. Users without permission to list users see only their own roles. */
-export async function overview({signal, reload}) {
+export async function overview(signal) {
   const {enabled: isEnabled = false} = await call("auth/status", {}, signal);
   let lists;
   try {
@@ -20,18 +21,17 @@ export async function overview({signal, reload}) {
     if (!error.isPermissionDenied && !error.needsSignIn) {
       throw error;
     }
-    const own = currentUser() && (await userPage(currentUser(), {signal, reload}));
-    return [status(isEnabled), errorView(error, reload, "other users"), own];
+    const own = currentUser() && (await userPage(currentUser(), signal));
+    return [status(isEnabled), errorView(error, reloadView, "other users"), own];
   }
   const [{users = []}, {roles = []}] = lists;
   const tables = new Tables(users, roles);
   tables.fill(signal);
-  // A change that is done opens the new page itself.
-  const run = (add) => async () => (await add())?.isDone === false && reload();
+  const disable = button("Disable authentication", disableAuthentication, {class: "edit-only danger"});
   return [
-    status(isEnabled, isEnabled ? disableButton(reload) : enableControls(await missingForRoot(users, signal), reload)),
-    section("Users", button("Add user", run(addUser)), tables.users),
-    section("Roles", button("Add role", run(addRole)), tables.roles),
+    status(isEnabled, isEnabled ? disable : enableControls(await missingForRoot(users, signal))),
+    section("Users", button("Add user", addUser), tables.users),
+    section("Roles", button("Add role", addRole), tables.roles),
   ];
 }
 
@@ -63,17 +63,11 @@ function status(isEnabled, ...controls) {
   );
 }
 
-function disableButton(reload) {
-  const disable = async () => (await disableAuthentication()) && reload();
-  return button("Disable authentication", disable, {class: "edit-only danger"});
-}
-
-function enableControls(missing, reload) {
-  const enable = async () => (await enableAuthentication()) && reload();
+function enableControls(missing) {
   return element(
     "div",
     {class: "toolbar edit-only"},
-    button("Enable authentication", enable, {disabled: Boolean(missing)}),
+    button("Enable authentication", enableAuthentication, {disabled: Boolean(missing)}),
     element("span", {class: "hint"}, missing),
   );
 }

@@ -6,13 +6,12 @@ import {ACCESS_LABELS, describeKeys, readRole} from "../permissions.js";
 import {deleteRole, grantPermission, revokePermission} from "./changes.js";
 
 /** Return the elements of the page. */
-export async function rolePage(name, {signal, reload}) {
+export async function rolePage(name, signal) {
   const isRoot = name === "root";
-  const run = (change) => async () => (await change()) && reload();
   const rows = (await readRole(name, signal)).map((one) => [
     ACCESS_LABELS[one.access],
     describeKeys(one),
-    !isRoot && button("Revoke", run(() => revokePermission(name, one)), {class: "edit-only root-only"}),
+    !isRoot && button("Revoke", () => revokePermission(name, one), {class: "edit-only root-only"}),
   ]);
   return element(
     "section",
@@ -22,8 +21,8 @@ export async function rolePage(name, {signal, reload}) {
     element(
       "div",
       {class: "toolbar edit-only root-only"},
-      !isRoot && button("Grant permission", run(() => grantPermission(name))),
-      button("Delete role", async () => (await deleteRole(name))?.isDone === false && reload(), {class: "danger"}),
+      !isRoot && button("Grant permission", () => grantPermission(name)),
+      button("Delete role", () => deleteRole(name), {class: "danger"}),
     ),
     element("h2", {}, "Permissions"),
     rows.length ? table("Permissions", ["Access", "Keys", ""], rows) : element("p", {class: "empty"}, "The role has no permissions."),

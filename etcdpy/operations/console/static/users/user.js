@@ -7,14 +7,13 @@ import {changePassword, deleteUser, grantRole, revokeRole} from "./changes.js";
 import {roleLink} from "./links.js";
 
 /** Return the elements of the page. */
-export async function userPage(name, {signal, reload}) {
+export async function userPage(name, signal) {
   const roles = await readUser(name, signal);
   const permissions = await Promise.all(roles.map((role) => readRole(role, signal)));
-  const run = (change) => async () => (await change()) && reload();
   const rows = roles.map((role, index) => [
     roleLink(role),
     permissions[index].map((one) => element("div", {}, describePermission(one))),
-    button("Revoke", run(() => revokeRole(name, role)), {class: "edit-only root-only", "aria-label": `Revoke role ${nameLabel(role)}`}),
+    button("Revoke", () => revokeRole(name, role), {class: "edit-only root-only", "aria-label": `Revoke role ${nameLabel(role)}`}),
   ]);
   return element(
     "section",
@@ -23,9 +22,9 @@ export async function userPage(name, {signal, reload}) {
     element(
       "div",
       {class: "toolbar edit-only root-only"},
-      button("Grant role", run(() => grantRole(name, roles))),
+      button("Grant role", () => grantRole(name, roles)),
       button("Change password", () => changePassword(name)),
-      button("Delete user", async () => (await deleteUser(name))?.isDone === false && reload(), {class: "danger"}),
+      button("Delete user", () => deleteUser(name), {class: "danger"}),
     ),
     element("h2", {}, "Roles"),
     rows.length ? table("Roles", ["Role", "Permissions", ""], rows) : element("p", {class: "empty"}, "The user has no roles and can read no keys."),

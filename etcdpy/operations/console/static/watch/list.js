@@ -3,6 +3,7 @@
 import {containing, keyLabel} from "../bytes.js";
 import {button, counted, element} from "../dom.js";
 import {link, navigate} from "../location.js";
+import {every} from "../repeat.js";
 import {ROW_HEIGHT, VirtualList} from "../virtual_list.js";
 import {shorten} from "./events.js";
 
@@ -18,13 +19,14 @@ const TIME = new Intl.DateTimeFormat("en-GB", {timeStyle: "medium"});
 export class EventList {
   /** `state` is an element that is shown above the list. */
   constructor(state, signal) {
-    // Each list is ordered oldest first.
+    // Each list is ordered oldest first. An item with `gap` is no event, but marks where some are missing.
     this.events = [];
     this.matching = [];
     this.arrived = [];
     this.arrivedCount = 0;
     this.arrivedBytes = 0;
     this.total = 0;
+    this.gaps = 0;
     /** Tests whether bytes match, or null. */
     this.filter = null;
     this.isPaused = false;
@@ -35,7 +37,12 @@ export class EventList {
       label: "Events, newest first",
       role: "grid",
       render: (index) => eventRow(this.matching.at(-1 - index)),
-      onActivate: (index, event) => event.type === "keydown" && navigate("keys", {key: this.matching.at(-1 - index).key}),
+      onActivate: (index, event) => {
+        const {key} = this.matching.at(-1 - index);
+        if (key && event.type === "keydown") {
+          navigate("keys", {key});
+        }
+      },
     });
     const buttons = element("span", {class: "toolbar"}, this.pause, button("Clear", () => this.clear()));
     const headings = element(
@@ -52,8 +59,19 @@ export class EventList {
       this.list.element,
     );
     NARROW.addEventListener("change", () => this.#show(), {signal});
-    const timer = setInterval(() => this.#draw(), DRAW_MS);
-    signal.addEventListener("abort", () => clearInterval(timer));
+    every(DRAW_MS, () => this.#draw(), signal);
+  }
+
+  /** All events, including those that are not drawn yet. */
+  get all() {
+    return this.events.concat(this.arrived);
+  }
+
+  /** Separate the events so far from later ones with a row that has this text. */
+  addGap(gap) {
+    if (this.all.length) {
+      this.add([{gap, key: "", value: ""}]);
+    }
   }
 
   /** Add events. They are drawn after a short delay or, if the list is paused, when the user resumes it. */
@@ -95,7 +113,7 @@ export class EventList {
       return;
     }
     const added = this.#select(this.arrived).length;
-    this.events = latest(this.events.concat(this.arrived));
+    this.events = latest(this.all);
     this.total += this.arrivedCount;
     [this.arrived, this.arrivedCount, this.arrivedBytes] = [[], 0, 0];
     this.list.active += this.list.active && added;
@@ -106,6 +124,7 @@ export class EventList {
 
   #show() {
     this.matching = this.#select(this.events);
+    this.gaps = this.matching.filter(({gap}) => gap).length;
     this.list.rowHeight = NARROW.matches ? NARROW_ROW_HEIGHT : ROW_HEIGHT;
     this.list.setCount(this.matching.length);
     this.empty.hidden = this.matching.length > 0;
@@ -122,13 +141,13 @@ export class EventList {
     for (const one of events.filter(({testedWith}) => testedWith !== filter)) {
       [one.testedWith, one.isMatch] = [filter, filter(one.key) || filter(one.value)];
     }
-    return events.filter(({isMatch}) => isMatch);
+    return events.filter(({isMatch, gap}) => isMatch || gap);
   }
 
   #summarize() {
-    const kept = counted(this.events.length, "event");
+    const kept = counted(this.events.length - this.gaps, "event");
     const parts = [
-      this.filter ? `${this.matching.length.toLocaleString("en")} of ${kept}` : kept,
+      this.filter ? `${(this.matching.length - this.gaps).toLocaleString("en")} of ${kept}` : kept,
       this.total > this.events.length && `the latest of ${this.total.toLocaleString("en")}`,
       this.isPaused && `paused, ${this.arrivedCount.toLocaleString("en")} more have arrived`,
     ];
@@ -150,8 +169,11 @@ function sizeOf({key, value}) {
   return key.length + value.length;
 }
 
-function eventRow({type, key, value, revision, time}) {
+function eventRow({type, key, value, revision, time, gap}) {
   const cell = (name, ...content) => element("span", {class: name, role: "gridcell"}, ...content);
+  if (gap) {
+    return element("div", {class: "row gap", role: "row"}, cell("content", gap));
+  }
   // The list has the focus, and Enter opens the key of the active row.
   const open = (text, parameters, label) => {
     return element("a", {href: link("keys", {key, ...parameters}), tabindex: "-1", "aria-label": label}, text);

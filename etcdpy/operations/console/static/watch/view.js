@@ -1,16 +1,16 @@
 // The events view: a live list of changes to the keys under a prefix.
 
 import {fromLabel, keyLabel} from "../bytes.js";
-import {element, field, replaceChildren} from "../dom.js";
-import {localNotice, readRange} from "../keys/reads.js";
+import {element, field, numberField, readForm, replaceChildren} from "../dom.js";
+import {localNotice} from "../keys/reads.js";
 import {navigate} from "../location.js";
-import {readableKeys} from "../permissions.js";
-import {repeat} from "../repeat.js";
-import {errorView} from "../sign_in.js";
-import {followEvents, probeRequest} from "./events.js";
+import {prefixErrorView} from "../permissions.js";
+import {currentSession} from "../session.js";
+import {followEvents, startPosition} from "./events.js";
 import {EventList} from "./list.js";
 
-const PROBE_MS = 5000;
+/** The last watch of each session, which continues if the user goes back to it. */
+const lastWatches = new WeakMap();
 
 /** Show the view. Its parameters are `prefix`, `revision` (the first one) and `search`. */
 export function show(container, parameters, signal) {
@@ -24,43 +24,53 @@ export function show(container, parameters, signal) {
 
   // Leaving the view removes the filter field, which then reports its change. That must not lead back here.
   const open = (changes) => signal.aborted || navigate("watch", {...shown, ...changes});
+  const filter = filterField(open, list);
 
-  async function follow() {
+  async function follow(prefix, position) {
     leaving.abort();
     leaving = new AbortController();
     const stopped = AbortSignal.any([signal, leaving.signal]);
-    list.clear();
-    state.textContent = "Connecting…";
-    const {prefix = "", revision = ""} = shown;
-    // A watch stays silent if the token expires or the member loses its quorum. A read notices both.
-    // The watch itself reports all other errors.
-    const probing = new AbortController();
-    repeat(() => readRange(probeRequest(prefix), stopped).catch(() => {}), PROBE_MS, probing.signal);
+    replaceChildren(state, "Connecting…");
     try {
-      for await (const {events, message} of followEvents({prefix, revision, signal: stopped})) {
+      for await (const {events, gap, message} of followEvents(prefix, position, stopped)) {
         if (events) {
           list.add(events);
+        } else if (gap) {
+          list.addGap(gap);
         } else {
           state.textContent = message;
         }
       }
     } catch (error) {
-      probing.abort();
       if (!stopped.aborted) {
-        const message = errorView(error, follow, prefix ? "all keys with this prefix" : "all keys");
-        replaceChildren(state, message, error.isPermissionDenied && readableKeys("watch", stopped));
+        const retry = () => follow(prefix, position);
+        replaceChildren(state, prefixErrorView(error, retry, {view: "watch", parameters: {prefix}, signal: stopped}));
       }
     }
+  }
+
+  function start({prefix = "", revision = ""}) {
+    const last = lastWatches.get(currentSession());
+    const isResumed = window.history.state?.isVisited && last?.prefix === prefix && last.revision === revision;
+    const position = isResumed ? last.position : startPosition(revision);
+    const events = isResumed ? last.list.all : [];
+    lastWatches.set(currentSession(), {prefix, revision, position, list});
+    list.clear();
+    list.add(events);
+    follow(prefix, position);
   }
 
   function update(next) {
     const isSame = shown.prefix === next.prefix && shown.revision === next.revision && toolbar.hasChildNodes();
     shown = next;
+    filter.control.value = keyLabel(next.search ?? "");
     list.setFilter(next.search ?? "");
     if (!isSame) {
-      replaceChildren(toolbar, rangeForm(shown, open), filterField(shown, open, list));
-      follow();
+      replaceChildren(toolbar, rangeForm(shown, open), filter);
+      start(shown);
     }
+    // Back and Forward lead to an entry with this state, and a link to one without.
+    window.history.replaceState({isVisited: true}, "");
   }
 
   update(parameters);
@@ -74,20 +84,19 @@ function rangeForm(shown, open) {
       class: "toolbar",
       onsubmit: (event) => {
         event.preventDefault();
-        const {prefix, revision} = Object.fromEntries(new FormData(event.target));
+        const {prefix, revision} = readForm(event.target);
         open({prefix: fromLabel(prefix), revision});
       },
     },
     field("Prefix", {name: "prefix", value: keyLabel(shown.prefix ?? ""), spellcheck: "false", autocomplete: "off"}),
-    field("From revision", {name: "revision", type: "number", min: "1", value: shown.revision ?? "", placeholder: "now"}),
+    numberField("From revision", {name: "revision", value: shown.revision ?? "", placeholder: "now"}),
     element("button", {type: "submit"}, "Watch"),
   );
 }
 
-function filterField(shown, open, list) {
+function filterField(open, list) {
   return field("Contains", {
     type: "search",
-    value: keyLabel(shown.search ?? ""),
     spellcheck: "false",
     oninput: (event) => list.setFilter(fromLabel(event.target.value)),
     onchange: (event) => open({search: fromLabel(event.target.value)}),
