@@ -349,7 +349,7 @@ def _responding_members(visits: list[Visit], hashes: dict[Visit, Hash | str]) ->
     return [
         SeenMember(
             id=member_id,
-            is_learner=visit.contact.status is not None and visit.contact.status.isLearner,
+            is_learner=visit.contact.is_learner,
             contact=visit.contact,
             hash=hashes.get(visit),
         )
