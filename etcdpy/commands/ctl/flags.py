@@ -7,6 +7,7 @@ from typing import Final
 
 from etcdpy.commands.commandline.parser import Flag
 from etcdpy.operations.invocation.options import Seconds
+from etcdpy.state.usage import DEPTH_DEFAULT, PREFIXES_DEFAULT
 
 # Environment variable that stops the gRPC library from logging failed handshakes. It must be set before
 # `grpc` is imported.
