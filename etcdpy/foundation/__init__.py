@@ -19,6 +19,7 @@
     addresses       splits and joins `host:port`
     repeats         limits how often an event is logged
     periodic        periodic actions that share one timer
+    threads         blocking work that must not delay the exit
     systems         the differences between operating systems
     standard_streams  their encoding, and replacements for those that are closed
     interruption    cleanup when a signal ends a tool

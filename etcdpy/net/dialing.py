@@ -6,15 +6,14 @@ Go, the next address is tried while the first is still silent, and the first con
 
 import asyncio
 import socket
-import threading
 from collections.abc import Awaitable, Callable, Sequence
-from concurrent.futures import Future
 from contextlib import suppress
 from copy import copy
 from typing import TYPE_CHECKING, Any, Final, cast
 
 lazy from aiohappyeyeballs import start_connection
 
+from etcdpy.foundation import threads
 from etcdpy.foundation.systems.sockets import check_port, connect_timeout, dialed_host, error_reason
 from etcdpy.net.name_lookups import find_addresses
 
@@ -60,21 +59,19 @@ def dial_blocking(host: str, port: int, timeout_s: float, found: Sequence[Addres
         found: the host's addresses, if the caller has looked them up.
     """
     found = found or socket.getaddrinfo(dialed_host(host), port, 0, socket.SOCK_STREAM)
-    result: Future[socket.socket] = Future()
 
-    def run() -> None:
+    def run() -> socket.socket:
         try:
             # The default loop of Windows would tie the socket to its completion port.
             with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
-                result.set_result(runner.run(_Race(None).run(found, connect_timeout(timeout_s))))
-        except Exception as error:  # noqa: BLE001  # raised again by `result`
-            if isinstance(error, OSError) and (error.errno or 0) > 0:
+                return runner.run(_Race(None).run(found, connect_timeout(timeout_s)))
+        except OSError as error:
+            if (error.errno or 0) > 0:
                 error.strerror = error_reason(error)  # asyncio says "Connect call failed" for every cause
-            result.set_exception(error)
+            raise
 
     # The calling thread may already run an event loop, so the race needs a thread of its own.
-    threading.Thread(target=run, name="etcdpy-dial", daemon=True).start()
-    connection = result.result()
+    connection = threads.start(run).result()
     connection.settimeout(timeout_s)
     return connection
 

@@ -9,11 +9,13 @@ import ipaddress
 import socket
 import threading
 from collections.abc import Callable
-from concurrent.futures import Future
 from pathlib import Path
+lazy from concurrent.futures import Future
 
 lazy import dns.exception
 lazy import dns.resolver
+
+from etcdpy.foundation import threads
 
 # Maximum number of concurrent lookups. A cluster needs only a few per member.
 LOOKUPS_MAX = 256
@@ -77,30 +79,19 @@ async def _look_up(resolve: Callable[[str], list[str]], name: str) -> list[str]:
         if result is None:
             if len(_running) >= LOOKUPS_MAX:
                 raise OSError(f"lookup {name}: {LOOKUPS_MAX} other names are waiting for the resolver")
-            result = Future()
-            result.set_running_or_notify_cancel()  # keep one caller from cancelling the shared future
-            # Use a daemon thread, so that a hanging lookup does not keep the process from exiting.
-            thread = threading.Thread(
-                target=_run, args=(resolve, name, result), name="etcdpy-lookup", daemon=True
-            )
             try:
-                thread.start()
+                result = threads.start(_run, resolve, name)
             except RuntimeError as error:
                 raise OSError(f"lookup {name}: {error}") from error
             _running[resolve, name] = result
     return await asyncio.wrap_future(result)
 
 
-def _run(resolve: Callable[[str], list[str]], name: str, result: Future[list[str]]) -> None:
+def _run(resolve: Callable[[str], list[str]], name: str) -> list[str]:
     try:
-        try:
-            found = resolve(name)
-        finally:
-            with _lock:
-                del _running[resolve, name]
-    except OSError as error:
-        result.set_exception(error)
+        return resolve(name)
     except ValueError as error:  # the name cannot be encoded
-        result.set_exception(OSError(f"lookup {name}: invalid host name: {error}"))
-    else:
-        result.set_result(found)
+        raise OSError(f"lookup {name}: invalid host name: {error}") from None
+    finally:
+        with _lock:
+            del _running[resolve, name]

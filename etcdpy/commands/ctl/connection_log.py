@@ -13,7 +13,7 @@ lazy from concurrent.futures import Future
 from etcdpy.commands.ctl.log_lines import log_line
 lazy from etcdpy.client.settings import Endpoint, Settings
 lazy from etcdpy.commands.ctl.ineffective import warn_of_unused_proxy
-lazy from etcdpy.operations.doctor import threads
+lazy from etcdpy.foundation import threads
 lazy from etcdpy.operations.doctor.causes import Failure
 lazy from etcdpy.operations.doctor.connection import diagnose
 lazy from etcdpy.operations.doctor.report import safe_text

@@ -22,10 +22,10 @@ from etcdpy.client.settings import BadEndpoint, Endpoint
 from etcdpy.commands.commandline.table import columns_text, table_text
 from etcdpy.commands.ctl.client import go_error_text, open_quiet_client
 from etcdpy.commands.ctl.printer import write
+from etcdpy.foundation import threads
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.foundation.systems.terminal import clear_screen_text
 from etcdpy.foundation.text_input import text_bytes
-from etcdpy.operations.doctor import threads
 from etcdpy.operations.doctor.urls import WITHHELD, full_url, is_local, may_receive_token
 from etcdpy.operations.invocation.errors import (
     EXIT_BAD_ARGUMENTS,

@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, Final
 
+from etcdpy.foundation import threads
 from etcdpy.net.tasks import cancel_all
 from etcdpy.operations.console.member_calls import client_tls
-from etcdpy.operations.doctor import threads
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
 lazy from etcdpy.client.settings import Settings
 lazy from etcdpy.config.settings import Config

@@ -12,10 +12,10 @@ lazy from google.protobuf.message import Message
 from etcdpy.api.rpc.grpc.errors import to_rpc_error
 from etcdpy.client.errors import DeadlineExceeded, EtcdError, Unavailable, error_from_status
 from etcdpy.foundation.metrics import exposition
+from etcdpy.foundation.threads import complete
 from etcdpy.operations.doctor.certificates import certificates_in
 from etcdpy.operations.doctor.metrics import parse_metrics
 from etcdpy.operations.doctor.observations import ClockOffset, Contact, TlsPort
-from etcdpy.operations.doctor.threads import complete
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.api.rpc.grpc.member_view import MemberView
 lazy from etcdpy.client.rpcs import UnaryRpc

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import EtcdError
-from etcdpy.operations.doctor import threads
+from etcdpy.foundation import threads
 from etcdpy.operations.doctor.visits import NO_RESPONSE, error_text
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.operations.doctor.observations import Accounts

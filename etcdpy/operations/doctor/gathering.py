@@ -27,9 +27,9 @@ from etcdpy.client.settings import BadEndpoint
 from etcdpy.client.sync_async import run_sync
 from etcdpy.client.transport.caller import Caller
 from etcdpy.client.transport.sync_transport import SyncTransport
+from etcdpy.foundation import threads
 from etcdpy.foundation.deployment import own_deployment_label
 from etcdpy.foundation.redaction import hide_in_setting
-from etcdpy.operations.doctor import threads
 from etcdpy.operations.doctor.accounts import read_accounts
 from etcdpy.operations.doctor.causes import Cause, Failure
 from etcdpy.operations.doctor.certificates import certificates_in

@@ -15,7 +15,7 @@ from dataclasses import replace
 from itertools import permutations
 from typing import Final
 
-from etcdpy.operations.doctor import threads
+from etcdpy.foundation import threads
 lazy from etcdpy.operations.doctor.observations import Metrics
 lazy from etcdpy.operations.doctor.visits import Visit
 

@@ -1,6 +1,6 @@
 """Finds out what runs at a member's peer URLs, without sending the client's credentials."""
 
-from etcdpy.operations.doctor import threads
+from etcdpy.foundation import threads
 from etcdpy.operations.doctor.observations import PeerAnswer
 from etcdpy.operations.doctor.sockets import PageNotFound
 from etcdpy.state.cluster.founding import FOUNDING_PATH

@@ -17,9 +17,9 @@ from email.utils import mktime_tz, parsedate_tz
 from typing import Final
 
 from etcdpy.client.settings import Endpoint, Tls, proxy_for
+from etcdpy.foundation import threads
 from etcdpy.foundation.systems.sockets import dialed_host
 from etcdpy.net.dialing import dial_blocking
-from etcdpy.operations.doctor import threads
 from etcdpy.operations.doctor.causes import Cause, ConnectionFailed, error_reason
 from etcdpy.operations.doctor.certificates import server_certificates, unverified_context, verify
 from etcdpy.operations.doctor.observations import ClockOffset, TlsPort

@@ -9,7 +9,7 @@ from typing import Final
 
 from etcdpy.client import rpcs
 from etcdpy.client.errors import Cancelled, DeadlineExceeded, EtcdError, Unavailable
-from etcdpy.operations.doctor import threads
+from etcdpy.foundation import threads
 from etcdpy.operations.doctor.observations import Hash, Write
 from etcdpy.operations.doctor.sources import AUTH_ERRORS
 from etcdpy.proto import rpc_pb2 as pb

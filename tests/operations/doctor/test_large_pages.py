@@ -6,7 +6,7 @@ from contextlib import suppress
 import pytest
 
 from etcdpy.client.settings import Endpoint
-from etcdpy.operations.doctor import threads
+from etcdpy.foundation import threads
 from etcdpy.operations.doctor.metrics import parse_metrics
 from etcdpy.operations.doctor.sockets import PAGE_BYTES_MAX, Dialer
 

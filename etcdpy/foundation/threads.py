@@ -1,4 +1,4 @@
-"""Runs blocking work in daemon threads, so that a hung member cannot block other queries or process exit."""
+"""Runs blocking work in daemon threads. Unlike in a pool, hung work delays no other work and no exit."""
 
 import threading
 from collections.abc import Callable, Iterable
@@ -7,11 +7,14 @@ from functools import partial
 
 
 def start[T](work: Callable[..., T], *arguments: object) -> Future[T]:
-    """Call a function in a new thread. The future cannot be cancelled."""
+    """Call a function in a new thread. The future cannot be cancelled.
+
+    Raises RuntimeError if no thread can start.
+    """
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()
     arguments = (future, partial(work, *arguments))
-    threading.Thread(target=complete, args=arguments, name="etcdpy-doctor", daemon=True).start()
+    threading.Thread(target=complete, args=arguments, name="etcdpy-work", daemon=True).start()
     return future
 
 
