@@ -169,8 +169,8 @@ def test_missing_permission_is_raised_at_the_start(either_servers, connect_runni
             root.user_add(user, "secret")
             root.role_add(user)
             root.user_grant_role(user, user)
-        root.role_grant_permission("app", prefix("job/"), "readwrite")
-        root.role_grant_permission("app", prefix("other/"), "read")
+        root.role_grant_permission("app", "readwrite", prefix("job/"))
+        root.role_grant_permission("app", "read", prefix("other/"))
         root.auth_enable()
         client = connect_running(server.endpoint, user="app", password="secret", timeout=WAIT_S)
         with pytest.raises(PermissionDenied):
