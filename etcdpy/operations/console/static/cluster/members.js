@@ -6,6 +6,7 @@ import {otherErrors} from "./cluster.js";
 import {formatBytes, formatNumber} from "./units.js";
 
 const UNKNOWN = "–";
+const LAG = "Lag";
 
 /** The columns: each has a heading, and a function that builds a cell from a member, its report and the cluster. */
 const COLUMNS = [
@@ -14,6 +15,7 @@ const COLUMNS = [
   ["Version", (_, {status}) => status?.version ?? UNKNOWN],
   ["Database", databaseCell],
   ["Raft", raftCell],
+  [LAG, (_, {lagSeconds}) => (lagSeconds === undefined ? UNKNOWN : `${formatNumber(lagSeconds)} s`)],
   ["Round trip", roundTripCell],
   ["Alarms and errors", problemsCell],
 ];
@@ -27,6 +29,8 @@ export class MemberTable {
     this.rows = new Map();
     this.body = element("tbody", {role: "rowgroup"});
     const headings = COLUMNS.map(([heading]) => element("th", {role: "columnheader", scope: "col"}, heading));
+    this.lagHeading = headings.find(({textContent}) => textContent === LAG);
+    this.lagHeading.hidden = true;
     const actionHeading = element("th", {role: "columnheader", scope: "col", class: "edit-only root-only"}, "Actions");
     // The ARIA roles are explicit, because browsers drop the implicit ones when the rows are shown as cards.
     this.element = element(
@@ -41,15 +45,19 @@ export class MemberTable {
     );
   }
 
-  /** Show the current state of the cluster. */
-  refresh() {
+  /** Show the current state of the cluster. `findings` is doctor's report, which has the lag of each replica. */
+  refresh(findings) {
     const {members, reports} = this.cluster;
+    const replicas = findings?.members?.filter(({lag_seconds: seconds}) => Number.isInteger(seconds)) ?? [];
+    const lags = new Map(replicas.map(({id, lag_seconds: seconds}) => [BigInt(`0x${id}`).toString(), seconds]));
+    this.lagHeading.hidden = !lags.size;
     for (const member of members) {
       if (!this.rows.has(member.ID)) {
         this.rows.set(member.ID, this.#createRow());
       }
       const cells = this.rows.get(member.ID).children;
-      const report = reports.get(member.ID) ?? {};
+      const report = {...reports.get(member.ID), lagSeconds: lags.get(member.ID)};
+      cells[this.lagHeading.cellIndex].hidden = !lags.size;
       COLUMNS.forEach(([, content], index) => refreshChildren(cells[index], content(member, report, this.cluster)));
       const offered = this.actions.filter(({isOffered}) => isOffered(member, this.cluster));
       const name = this.cluster.name(member.ID);

@@ -17,11 +17,11 @@ export function show(container, _parameters, signal, fail) {
   const health = element("section", {role: "status", "aria-label": "Health"});
   const activity = element("section", {class: "charts", "aria-label": "Recent activity"});
   let report = null;
-  const showReport = () => refreshChildren(health, summary(report, cluster));
-  const cluster = new Cluster(() => {
-    showReport();
-    table.refresh();
-  }, signal);
+  const showReport = () => {
+    refreshChildren(health, summary(report, cluster));
+    table.refresh(report);
+  };
+  const cluster = new Cluster(showReport, signal);
   const table = new MemberTable(cluster, MEMBER_ACTIONS, (action, member) => action(member, cluster));
   const maintenance = element(
     "div",
