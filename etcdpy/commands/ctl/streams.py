@@ -115,7 +115,10 @@ class ResumingWatch(WatchStream):
                     if all(watch.stage is Stage.OPEN for watch in self._watches):
                         self.request_progress()
                         requested_at = time.monotonic()
-            yield from self.take(interval_s) or [None]
+            if responses := self.take(interval_s):
+                yield from responses
+            else:
+                yield None
 
     def responses(self) -> Generator[pb.WatchResponse]:
         """Yield the responses of `take` one by one."""
