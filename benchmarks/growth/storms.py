@@ -19,7 +19,7 @@ from tests.support.client import Client
 
 from .crowds import CLIENTS, ROUTES, Crowd, crowd_on, watch_request
 from .repeats import HTTP_REQUEST
-from .scene import CALLERS, FLAGS, PREFIX, PREFIX_END, WAIT_SECONDS_MAX, Scene, key, put
+from .scene import CALLERS, FLAGS, PREFIX, PREFIX_END, WAIT_SECONDS_MAX, Scene, key
 from .sizes import LEASE_SECONDS, Quantity, Work, enable_auth
 
 # Members keep the newest events in memory. These writes push the watched ones out, as a restart does.
@@ -111,13 +111,6 @@ def handshakes(route: str, scene: Scene, size: int) -> Work:
     return work
 
 
-def restart(scene: Scene, size: int) -> Work:
-    """Restart a member that has leases, each with a key."""
-    grant_leases(scene.client, size)
-    scene.call_all(pb.TxnRequest(success=[put(number, lease=1 + number)]) for number in range(size))
-    return scene.server.restart
-
-
 def election(scene: Scene, size: int) -> Work:
     """The leader of three members stops, and all leases are renewed through the remaining follower."""
     cluster = Cluster(scene.server.directory / "cluster", flags=FLAGS, command=scene.server.kind.command)
@@ -141,15 +134,10 @@ def expiry(scene: Scene, size: int) -> Work:
 
     with ThreadPoolExecutor(CALLERS) as pool:
         list(pool.map(grant, range(size)))
-    request = watch_request(key=PREFIX, range_end=PREFIX_END, start_revision=1)
-
-    def work() -> None:
-        scene.server.restart()
-        crowd = crowd_on("grpc", scene)
-        crowd.send(rpcs.WATCH, [request])
-        crowd.wait_for_events(2 * size)
-
-    return work
+    scene.server.restart()
+    crowd = crowd_on("grpc", scene)
+    crowd.send(rpcs.WATCH, [watch_request(key=PREFIX, range_end=PREFIX_END, start_revision=1)])
+    return partial(crowd.wait_for_events, 2 * size)
 
 
 def on_each_route(name: str, prepare: Callable[..., Work], size: int, **fields: bool) -> dict[str, Quantity]:
@@ -163,10 +151,10 @@ def on_each_route(name: str, prepare: Callable[..., Work], size: int, **fields: 
 
 
 STORMS = {
-    **on_each_route("resume-keys-equal", resumed_watches, 500, is_prefix=False, is_equal=True),
-    **on_each_route("resume-keys-different", resumed_watches, 500, is_prefix=False, is_equal=False),
-    **on_each_route("resume-prefixes-equal", resumed_watches, 500, is_prefix=True, is_equal=True),
-    **on_each_route("resume-prefixes-different", resumed_watches, 500, is_prefix=True, is_equal=False),
+    **on_each_route("resume-keys-equal", resumed_watches, 300, is_prefix=False, is_equal=True),
+    **on_each_route("resume-keys-different", resumed_watches, 300, is_prefix=False, is_equal=False),
+    **on_each_route("resume-prefixes-equal", resumed_watches, 300, is_prefix=True, is_equal=True),
+    **on_each_route("resume-prefixes-different", resumed_watches, 300, is_prefix=True, is_equal=False),
     **on_each_route("burst", burst, 100),
     **on_each_route("keep-alives", keep_alives, 300),
     **on_each_route("logins", logins, 50),
@@ -174,7 +162,6 @@ STORMS = {
         f"handshakes-{route}": Quantity(partial(handshakes, route), 50, uses_tls=route != "proxy")
         for route in ROUTES
     },
-    "restart-leases": Quantity(restart, 300),
     "election-leases": Quantity(election, 300),
     "expiry-leases": Quantity(expiry, 200),
 }

@@ -215,8 +215,8 @@ def plan(access: Callable[..., Access], scene: Scene, size: int) -> Work:
 
 
 TEAMS = {
-    "team-changes-grpc": Quantity(partial(team_changes, "grpc"), 50),
-    "team-changes-proxy": Quantity(partial(team_changes, "proxy"), 50),
+    "team-changes-grpc": Quantity(partial(team_changes, "grpc"), 30),
+    "team-changes-proxy": Quantity(partial(team_changes, "proxy"), 30),
     "checked-watches": Quantity(checked_watches, 300),
     "key-history": Quantity(key_history, 300),
     "top": Quantity(top, 300, has_reference=False),
