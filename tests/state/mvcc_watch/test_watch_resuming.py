@@ -81,3 +81,20 @@ def test_a_compaction_ends_only_those_of_a_cohort_that_need_its_revisions(store,
     assert sorted(sink.compactions) == [(watch_id, 10) for watch_id in range(8)]
     for watch_id in range(8, ROWS):
         assert sum(len(keys) for _, keys in sink.keys(watch_id)) == 2 * ROWS - watch_id
+
+
+def test_no_pass_relies_on_a_hold_that_a_sink_has_just_released(store, sink):
+    hub = WatchHub(store)
+    put(store, hub, b"a")
+    put(store, hub, b"a")
+    held = hub.watch(b"a", watch_id=0, sink=sink)
+    store.write((b"a", b"v"))
+    hub.put_off(store.revision, [(b"a", b"a")])
+    put(store, hub, b"a")
+    store.compact(store.revision)
+    for start in (2, 4):
+        hub.watch(b"a", b"", start, watch_id=start, sink=sink)
+    ended = []
+    sink.compacted = lambda watcher, _: (ended.append(watcher.watch_id), hub.cancel(held))
+    finish(hub)
+    assert (ended, sink.responses) == ([2, 4], {})

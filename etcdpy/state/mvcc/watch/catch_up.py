@@ -112,13 +112,13 @@ class CatchUp:
 
     def _start_pass(self, watchers_max: int) -> HistoryPass | None:
         """Start a pass at the waiting cohort whose turn it is."""
+        self._cancel_compacted(watchers_max)
+        if not self._cohorts.revisions:
+            return None
         oldest = self._find_oldest_readable()
-        for watcher in self._cohorts.find(0, oldest - 1, watchers_max):
-            if not self._spare(watcher, oldest - 1):
-                self._end_compacted(watcher)
-        first = self._turns.choose_revision(watchers_max) if self._cohorts.revisions else 0
+        first = self._turns.choose_revision(watchers_max)
         large = [history.last for history in self._passes if history.is_large]
-        if first < max(oldest, 1) or first in large:
+        if first < oldest or first in large:
             return None
         key = self._choose_key(first)
         source = self._source
@@ -144,6 +144,13 @@ class CatchUp:
             self.is_resting = True
             self.on_rest()
         return history
+
+    def _cancel_compacted(self, watchers_max: int) -> None:
+        """Cancel up to `watchers_max` watchers whose history is gone. Their sinks may release holds."""
+        last_lost = self._find_oldest_readable() - 1
+        for watcher in self._cohorts.find(0, last_lost, watchers_max):
+            if not self._spare(watcher, last_lost):
+                self._end_compacted(watcher)
 
     def _find_oldest_readable(self) -> int:
         """Return the oldest revision from which the waiting cohorts can read."""
