@@ -254,7 +254,7 @@ ROLLBACK: Final = (
     Flag("to-time", "", "Time (2026-12-24T18:00:00Z) or age (10m) instead of --to-rev; needs --from-backup"),
     *ARCHIVE,
     *FROM_SNAPSHOT,
-    Flag("allow-other-cluster", False, "Overwrite and delete keys although they contradict the snapshot"),
+    Flag("allow-other-cluster", False, "Overwrite and delete keys even if they do not confirm the snapshot"),
     Flag("unchanged-since", 0, "Skip keys that changed after this revision (default: current revision)"),
     Flag("diff", False, "Show how the values differ"),
     Flag("discard-moved", False, "Also remove values that were moved here, and have no other copy"),

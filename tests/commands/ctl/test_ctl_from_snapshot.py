@@ -270,6 +270,18 @@ def test_rollback_overwrites_another_clusters_keys_only_on_request(saved, candid
         assert values(client, "/app/") == {"c/1": b"5", "c/2": b""}
 
 
+def test_rollback_removes_no_value_unless_a_key_confirms_the_snapshot(cluster, saved):
+    """The keys of a busy cluster are all newer than a small foreign snapshot, so none contradicts it."""
+    server, client = cluster
+    for _ in range(12):
+        client.put("/outside", "kept")
+    client.compact(client.put("/shop/price", "5").header.revision)
+    assert "--allow-other-cluster" in roll_back(server, "/shop/", saved.file, "--yes", code=1)
+    assert values(client, "/shop/") == {"price": b"5"}
+    roll_back(server, "/shop/", saved.file, "--yes", "--allow-other-cluster")
+    assert values(client, "/shop/") == {}
+
+
 @pytest.mark.parametrize(
     ("flag", "code", "problem"),
     [

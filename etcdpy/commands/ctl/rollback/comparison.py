@@ -94,15 +94,16 @@ def _plan_from_snapshot(history: History, plan: Plan, baseline: int, options: Op
 
 
 def _check_cluster(history: History, saved: History, revision: int, options: Options) -> Iterator[str]:
-    """Refuse a snapshot that contradicts the cluster's keys, and yield a warning if none confirms it."""
+    """Refuse a snapshot that the cluster's keys do not confirm, or yield a warning if it is allowed."""
     try:
-        if not check_selected_keys(history, saved, revision):
-            yield "Warning: none of these keys confirms that the snapshot is this cluster's."
+        if check_selected_keys(history, saved, revision):
+            return
+        text = "none of these keys confirms that the snapshot is this cluster's"
     except OtherHistory as error:
         text = f"the snapshot is not of this cluster's history: {error}"
-        if not options.is_set("allow-other-cluster"):
-            raise CommandError(f"{text}. --allow-other-cluster uses it anyway") from None
-        yield f"Warning: {text}."
+    if not options.is_set("allow-other-cluster"):
+        raise CommandError(f"{text}. --allow-other-cluster uses it anyway")
+    yield f"Warning: {text}."
 
 
 def _compare(plan: Plan, thens: Iterator[KeyValue], nows: Iterator[KeyValue]) -> None:
