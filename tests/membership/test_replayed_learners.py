@@ -67,6 +67,8 @@ TWO_LEARNERS = [(2, "add", 0), (2, "add", 1), (2, "promote", 0), (2, "promote", 
 @example([(1, "add", 1), (1, "add", 0), (1, "promote", 0)], 2)  # the refused learner has our URL
 @example([(2, "add", 0), (2, "add", 1), (2, "promote", 1), (2, "remove", 0), (2, "add", 2)], 1)
 @example([*TWO_LEARNERS, (2, "remove", 0), (2, "remove", 0), (2, "add", 2), (2, "promote", 0)], 1)
+@example([*TWO_LEARNERS[:3], (2, "add", 1), (2, "remove", 2)], 2)  # a deferred learner has the URL
+@example([*TWO_LEARNERS[:3], (1, "add", 2), (2, "remove", 2)], 1)  # a deferred learner has the only place
 def test_new_member_has_the_list_of_the_others_with_any_limit(steps, limit):
     old, log = play(steps)
     assert replay(old, log, limit).state() == old.state()
@@ -81,6 +83,12 @@ def test_v2_store_counts_the_changes_of_a_deferred_learner():
         new.apply(change)
     assert new.observer.configuration_changed.mock_calls == old.observer.configuration_changed.mock_calls
     new.observer.attributes_published.assert_called_once_with(3)
+
+
+def test_v2_store_counts_the_changes_after_a_refused_learner():
+    old, log = play([(1, "add", 0), (1, "add", 1), (1, "promote", 0), (1, "add", 2), (1, "remove", 2)])
+    new = replay(old, log, 1)
+    assert new.observer.configuration_changed.mock_calls == old.observer.configuration_changed.mock_calls
 
 
 def test_own_limit_applies_again_after_the_join():

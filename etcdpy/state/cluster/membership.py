@@ -139,6 +139,7 @@ class Membership:
         self._joining_id = 0
         self._expected_ids: frozenset[int] = frozenset()
         self._deferred: dict[int, MemberRecord] = {}
+        self._observed_ids: set[int] = set()  # the deferred learners that the observer knows
         self.reload()
 
     @property
@@ -239,7 +240,9 @@ class Membership:
 
     def _defer(self, change: ConfChange) -> None:
         # The v2 store's index counts each change, so it cannot wait. The flag is the best guess for it.
-        if self.observer is not None and len(self.learners) + len(self._deferred) < self.learners_max:
+        learners = len(self.learners) + len(self._observed_ids & self._deferred.keys())
+        if self.observer is not None and learners < self.learners_max:
+            self._observed_ids.add(change.node_id)
             self.observer.configuration_changed(change)
         self._deferred[change.node_id] = self._context_of(change).member
 
@@ -370,7 +373,9 @@ class Membership:
         if kind != ConfChangeType.ADD_LEARNER_NODE or not member.is_learner:
             return
         limit = min(self.learners_max, LEARNERS_MAX_DEFAULT) if self._is_before_join else self.learners_max
-        if len(self.learners) >= limit and member.id not in self._expected_ids:
+        # At the others, a deferred learner may have had this one's place or URL.
+        is_in_doubt = bool(self._deferred) and self._is_before_join
+        if (is_in_doubt or len(self.learners) >= limit) and member.id not in self._expected_ids:
             raise TooManyLearners
 
     def _check_promote(self, member_id: int) -> None:
