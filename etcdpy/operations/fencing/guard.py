@@ -52,6 +52,7 @@ class Guard:
         self._asking: dict[str, asyncio.Task[None]] = {}
         self._tasks: list[asyncio.Task[None]] = []
         self._exemptions = files.read_exemptions(self._layout.wal_dir)
+        self._stored_exemptions = self._exemptions
         self._cause = self._fence.read()  # None unless this member is fenced
         self._has_asked_peers = False
         self._refuse_clients: Callable[[], None] = lambda: None
@@ -203,10 +204,13 @@ class Guard:
         return True
 
     def _outlive(self, cluster_ids: Iterable[int]) -> None:
-        exemptions = self._exemptions._replace(outlived=self._exemptions.outlived.union(cluster_ids))
-        if exemptions != self._exemptions:
-            self._exemptions = exemptions
-            self._store(lambda: files.write_exemptions(self._file_system, self._layout.wal_dir, exemptions))
+        self._exemptions = self._exemptions._replace(outlived=self._exemptions.outlived.union(cluster_ids))
+        if self._exemptions != self._stored_exemptions:  # also after a failure: the next start is too late
+            self._store(self._write_exemptions)
+
+    def _write_exemptions(self) -> None:
+        files.write_exemptions(self._file_system, self._layout.wal_dir, self._exemptions)
+        self._stored_exemptions = self._exemptions
 
     def _enforce(self) -> None:
         member = self._member

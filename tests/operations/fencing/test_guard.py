@@ -157,6 +157,20 @@ async def test_only_a_confirmed_quorum_exempts_a_member(old, error):
     assert (old.fence.read() is None) == (error is None)
 
 
+@run_async
+async def test_an_exemption_is_stored_once_the_disk_has_room_again(old, monkeypatch):
+    await old.start()
+    old.follow_leader()
+    old.member.confirm_read = lambda done: done(None)
+    with monkeypatch.context() as full_disk:
+        full_disk.setattr(wal, "replace_file", Mock(side_effect=OSError("full")))
+        await old.receive_answers()
+    old.guard.met_recovered("url-2", is_own_cluster=False)
+    await run_tasks()
+    await old.start()
+    assert (old.takes_part(), old.fence.read()) == ((True, True), None)
+
+
 @pytest.mark.parametrize("is_fenced_first", [False, True])
 @run_async
 async def test_a_peer_that_has_outlived_the_new_cluster_exempts_a_member(old, is_fenced_first):
