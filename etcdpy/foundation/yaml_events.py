@@ -116,7 +116,7 @@ class _Aliases:
             path = self._open[-1].path + (self._open[-1].name or 0) if self._open else 0
             node = _Open(event, path, self._nodes, self._letters)
             if isinstance(event, yaml.AliasEvent):
-                self._repeat(event.anchor, path, line)
+                self._repeat(event.anchor or "", path, line)
             else:
                 self._nodes += 1
                 self._letters += path + len(getattr(event, "value", ""))
