@@ -21,6 +21,7 @@ from etcdpy.server.base.damage import REPAIR_CONTEXT, Health
 from etcdpy.server.base.errors import LearnerNotReady, PermanentlyRemoved
 from etcdpy.server.report.status import versions_json
 from etcdpy.server.requests.membership_changes import NOT_READY
+from etcdpy.server.startup.advice import missed_restore
 from etcdpy.server.startup.bootstrap import BOOTSTRAP_TERM
 from etcdpy.state.auth import NO_USER, AuthError
 from etcdpy.state.cluster.bootstrap import BootstrapError
@@ -32,7 +33,6 @@ lazy from etcdpy.server.base.comparison_messages import Question
 lazy from etcdpy.server.base.proposals import Response, Result
 lazy from etcdpy.server.core.origin import Lineage
 lazy from etcdpy.server.runtime import Runtime
-lazy from etcdpy.server.startup.advice import missed_restore
 lazy from etcdpy.state.mvcc import HashKV
 
 if TYPE_CHECKING:

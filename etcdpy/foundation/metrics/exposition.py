@@ -1,7 +1,6 @@
 """Formats metrics in the Prometheus text format, version 0.0.4."""
 
 from collections.abc import Iterable
-lazy from decimal import Decimal
 
 lazy from etcdpy.foundation.metrics.histogram import Histogram
 
@@ -22,8 +21,9 @@ def number(value: float) -> str:
         return str(int(value)) if value == int(value) else repr(float(value))
     if value == float("inf"):
         return "+Inf"
-    mantissa, _, exponent = f"{Decimal(repr(float(value))).normalize():e}".partition("e")
-    return f"{mantissa}e{exponent[0]}{exponent[1:]:>02}"
+    text = repr(float(value))
+    digits = text.lstrip("-").replace(".", "").rstrip("0")
+    return text if "e" in text else f"{value:.{len(digits) - 1}e}"
 
 
 class Family:

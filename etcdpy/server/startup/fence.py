@@ -11,12 +11,12 @@ lazy from pathlib import Path
 from google.protobuf.message import DecodeError
 
 from etcdpy.proto.etcdserver_pb2 import Metadata
+from etcdpy.server.startup.advice import gave_way, replaced_by_recovery
 from etcdpy.state.cluster.bootstrap import BootstrapError
 from etcdpy.storage import wal
 from etcdpy.storage.wal.recovery import read_metadata
 lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
-lazy from etcdpy.server.startup.advice import gave_way, replaced_by_recovery
 
 # Files in the WAL directory. The marker holds a `Cause` as JSON, or nothing.
 FENCED_NAME = "fenced"

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.support.programs import Kind
+from tests.support.scrape import scrape
 from tests.support.server import READY_LINE, Server
 
 if TYPE_CHECKING:
@@ -35,3 +36,13 @@ def test_a_plain_start_loads_only_the_modules_that_it_needs(tmp_path: Path) -> N
     loaded = set(IMPORTED.findall(log))
     assert loaded & DEPENDENCIES == NEEDED
     assert not loaded & SLOW
+
+
+def test_a_running_member_imports_nothing_for_its_metrics_or_its_advice(tmp_path: Path) -> None:
+    """An import needs a file descriptor, and the files of the release that the member has started with."""
+    kind = Kind("etcdpy", (sys.executable, "-X", "importtime", "-m", "etcdpy"))
+    with Server(kind, tmp_path) as server:
+        loaded = set(IMPORTED.findall(server.log_path.read_text()))
+        assert scrape(server.endpoint)
+        assert set(IMPORTED.findall(server.log_path.read_text())) == loaded
+    assert loaded >= {"etcdpy.foundation.deployment", "etcdpy.server.startup.advice"}
