@@ -12,7 +12,6 @@ from etcdpy import embed
 from etcdpy.config import process
 from etcdpy.config.logs.logger import Logger
 from etcdpy.config.sources import load
-from etcdpy.operations.join import joiner
 from etcdpy.testing.ports import free_ports
 
 pytestmark = pytest.mark.land
@@ -40,7 +39,7 @@ def start(tmp_path, monkeypatch):
 
     monkeypatch.chdir(tmp_path)  # the path of a unix socket must be short
     monkeypatch.setattr(embed, "find_cluster", reach_cluster)
-    monkeypatch.setattr(joiner, "find_place", reach_cluster)
+    monkeypatch.setattr(embed, "find_place", reach_cluster)
     (free,) = free_ports(1)
     with socket.create_server(("127.0.0.1", 0)) as taken:
         yield start
