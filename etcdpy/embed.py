@@ -18,7 +18,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from etcdpy.api.callbacks import result_of
 from etcdpy.api.listen_urls import check_listen_urls
@@ -103,8 +103,7 @@ lazy from etcdpy.state.cluster.bootstrap import Cluster
 if not __debug__:
     raise RuntimeError("etcdpy checks its invariants with assertions; do not run it with -O")
 
-if TYPE_CHECKING:
-    _OnReady = Callable[["Server"], None] | None
+type _OnReady = Callable[[Server], None] | None
 
 SWITCH_INTERVAL_S = 0.000_5
 # Requests create no reference cycles, so the default (a collection every 700 allocations) only wastes time.

@@ -6,8 +6,9 @@ import re
 import ssl
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Final, TypedDict
+from typing import Final, TypedDict
 from urllib.parse import quote, urlsplit
+lazy from pathlib import Path
 
 import grpc
 
@@ -21,10 +22,7 @@ lazy from etcdpy.net.tls.certificates import BadCertificate
 lazy from etcdpy.net.tls.files import read_as_pem
 lazy from etcdpy.net.tls.identity import alternative_names, common_name
 
-if TYPE_CHECKING:
-    from pathlib import Path
-
-    Option = tuple[str, int | str]
+type Option = tuple[str, int | str]
 
 DEFAULT_ENDPOINT: Final = "127.0.0.1:2379"
 DEFAULT_PORT: Final = 2379

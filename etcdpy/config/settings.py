@@ -9,7 +9,6 @@ import math
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 lazy from pathlib import Path
 
 from etcdpy.config.feature_gates import enabled_features
@@ -36,10 +35,8 @@ from etcdpy.config.value_types import ConfigError
 from etcdpy.foundation.durations import parse_duration
 from etcdpy.state.auth import BadTokenOptions, make_tokens
 from etcdpy.state.cluster.urls import Url, parse_initial_cluster
+lazy from etcdpy.config.unmet import Request
 lazy from etcdpy.state.auth import Tokens
-
-if TYPE_CHECKING:
-    from etcdpy.config.unmet import Request
 
 CATCHUP_ENTRIES_DEFAULT = 5_000
 OLD_CATCHUP_FLAG = "experimental-snapshot-catchup-entries"

@@ -20,7 +20,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 
 from etcdpy.config.image_variables import ALLOW_NONE, DEBUG
 from etcdpy.foundation.paths import is_present
@@ -30,9 +30,7 @@ from etcdpy.foundation.systems.signals import ENDING_SIGNALS
 from etcdpy.testing.ports import free_ports
 from etcdpy.testing.semaphores import remove_semaphores
 lazy from etcdpy.client import AsyncClient, Client
-
-if TYPE_CHECKING:
-    from etcdpy.testing.starter import StartedProcess, Starter
+lazy from etcdpy.testing.starter import StartedProcess, Starter
 
 READY_SECONDS_MAX = 30.0
 STOP_SECONDS_MAX = 20.0

@@ -11,17 +11,13 @@ import logging
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, Literal, Self
+from typing import Any, Final, Literal, Self
 
 from etcdpy.client.arguments import checked_timeout
 from etcdpy.client.errors import Closed
 from etcdpy.client.sync_async import AsyncMixin, AsyncResource, SyncResource, run_sync, sync_or_async
-from etcdpy.client.view.snapshot import differences, snapshot_of
+from etcdpy.client.view.snapshot import Entry, Transition, ViewSnapshot, differences, snapshot_of
 lazy from etcdpy.client.view.follower import Follower
-
-if TYPE_CHECKING:
-    from etcdpy.client.view.snapshot import Entry, Transition, ViewSnapshot
-
 
 # Maximum size of one reader's backlog: about 30,000 small changes.
 BACKLOG_BYTES_MAX: Final = 16 << 20

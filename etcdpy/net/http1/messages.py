@@ -5,14 +5,13 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from copy import copy
 from io import BytesIO
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import Any, NoReturn
 from urllib.parse import parse_qs, unquote
 
 from etcdpy.foundation.addresses import join_host_port
 from etcdpy.net.http1.limits import BODY_STEP_BYTES
 
-if TYPE_CHECKING:
-    Handler = Callable[["Request"], Awaitable["Response | None"]]
+type Handler = Callable[[Request], Awaitable[Response | None]]
 
 TEXT = "text/plain; charset=utf-8"
 # Approximate memory of the objects of a header field.

@@ -7,7 +7,6 @@ and queries its peers afterwards.
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from etcdpy.api.peer.initial_cluster import has_started
 from etcdpy.api.peer.port import peer_client
@@ -22,9 +21,8 @@ lazy from etcdpy.config.logs.logger import Logger
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.state.cluster.bootstrap import Cluster
 
-if TYPE_CHECKING:
-    # Returns the id of a timeline that has data, "" if there is none, or the error of the store.
-    FindData = Callable[[], Awaitable[str | Exception]]
+# Returns the id of a timeline that has data, "" if there is none, or the error of the store.
+type FindData = Callable[[], Awaitable[str | Exception]]
 
 RETRY_S = 2.0
 SLOW_S = 5.0

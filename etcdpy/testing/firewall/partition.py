@@ -4,13 +4,11 @@ import itertools
 import os
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final, Self
+from typing import Final, Self
 
 from etcdpy.testing.firewall.delay import PacketDelay
 from etcdpy.testing.firewall.rule import Rule, checked
-
-if TYPE_CHECKING:
-    from etcdpy.testing.firewall.table import Firewall
+lazy from etcdpy.testing.firewall.table import Firewall
 
 _numbers: Final = itertools.count(1)
 
