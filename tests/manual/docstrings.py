@@ -172,7 +172,7 @@ def _definition(described):
 def _definitions(module):
     found = {}
     for node in ast.parse(Path(sys.modules[module].__file__).read_text()).body:
-        if hasattr(node, "name"):
+        if hasattr(node, "name") and not isinstance(node, ast.TypeAlias):
             found[node.name] = node
             found |= {f"{node.name}.{one.name}": one for one in node.body if hasattr(one, "name")}
     return found
