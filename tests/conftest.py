@@ -29,6 +29,9 @@ if ROOT not in sys.path:
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
+# etcdpyctl sets this too. grpcio would log failed handshakes into the output that a test compares.
+os.environ.setdefault("GRPC_VERBOSITY", "NONE")
+
 # The same examples in each run, and no time limit for one, which a busy machine would exceed by chance.
 hypothesis.settings.load_profile("ci")
 # Hypothesis would take examples from the constants of all imported modules, which depend on earlier tests.
@@ -62,7 +65,6 @@ if PURE not in os.environ:
 
 from etcdpy.commands.ctl import connection_log  # noqa: E402
 from etcdpy.net.tls import watched_files  # noqa: E402
-from etcdpy.server.process import exception_handler  # noqa: E402
 from tests.support import speed, tiers  # noqa: E402 - needs the path above
 from tests.support.client import Client  # noqa: E402
 from tests.support.programs import BOTH_KINDS, Kind, candidate_kind, reference_kind  # noqa: E402
@@ -109,20 +111,6 @@ def keep_connection_logs() -> Iterator[None]:
     has_ended = True
     concurrent.futures.wait(connection_log._writers)
     connection_log.forget_failures()
-
-
-@pytest.fixture(autouse=True)
-def keep_python_logs() -> Iterator[None]:
-    """A server's `main` in this process would send the logs of all later tests to their standard error."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(exception_handler, "capture_python_logs", lambda _: None)
-        yield
-
-
-def pytest_runtest_setup() -> None:
-    """etcdpyctl's `main` lets SIGPIPE end its process. A later broken socket would then end the run."""
-    if hasattr(signal, "SIGPIPE"):
-        signal.signal(signal.SIGPIPE, signal.SIG_IGN)
 
 
 @pytest.fixture

@@ -4,7 +4,6 @@ import asyncio
 import errno
 import fcntl
 import os
-import signal
 import sys
 
 import pytest
@@ -54,7 +53,6 @@ def mac(monkeypatch):
 
 
 def test_a_member_and_its_tools_sync_fully(mac, tmp_path, monkeypatch):
-    monkeypatch.setattr(signal, "signal", lambda *_: None)  # the tools would change pytest's handlers
     data, saved, restored = tmp_path / "data", tmp_path / "saved", tmp_path / "new" / "restored"
 
     def use(endpoint):
@@ -67,7 +65,7 @@ def test_a_member_and_its_tools_sync_fully(mac, tmp_path, monkeypatch):
             mac.check(snap)
             client.save_snapshot(saved)
             mac.check(saved, tmp_path)
-        assert ctl.main([f"--endpoints={endpoint}", "snapshot", "save", str(saved)]) == 0
+        assert ctl.run_command([f"--endpoints={endpoint}", "snapshot", "save", str(saved)]) == 0
         mac.check(saved, tmp_path)
 
     async def scenario():

@@ -223,6 +223,7 @@ def version_text(program: str, argument: str = "version") -> str:
 def clean_environment(**extra: str) -> dict[str, str]:
     """Return the environment without variables that etcd and etcdctl would read as flags."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith(("ETCD_", "ETCDCTL_"))}
+    kept.pop("GRPC_VERBOSITY", None)  # see `conftest.py`
     return kept | extra
 
 

@@ -55,11 +55,9 @@ UTILITY: Final = "Utility commands"
 
 
 def _import_on_run(load: Callable[[], Run]) -> Run:
-    """Return a wrapper that prepares the process, imports a command by calling `load`, and runs it."""
+    """Return a wrapper that imports a command by calling `load`, and runs it."""
 
     def run(arguments: Sequence[str], options: Options) -> None:
-        if not options.is_set("debug"):
-            os.environ.setdefault(*flags.LIBRARY_LOG)
         command = load()
         set_output_format(os.environ.get("ETCDCTL_WRITE_OUT", "").strip() or options.text("write-out"))
         resume_collector()

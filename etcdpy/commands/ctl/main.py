@@ -10,12 +10,14 @@ import signal
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
-from etcdpy.commands.commandline.parser import Command, HelpRequested, Invocation, UsageError, parse
+from etcdpy.commands.commandline.parser import HelpRequested, Invocation, UsageError, parse
+from etcdpy.commands.ctl import flags
 from etcdpy.commands.ctl.commands import ROOT
 from etcdpy.commands.ctl.connection_log import forget_failures, write_causes
 from etcdpy.foundation.escaping import printable
+from etcdpy.foundation.libraries import PROTOBUF, load_sparingly
 from etcdpy.foundation.slow_checksums import has_slow_checksums, slow_checksums_warning
 from etcdpy.foundation.standard_streams import require_utf8, write_utf8
 from etcdpy.operations.invocation.errors import EXIT_ERROR, CommandError, NothingFound
@@ -34,6 +36,8 @@ lazy from etcdpy.operations.invocation.options import Options
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
 
+WITHOUT_CLUSTER: Final = ("version", "completion", "options")
+
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run the command with `argv` (without the program's name) and return its exit code."""
@@ -44,20 +48,24 @@ def main(argv: Sequence[str] | None = None) -> int:
     return run_command(sys.argv[1:] if argv is None else argv, _prepare_process)
 
 
-def _prepare_process(command: Command) -> None:
-    if command.is_addition and hasattr(signal, "SIGPIPE"):
+def _prepare_process(invocation: Invocation) -> None:
+    if not invocation.options.is_set("debug"):
+        os.environ.setdefault(*flags.LIBRARY_LOG)
+    if invocation.command.name not in WITHOUT_CLUSTER:
+        load_sparingly("grpc", *PROTOBUF)
+    if invocation.command.is_addition and hasattr(signal, "SIGPIPE"):
         # A closed socket or standard error must not end these halfway. `write` handles standard output.
         signal.signal(signal.SIGPIPE, signal.SIG_IGN)
 
 
-def run_command(arguments: Sequence[str], prepare: Callable[[Command], None] = lambda _: None) -> int:
+def run_command(arguments: Sequence[str], prepare: Callable[[Invocation], None] = lambda _: None) -> int:
     """Run the command like `main`, but leave it to `prepare` to change the process for it."""
     forget_failures()
     error_code = 0
     try:
         invocation = _parse(arguments)
         error_code = invocation.command.error_code
-        prepare(invocation.command)
+        prepare(invocation)
         if "from-backup" in invocation.options.given and has_slow_checksums():  # it replays the archive
             sys.stderr.write(f"Warning: {slow_checksums_warning()}\n")
         if "context" in invocation.options.given:

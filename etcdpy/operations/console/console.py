@@ -21,10 +21,6 @@ from etcdpy.operations.console.activity import INTERVAL_S, Activity
 from etcdpy.operations.console.findings import Findings, findings_json
 from etcdpy.operations.console.member_calls import METHODS, MemberCalls
 from etcdpy.operations.console.member_tokens import MemberTokens
-from etcdpy.operations.console.pages import find_page
-from etcdpy.operations.console.password_check import check_password
-from etcdpy.operations.console.top import count_traffic
-from etcdpy.operations.console.usage import scan_usage
 from etcdpy.proto.load import TOP
 from etcdpy.proto.rpc_pb2 import RangeRequest
 from etcdpy.proto.wire.kv_requests import DecodedRange
@@ -38,6 +34,10 @@ lazy from etcdpy.api.rpc.port.listeners import Listeners
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.foundation.metrics import Family
 lazy from etcdpy.net.http1.messages import Handler, Request
+lazy from etcdpy.operations.console.pages import find_page
+lazy from etcdpy.operations.console.password_check import check_password
+lazy from etcdpy.operations.console.top import count_traffic
+lazy from etcdpy.operations.console.usage import scan_usage
 
 PREFIX: Final = "/console/"
 BODY_BYTES_MAX = 1 << 20

@@ -11,12 +11,12 @@ both, and `server.apply.repeated_logins` creates tokens that all members accept.
 recognise a token whose log entry it has not applied yet (`required_index`).
 """
 
-import secrets
 import string
 from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
+lazy import secrets
 
 from etcdpy.state.auth.errors import AuthFailed, BadTokenOptions
 lazy from etcdpy.state.auth.jwt_tokens import make_jwt_tokens

@@ -9,7 +9,7 @@ import pytest
 
 from etcdpy.api.v2.http.key_access import KeyAccess
 from etcdpy.client import AsyncClient
-from etcdpy.commands.cli import main
+from etcdpy.commands.cli import run_command
 from etcdpy.state.auth import passwords
 from tests.api.v2.running_member import with_member
 from tests.support.console import PASSWORD, enable_auth
@@ -81,7 +81,7 @@ def test_a_flag_keeps_the_keys_open(root, connect):
 def test_check_config_says_that_clients_need_a_login(root, etcd, capsys):
     etcd.stop()
     for flags, is_said in (([], True), (["--v2-allow-anonymous"], False)):
-        assert main(["--check-config", f"--data-dir={etcd.data_dir}", *FLAGS, *flags]) == 0
+        assert run_command(["--check-config", f"--data-dir={etcd.data_dir}", *FLAGS, *flags]) == 0
         assert ("v2 clients need the login" in capsys.readouterr().err) is is_said
 
 

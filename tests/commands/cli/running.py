@@ -1,7 +1,6 @@
 """Runs a command line: that of real etcd in a process, those of our tools in this one."""
 
 import json
-import signal
 import subprocess
 from typing import TYPE_CHECKING
 
@@ -14,7 +13,7 @@ from tests.support.programs import clean_environment, reference_program
 if TYPE_CHECKING:
     from pathlib import Path
 
-MAINS = {"etcdpyctl": ctl.main, "etcdpyutl": utl.main}
+MAINS = {"etcdpyctl": ctl.run_command, "etcdpyutl": utl.main}
 
 
 def log_lines(text: str) -> list[dict[str, object]]:
@@ -42,9 +41,7 @@ def error_in(output: str) -> object:
 
 
 @pytest.fixture
-def run(capsys, monkeypatch):
-    monkeypatch.setattr(signal, "signal", lambda *_: None)
-
+def run(capsys):
     def run(line):
         program, *arguments = line.split()
         return MAINS[program](arguments), *capsys.readouterr()

@@ -29,7 +29,7 @@ def check(monkeypatch, tmp_path, capfd):
         with monkeypatch.context() as patch:
             patch.setattr(socket, "socket", None)
             patch.setattr(socket, "getaddrinfo", None)
-            code = cli.main(["--check-config", *flags])
+            code = cli.run_command(["--check-config", *flags])
         assert sorted(tmp_path.rglob("*")) == before
         printed = capfd.readouterr()
         assert printed.out == (NOT_VALID if code else VALID)

@@ -25,7 +25,7 @@ def clean_settings(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 
 
 def test_version_has_the_form_of_etcd(capfd: pytest.CaptureFixture[str]) -> None:
-    assert cli.main(["--version"]) == 0
+    assert cli.run_command(["--version"]) == 0
     lines = capfd.readouterr().out.splitlines()
     assert lines[0] == f"etcd Version: {ETCD_VERSION}"
     names = [line.split(":")[0] for line in lines]
@@ -33,7 +33,7 @@ def test_version_has_the_form_of_etcd(capfd: pytest.CaptureFixture[str]) -> None
 
 
 def test_help_lists_every_flag(capfd: pytest.CaptureFixture[str]) -> None:
-    assert cli.main(["--help"]) == 0
+    assert cli.run_command(["--help"]) == 0
     printed = capfd.readouterr()
     assert printed.err.startswith("Usage:")
     for name in FLAGS:
@@ -42,7 +42,7 @@ def test_help_lists_every_flag(capfd: pytest.CaptureFixture[str]) -> None:
 
 
 def test_unknown_flag_is_a_usage_error(capfd: pytest.CaptureFixture[str]) -> None:
-    assert cli.main(["--nothing-of-the-kind=1"]) == 2
+    assert cli.run_command(["--nothing-of-the-kind=1"]) == 2
     printed = capfd.readouterr()
     assert printed.err.startswith("flag provided but not defined: -nothing-of-the-kind\nUsage:")
     assert printed.out == ""
@@ -50,13 +50,13 @@ def test_unknown_flag_is_a_usage_error(capfd: pytest.CaptureFixture[str]) -> Non
 
 @pytest.mark.parametrize("name", cli.SUBCOMMANDS)
 def test_sub_commands_have_help_pages(capfd: pytest.CaptureFixture[str], name: str) -> None:
-    assert cli.main([name, "start", "--help"]) == 0
+    assert cli.run_command([name, "start", "--help"]) == 0
     assert f"Usage:\n  etcdpy {name} start" in capfd.readouterr().out
 
 
 def test_invalid_settings_are_logged_without_secrets(capfd: pytest.CaptureFixture[str]) -> None:
     arguments = ["--heartbeat-interval=0", "--discovery-password", "tiger", "--discovery-user=scott:tiger"]
-    assert cli.main(arguments) == 1
+    assert cli.run_command(arguments) == 1
     running, refused = log_lines(capfd.readouterr().err)
     assert list(running) == ["level", "ts", "caller", "msg", "args"]
     assert running["msg"] == "Running: "
@@ -68,14 +68,14 @@ def test_invalid_settings_are_logged_without_secrets(capfd: pytest.CaptureFixtur
 
 
 def test_invalid_log_settings_are_refused(capfd: pytest.CaptureFixture[str]) -> None:
-    assert cli.main(["--log-outputs=default,stdout"]) == 1
+    assert cli.run_command(["--log-outputs=default,stdout"]) == 1
     error = log_lines(capfd.readouterr().err)[-1]["error"]
     assert error == 'multi logoutput for "default" is not supported yet'
 
 
 def test_log_is_written_to_the_given_output(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     path = tmp_path / "etcd.log"
-    assert cli.main([f"--log-outputs={path}", "--election-timeout=0"]) == 1
+    assert cli.run_command([f"--log-outputs={path}", "--election-timeout=0"]) == 1
     assert capfd.readouterr().err == ""
     assert log_lines(path.read_text())[-1]["msg"] == "failed to verify flags"
 
@@ -176,7 +176,7 @@ def compare(
     arguments: list[str], directory: Path, variables: dict[str, str], capfd: pytest.CaptureFixture[str]
 ) -> None:
     expected_code, expected = run_etcd(arguments, directory, variables)
-    code = cli.main(arguments)
+    code = cli.run_command(arguments)
     output = "".join(capfd.readouterr())
     assert (code, error_in(output)) == (expected_code, error_in(expected))
     assert variables_in(output) == variables_in(expected)
@@ -211,7 +211,7 @@ def test_shadowed_variable_is_fatal_like_etcd(
     monkeypatch.setenv("ETCD_NAME", value)
     code, expected = run_etcd(["--name=b"], tmp_path, {"ETCD_NAME": value})
     with pytest.raises(SystemExit) as exit_:
-        cli.main(["--name=b"])
+        cli.run_command(["--name=b"])
     line = log_lines(capfd.readouterr().err)[-1]
     assert exit_.value.code == code
     for key in ("level", "msg", "environment-variable"):

@@ -231,7 +231,7 @@ def test_any_file_is_read_or_refused(pieces):
 
 
 def test_error_is_shown_at_any_log_level(capfd):
-    assert cli.main(["--log-level=error", "--auto-compaction-retention=1d"]) == 1
+    assert cli.run_command(["--log-level=error", "--auto-compaction-retention=1d"]) == 1
     line = json.loads(capfd.readouterr().err.splitlines()[-1])
     assert line["error"] == 'error parsing CompactionRetention: time: unknown unit "d" in duration "1d"'
     assert "72h" in line["hint"]

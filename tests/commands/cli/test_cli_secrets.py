@@ -57,7 +57,7 @@ def check_output(capfd):
 @pytest.mark.parametrize(("arguments", "shown"), SECRETS)
 def test_secrets_are_hidden_in_the_command_line_and_its_errors(capfd, arguments, shown):
     assert hide_secrets(arguments) == shown
-    assert cli.main(["--heartbeat-interval=0", *arguments]) != 0
+    assert cli.run_command(["--heartbeat-interval=0", *arguments]) != 0
     assert "tiger" not in "".join(capfd.readouterr())
 
 
@@ -87,7 +87,7 @@ async def test_debug_endpoints_hide_secrets(tmp_path, monkeypatch):
 @pytest.mark.parametrize("variable", ["ETCD_DISCOVERY_ENDPOINTS", "ETCD_LISTEN_PEER_URLS", "ETCD_UNKNOWN"])
 def test_credentials_in_variables_are_hidden(capfd, monkeypatch, variable):
     monkeypatch.setenv(variable, "http://u:tiger@a")
-    assert cli.main(["--heartbeat-interval=0"]) != 0
+    assert cli.run_command(["--heartbeat-interval=0"]) != 0
     check_output(capfd)
 
 
@@ -106,7 +106,7 @@ def test_proxies_hide_credentials(capfd, monkeypatch, command, endpoint):
     arguments = [command, "start", "--listen-addr=127.0.0.1:0", f"--endpoints={endpoint}"]
     monkeypatch.setattr(sys, "argv", ["etcdpy", *arguments])
     monkeypatch.setattr(process, "stop_signal", lambda: asyncio.get_running_loop().create_future())
-    assert cli.main(arguments) == 1
+    assert cli.run_command(arguments) == 1
     check_output(capfd)
 
 
@@ -115,5 +115,5 @@ def test_proxies_hide_credentials(capfd, monkeypatch, command, endpoint):
 )
 def test_etcdpyctl_hides_secrets(capfd, monkeypatch, flags):
     monkeypatch.setenv("ETCDCTL_PASSWD", "tiger")
-    assert ctl.main(["--debug", "--endpoints=http://u:tiger@127.0.0.1:1", *flags, "get", "a"]) != 0
+    assert ctl.run_command(["--debug", "--endpoints=http://u:tiger@127.0.0.1:1", *flags, "get", "a"]) != 0
     check_output(capfd)

@@ -55,7 +55,7 @@ def test_empty_variable_causes_a_warning() -> None:
 )
 def test_new_volume_is_open_only_on_request(tmp_path, monkeypatch, capfd, environment, arguments, is_refused):
     monkeypatch.setattr(embed, "run", lambda *_: 0)
-    monkeypatch.setattr(cli.gc, "disable", lambda: None)
+    monkeypatch.setattr(cli, "main", cli.run_command)
     for check in ([], ["--check-config"]):
         monkeypatch.setattr(container.os, "environ", dict(environment))
         assert container.main([f"--data-dir={tmp_path}", *arguments, *check]) == int(is_refused)

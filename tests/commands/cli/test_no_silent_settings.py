@@ -27,7 +27,7 @@ def check(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
 
     def findings(flags=""):
-        cli.main(["--check-config", *flags.split()])
+        cli.run_command(["--check-config", *flags.split()])
         return capsys.readouterr().err
 
     return findings

@@ -45,7 +45,7 @@ def errors(tmp_path, monkeypatch, capsys):
             flags += " --config-file=etcd.yml"
         for name, value in variables.items():
             monkeypatch.setenv(name, value)
-        code = cli.main(["--check-config", *flags.split()])
+        code = cli.run_command(["--check-config", *flags.split()])
         found = [line for line in capsys.readouterr().err.splitlines() if line.startswith("error: ")]
         assert bool(code) == bool(found)
         return "\n".join(found)
@@ -191,7 +191,7 @@ def test_the_start_is_refused_before_anything_is_written(tmp_path, capfd):
     data = tmp_path / "data"
     with pytest.raises(ConfigError, match="no client URL has TLS"):
         run(embed.start(replace(Config.for_test(data), client_cert_auth=True), Logger.silent()))
-    assert cli.main([f"--data-dir={data}", "--client-cert-auth"]) == cli.EXIT_BAD_SETTINGS
+    assert cli.run_command([f"--data-dir={data}", "--client-cert-auth"]) == cli.EXIT_BAD_SETTINGS
     assert not data.exists()
 
 

@@ -176,13 +176,13 @@ def test_an_unusable_password_is_an_error_unless_the_data_has_a_login(
     for data_dir in (tmp_path, *data_dirs):
         monkeypatch.setattr(os, "environ", dict(environment))
         is_refused = data_dir != data_dirs[-1]
-        assert cli.main(["--check-config", f"--data-dir={data_dir}"]) == int(is_refused)
+        assert cli.run_command(["--check-config", f"--data-dir={data_dir}"]) == int(is_refused)
         assert (text in capsys.readouterr().err.partition("error: ")[2]) == is_refused
 
 
 def test_allow_none_must_be_yes_or_no(monkeypatch, capsys):
     monkeypatch.setenv("ALLOW_NONE_AUTHENTICATION", "perhaps")
-    assert cli.main(["--check-config"]) == 1
+    assert cli.run_command(["--check-config"]) == 1
     assert "it must be yes or no" in capsys.readouterr().err
 
 
@@ -203,7 +203,7 @@ def test_member_with_data_needs_no_file_of_its_first_start(data_dirs, capsys):
     check = ["--check-config", f"--data-dir={data_dirs[-1]}"]
     discovery = ["--discovery-endpoints=127.0.0.1:1", "--discovery-token=a", "--discovery-cacert=/nowhere"]
     for flags in (["--join=http://127.0.0.1:1", "--join-password-file=/nowhere"], discovery):
-        assert cli.main([*check, *flags]) == 0, capsys.readouterr().err
+        assert cli.run_command([*check, *flags]) == 0, capsys.readouterr().err
 
 
 @pytest.mark.release
@@ -380,7 +380,7 @@ def test_check_says_what_the_password_will_do(config, monkeypatch, capsys, reque
     if requests is not None:
         run(use(config, requests))
     monkeypatch.setenv("ETCD_ROOT_PASSWORD", "secret")
-    assert cli.main(["--check-config", f"--data-dir={config.data_dir}", *flags]) == 0
+    assert cli.run_command(["--check-config", f"--data-dir={config.data_dir}", *flags]) == 0
     printed = capsys.readouterr().err
     assert [text for text in (WILL_ENABLE, STAYS_DISABLED) if text in printed] == expected
 
@@ -392,7 +392,7 @@ def test_variable_closes_the_store_of_a_process(tmp_path, monkeypatch, capsys, m
     with Server(Kind("open", program), tmp_path) as server, Client(server.endpoint) as client:
         client.ask(pb.PutRequest(key=b"a"), pb.PutResponse)
         monkeypatch.setenv("ETCD_ROOT_PASSWORD", "secret")  # for a check beside the running member
-        assert cli.main(["--check-config", f"--data-dir={server.data_directory}"]) == 0
+        assert cli.run_command(["--check-config", f"--data-dir={server.data_directory}"]) == 0
         assert WILL_ENABLE in capsys.readouterr().err
     kind = Kind("closed", ("env", "ETCD_ROOT_PASSWORD=secret", *program))
     with Server(kind, tmp_path, ["--bcrypt-cost=4"]) as server, Client(server.endpoint) as client:

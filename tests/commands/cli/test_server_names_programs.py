@@ -2,7 +2,7 @@
 
 import pytest
 
-from etcdpy.commands.cli import main
+from etcdpy.commands.cli import run_command
 
 pytestmark = pytest.mark.land
 
@@ -12,5 +12,5 @@ pytestmark = pytest.mark.land
     [("backup verify file:///archive", "etcdpyutl backup verify"), ("doctor", "etcdpyctl doctor")],
 )
 def test_a_command_of_another_program_fails_and_names_it(capsys, line, command):
-    assert main(line.split()) == 1
+    assert run_command(line.split()) == 1
     assert f"run `{command}`" in capsys.readouterr().err

@@ -1,7 +1,5 @@
 """Commands that read or write data warn if `google-crc32c` runs without its C extension."""
 
-import signal
-
 import google_crc32c
 import pytest
 
@@ -17,22 +15,21 @@ pytestmark = pytest.mark.land
 @pytest.mark.parametrize(
     ("main", "line", "uses_checksums"),
     [
-        (cli.main, "--check-config --data-dir=missing", True),
+        (cli.run_command, "--check-config --data-dir=missing", True),
         (utl.main, "verify missing", True),
         (utl.main, "snapshot status missing", True),
         (utl.main, "backup verify ./missing", True),
         (utl.main, "version", False),
-        (ctl.main, "snapshot status missing", True),
-        (ctl.main, "history --from-backup=./missing", True),
-        (ctl.main, "rollback --from-backup=./missing", True),
-        (ctl.main, "version", False),
+        (ctl.run_command, "snapshot status missing", True),
+        (ctl.run_command, "history --from-backup=./missing", True),
+        (ctl.run_command, "rollback --from-backup=./missing", True),
+        (ctl.run_command, "version", False),
     ],
 )
 def test_commands_warn_about_slow_checksums(
     tmp_path, monkeypatch, capfd, implementation, main, line, uses_checksums
 ):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(signal, "signal", lambda *_: None)
     monkeypatch.setattr(google_crc32c, "implementation", implementation)
     main(line.split())
     output, errors = capfd.readouterr()

@@ -40,12 +40,13 @@ def test_etcdpyctl_collects_garbage_only_after_its_imports():
 import gc, os
 from etcdpy.commands.ctl import commands, main
 
-def import_module(_name):
-    assert not gc.isenabled()
-    return main
+class Module:
+    @property
+    def watch(self):
+        assert not gc.isenabled()
+        return lambda *_: os._exit(7 if gc.isenabled() and gc.get_freeze_count() else 1)
 
-commands.import_module = import_module
-main.watch = lambda *_: os._exit(7 if gc.isenabled() and gc.get_freeze_count() else 1)
+commands.watch = Module()
 main.run()
 """
     assert subprocess.run([sys.executable, "-c", code, "watch", "a"], check=False).returncode == 7
@@ -61,7 +62,7 @@ def test_hangup_is_ignored_while_the_server_is_loaded(monkeypatch):
     monkeypatch.setattr(cli, "run_member", lambda *_: os.kill(os.getpid(), signal.SIGHUP))
     previous = signal.signal(signal.SIGHUP, lambda *_: received.append(True))
     try:
-        cli.main([])
+        cli.run_command([])
     finally:
         signal.signal(signal.SIGHUP, previous)
     assert not received

@@ -153,7 +153,7 @@ def test_a_flag_that_resembles_none_gets_no_guess(run, line):
     ],
 )
 def test_a_slip_in_the_server_names_what_was_meant(capfd, line, meant):
-    assert cli.main(line.split()) != 0
+    assert cli.run_command(line.split()) != 0
     assert f"id you mean {meant}" in capfd.readouterr().err
 
 

@@ -1,7 +1,6 @@
 """The commands that etcdctl has only up to 3.5 work, and name their replacement."""
 
 import json
-import signal
 from typing import TYPE_CHECKING
 
 import pytest
@@ -23,8 +22,7 @@ def etcdpyctl(monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
     """Runs `etcdpyctl` in this process, beside the files of a release."""
     stored_data.unpack(RELEASES[-1] / "files.tar.xz", tmp_path)
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(signal, "signal", lambda *_: None)
-    return lambda line: (ctl.main(line.split()), *capfd.readouterr())
+    return lambda line: (ctl.run_command(line.split()), *capfd.readouterr())
 
 
 @pytest.mark.parametrize("line", ["snapshot status snapshot.db -w json", "-w json snap st snapshot.db"])

@@ -13,7 +13,8 @@ from etcdpy.commands.ctl import mirror, streams
 from etcdpy.commands.ctl.changes import limits
 from etcdpy.commands.ctl.changes.plan import Change, WriteKind
 from etcdpy.commands.ctl.client import CommandClient, open_client
-from etcdpy.commands.ctl.main import ROOT, main
+from etcdpy.commands.ctl.main import ROOT
+from etcdpy.commands.ctl.main import run_command as etcdpyctl
 from etcdpy.commands.ctl.watch import run_command
 from etcdpy.operations.invocation.errors import CommandError
 from etcdpy.proto import kv_pb2
@@ -132,8 +133,7 @@ def test_roles_of_a_user_are_requested_together_and_printed_in_order(server, cli
         return call(connection, rpc, request, **options)
 
     monkeypatch.setattr(CommandClient, "try_call", hold)
-    monkeypatch.setattr("signal.signal", lambda *_: None)
-    assert main([f"--endpoints={server.endpoint}", *PATIENT, "user", "get", "user", "--detail"]) == 0
+    assert etcdpyctl([f"--endpoints={server.endpoint}", *PATIENT, "user", "get", "user", "--detail"]) == 0
     lines = capfd.readouterr().out.splitlines()
     assert [line.removeprefix("Role ") for line in lines if line.startswith("Role ")] == roles
 
@@ -177,7 +177,6 @@ def test_a_value_that_is_too_large_for_the_command_of_a_watch_is_named():
 @pytest.mark.release
 def test_watch_ends_at_a_response_above_the_limit(server, client, monkeypatch, capfd):
     revision = client.put("k", bytes(3000)).header.revision
-    monkeypatch.setattr("signal.signal", lambda *_: None)
     options = (f"--endpoints={server.endpoint}", *PATIENT, "--max-recv-bytes=2000")
-    assert main([*options, "watch", "k", f"--rev={revision}"])
+    assert etcdpyctl([*options, "watch", "k", f"--rev={revision}"])
     assert "received message larger than max" in capfd.readouterr().err

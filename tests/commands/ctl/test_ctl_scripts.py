@@ -11,7 +11,7 @@ import pytest
 
 from etcdpy.client import Client, rpcs
 from etcdpy.client.keys import prefix
-from etcdpy.commands.ctl.main import main
+from etcdpy.commands.ctl.main import run_command
 from etcdpy.proto import rpc_pb2 as pb
 from tests.commands.ctl.file_scene import LOW, OPERATIONS, TWENTY
 from tests.commands.ctl.undoing import UndoScene
@@ -139,7 +139,7 @@ def test_json_is_alone_on_standard_output(scene, line, capfd, monkeypatch):
     monkeypatch.setattr(sys, "stdin", io.StringIO(PASSWORD))
     monkeypatch.setattr(os, "isatty", lambda _: False)
     words = (word.replace("FILE", str(scene.file)) for word in line.split())
-    main([f"--endpoints={scene.endpoint}", *PATIENT, "--user=root", "-wjson", *words])
+    run_command([f"--endpoints={scene.endpoint}", *PATIENT, "--user=root", "-wjson", *words])
     output, errors = capfd.readouterr()
     assert json.loads(output)
     assert "Password: " in errors

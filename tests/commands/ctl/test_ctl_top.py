@@ -1,7 +1,6 @@
 """`etcdpyctl top` sums the members, names those that it cannot count, and prints names as text."""
 
 import json
-import signal
 import sys
 import threading
 from contextlib import contextmanager
@@ -11,7 +10,7 @@ import pytest
 
 from etcdpy.client import Client
 from etcdpy.commands.ctl import top
-from etcdpy.commands.ctl.main import ROOT, main
+from etcdpy.commands.ctl.main import ROOT, run_command
 from etcdpy.commands.ctl.top import report_text, screen_text
 from etcdpy.operations.top_report import MemberCount, format_report, report_json
 from etcdpy.proto.top_pb2 import TopResponse
@@ -30,14 +29,12 @@ PATIENT = "--command-timeout=30s"
 
 
 @pytest.fixture
-def ctl(capfd, monkeypatch):
+def ctl(capfd):
     """Runs the program in this process. Returns its output, or its errors if it has to fail."""
-    monkeypatch.setattr(signal, "signal", lambda *_: None)
-    monkeypatch.setenv("GRPC_VERBOSITY", "NONE")
 
     def run(*arguments, code=0):
         capfd.readouterr()
-        found = main(arguments)
+        found = run_command(arguments)
         output, errors = capfd.readouterr()
         assert found == code, errors
         return errors if code else output
@@ -105,7 +102,7 @@ def test_a_terminal_is_refreshed_from_outside_the_members_network(ctl, candidate
         assert "Not counted" not in ctl(f"--endpoints={server.endpoint}", PATIENT, *SHORT)
         monkeypatch.setattr(top, "write", show)
         with pytest.raises(KeyboardInterrupt):
-            main([f"--endpoints={server.endpoint}", PATIENT, "top"])
+            run_command([f"--endpoints={server.endpoint}", PATIENT, "top"])
     assert all("MEMBER" in screen for screen in screens)
 
 
@@ -125,7 +122,7 @@ def test_a_terminal_pauses_while_no_member_counts(ctl, candidate, tmp_path, monk
         monkeypatch.setattr(top, "write", show)
         monkeypatch.setattr(top, "time", SimpleNamespace(sleep=steps.append))
         with pytest.raises(KeyboardInterrupt):
-            main([f"--endpoints={server.endpoint}", PATIENT, "top"])
+            run_command([f"--endpoints={server.endpoint}", PATIENT, "top"])
     assert steps == ["counted", "refused", 2, "refused"]
 
 

@@ -1,14 +1,12 @@
 """Text from the cluster cannot control the terminal, and connection flags reach each connection."""
 
-import signal
-
 import pytest
 
 from etcdpy.client import Client
 from etcdpy.client.errors import EtcdError
 from etcdpy.commands.ctl import check, responses
 from etcdpy.commands.ctl.client import CommandClient
-from etcdpy.commands.ctl.main import main
+from etcdpy.commands.ctl.main import run_command
 from etcdpy.commands.ctl.printer import Printer
 from etcdpy.proto import rpc_pb2 as pb
 from tests.support.pki import Authority
@@ -20,9 +18,8 @@ ODD = "a\x1b[2J\r\nforged\x9b"
 
 
 @pytest.fixture
-def ctl(capfd, monkeypatch):
-    monkeypatch.setattr(signal, "signal", lambda *_: None)
-    return lambda *arguments: (main(arguments), "".join(capfd.readouterr()))
+def ctl(capfd):
+    return lambda *arguments: (run_command(arguments), "".join(capfd.readouterr()))
 
 
 def is_escaped(text):

@@ -2,13 +2,12 @@
 
 import json
 import shlex
-import signal
 
 import pytest
 
 from etcdpy.client import Client
 from etcdpy.client.errors import NoSpace
-from etcdpy.commands.ctl.main import ROOT, main
+from etcdpy.commands.ctl.main import ROOT, run_command
 from etcdpy.state.usage.advice import Step
 from etcdpy.testing.ports import free_ports, keep_reserved
 from tests.support.console import PASSWORD, enable_auth
@@ -23,14 +22,12 @@ FLAGS = ("--quota-backend-bytes=2000000", "--bcrypt-cost=4")
 
 
 @pytest.fixture
-def ctl(capfd, monkeypatch):
+def ctl(capfd):
     """Runs the program in this process. Returns its output, or its errors if it has to fail."""
-    monkeypatch.setattr(signal, "signal", lambda *_: None)
-    monkeypatch.setenv("GRPC_VERBOSITY", "NONE")
 
     def run(*arguments, code=0):
         capfd.readouterr()
-        found = main(arguments)
+        found = run_command(arguments)
         output, errors = capfd.readouterr()
         assert found == code, errors
         return errors if code else output

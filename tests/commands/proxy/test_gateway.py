@@ -301,7 +301,7 @@ def test_messages_and_exit_codes_are_those_of_etcd(capfd: pytest.CaptureFixture[
             theirs = subprocess.run(
                 [program, *arguments], capture_output=True, text=True, check=False, timeout=STOP_SECONDS_MAX
             )
-            code = cli.main(arguments)
+            code = cli.run_command(arguments)
             printed = capfd.readouterr()
             assert code == theirs.returncode, line
             assert comparable(*printed) == comparable(theirs.stdout, theirs.stderr), line
@@ -316,5 +316,8 @@ def comparable(*streams: str) -> list[str]:
 
 def test_gateway_on_all_addresses_refuses_itself_as_endpoint(capfd: pytest.CaptureFixture[str]) -> None:
     """`etcd gateway` starts and connects to itself without end (CVE-2020-15114)."""
-    assert cli.main(["gateway", "start", "--listen-addr=0.0.0.0:23790", "--endpoints=127.0.0.1:23790"]) == 1
+    assert (
+        cli.run_command(["gateway", "start", "--listen-addr=0.0.0.0:23790", "--endpoints=127.0.0.1:23790"])
+        == 1
+    )
     assert "should not resolve to the gateway listen addr (0.0.0.0:23790)" in capfd.readouterr().err

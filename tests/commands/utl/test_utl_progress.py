@@ -59,10 +59,10 @@ def test_snapshot_save(candidate, tmp_path, monkeypatch):
     with Server(candidate, tmp_path) as server:
         command = [f"--endpoints={server.endpoint}", "snapshot", "save", str(tmp_path / "file")]
         with terminal() as (_, received):
-            assert ctl.main(command) == 0
+            assert ctl.run_command(command) == 0
         monkeypatch.setenv("ETCDCTL_WRITE_OUT", "json")
         with terminal() as (_, beside_json):
-            assert ctl.main(command) == 0
+            assert ctl.run_command(command) == 0
     assert beside_json == b""
     assert re.search(r"Saving 100% \[#+\] (\S+ kB) of \1", received.decode())
     assert visible(received) == ""

@@ -10,7 +10,7 @@ import pytest
 
 from etcdpy.client import Client
 from etcdpy.client.errors import CompactedError
-from etcdpy.commands.ctl.main import main as etcdpyctl
+from etcdpy.commands.ctl.main import run_command as etcdpyctl
 from etcdpy.commands.utl.main import main as etcdpyutl
 from etcdpy.operations.offline import revision_bump
 from etcdpy.operations.offline.revision_bump import BUMP_MAX, REVISION_MARGIN

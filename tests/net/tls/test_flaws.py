@@ -182,7 +182,7 @@ def test_a_flaw_in_its_own_chain_stops_a_member_before_it_writes(tmp_path, capsy
             run(embed.start(config, Logger.silent()))
         assert not config.data_dir.exists()
         flags = [f"--{setting.replace('_', '-')}={path}" for setting, path in files.items()]
-        assert cli.main(["--check-config", f"--data-dir={config.data_dir}", *flags]) == 1
+        assert cli.run_command(["--check-config", f"--data-dir={config.data_dir}", *flags]) == 1
         assert (
             f"error: etcd and other members would reject certificate file {tmp_path}"
             in capsys.readouterr().err

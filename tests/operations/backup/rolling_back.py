@@ -11,7 +11,7 @@ from etcdpy.commands.ctl import streams
 from etcdpy.commands.ctl.changes import writer
 from etcdpy.commands.ctl.client import CommandClient
 from etcdpy.commands.ctl.connection_log import write_causes
-from etcdpy.commands.ctl.main import main
+from etcdpy.commands.ctl.main import run_command
 from etcdpy.operations.backup.archive import Archive
 from etcdpy.operations.backup.catalog import Catalog, TimelineCatalog
 from etcdpy.operations.backup.store import open_store
@@ -38,7 +38,6 @@ class Scene:
         self.endpoint, self.client, self.root, self._capfd = endpoint, client, root.encode(), capfd
         self.on_write, self.handlers, self.errors = [], {}, ""
         monkeypatch.setattr(signal, "signal", self.handlers.__setitem__)
-        monkeypatch.setenv("GRPC_VERBOSITY", "NONE")
         for module in (writer, streams):
             monkeypatch.setattr(module, "RETRY_SECONDS", 0.01)
         # A member that the machine pauses for a second archives approximate times, which `--to-time` refuses.
@@ -81,7 +80,7 @@ class Scene:
     def run(self, *arguments, code=0):
         """Run the program, and return its output."""
         self._capfd.readouterr()
-        found = main(arguments)
+        found = run_command(arguments)
         write_causes()  # after a broken stream, a thread would write into the output of a later run
         output, self.errors = self._capfd.readouterr()
         assert found == code, output + self.errors

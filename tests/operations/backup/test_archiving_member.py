@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from etcdpy import embed
-from etcdpy.commands.cli import main
+from etcdpy.commands.cli import run_command
 from etcdpy.config.settings import Config
 from etcdpy.config.sources import load
 from etcdpy.config.value_types import ConfigError
@@ -316,7 +316,7 @@ def test_the_settings_are_checked(tmp_path, capsys, monkeypatch, flag, line):
         f"--backup-url=file://{tmp_path}/archive",
         "--backup-retention=1d",
     ]
-    status = main(["--check-config", *flags, flag.format(data=tmp_path / "data")])
+    status = run_command(["--check-config", *flags, flag.format(data=tmp_path / "data")])
     report = capsys.readouterr().err
     assert line in report
     assert "hidden" not in report

@@ -18,7 +18,7 @@ from etcdpy.commands.ctl.client import open_client
 from etcdpy.commands.ctl.commands import ROOT
 from etcdpy.commands.ctl.history import cluster, past_events
 from etcdpy.commands.ctl.history.changes import NewestChanges
-from etcdpy.commands.ctl.main import main
+from etcdpy.commands.ctl.main import run_command
 from etcdpy.commands.ctl.streams import ResumingWatch
 from etcdpy.proto import rpc_pb2 as pb
 from tests.operations.backup.histories import history, history_text, run_in_bash
@@ -258,9 +258,8 @@ def test_early_progress_of_an_old_etcd_hides_nothing(tmp_path, capfd, monkeypatc
         (("a", "--from-backup="), "--from-backup is empty"),
     ],
 )
-def test_bad_arguments_are_refused(arguments, text, capfd, monkeypatch):
-    monkeypatch.setattr("signal.signal", lambda *_: None)
-    assert main(["history", *arguments]) == 128
+def test_bad_arguments_are_refused(arguments, text, capfd):
+    assert run_command(["history", *arguments]) == 128
     assert text in capfd.readouterr().err
 
 

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from etcdpy.client import Client
-from etcdpy.commands.cli import main
+from etcdpy.commands.cli import run_command
 from tests.operations.backup import drill
 from tests.operations.doctor.conftest import ctl  # noqa: F401 - a fixture
 from tests.operations.doctor.stage import PATIENT
@@ -111,7 +111,7 @@ def test_a_new_cluster_with_one_recipient_stores_no_plain_text(tmp_path, url):
 def test_an_empty_variable_is_accepted_with_a_warning(tmp_path, url, capsys, monkeypatch, variable, warning):
     monkeypatch.setenv("ETCD_BACKUP_URL", url)
     monkeypatch.setenv(f"ETCD_BACKUP_{variable}", "")
-    assert main(["--check-config", f"--data-dir={tmp_path}/data"]) == 0
+    assert run_command(["--check-config", f"--data-dir={tmp_path}/data"]) == 0
     assert f"warning: {warning}" in capsys.readouterr().err
 
 

@@ -1,24 +1,21 @@
 """Fixtures that run etcdpyctl in this process, and stage troubles on etcdpy and on etcd."""
 
-import signal
 from contextlib import ExitStack
 
 import pytest
 
-from etcdpy.commands.ctl.main import main
+from etcdpy.commands.ctl.main import run_command
 from tests.operations.doctor.stage import Shared, Stage
 from tests.support.programs import BOTH_KINDS
 
 
 @pytest.fixture
-def ctl(capfd, monkeypatch):
+def ctl(capfd):
     """Runs the program, and returns its exit code, output and errors."""
-    monkeypatch.setattr(signal, "signal", lambda *_: None)
-    monkeypatch.setenv("GRPC_VERBOSITY", "NONE")
 
     def run(*arguments):
         capfd.readouterr()
-        code = main(arguments)
+        code = run_command(arguments)
         output, errors = capfd.readouterr()
         # If grpcio was imported before the variable was set, it logs failed handshakes.
         return (

@@ -41,7 +41,7 @@ def test_target_of_a_srv_record():
 
 
 def test_endpoint_of_the_gateway(capfd):
-    assert cli.main(["gateway", "start", f"--endpoints={HOST}:2379", "--listen-addr=127.0.0.1:0"]) == 1
+    assert cli.run_command(["gateway", "start", f"--endpoints={HOST}:2379", "--listen-addr=127.0.0.1:0"]) == 1
     assert f"host: {HOST}" in "".join(capfd.readouterr())
 
 
