@@ -12,10 +12,11 @@ from etcdpy.testing.servers import Etcd
 
 
 def eventually(is_true: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 60
-    while not is_true():
-        assert time.monotonic() < deadline
+    for _ in range(3000):
+        if is_true():
+            return
         time.sleep(0.02)
+    pytest.fail("the condition has not come true within a minute")
 
 
 @pytest.fixture
