@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 
 from etcdpy.client import Client, CompactedError, PermissionDenied, Settings, WatchEnded
 from etcdpy.client.errors import TEXT_INVALID_TOKEN, TEXT_PERMISSION_DENIED
+from etcdpy.client.sync_async import run_sync
 from etcdpy.client.transport.caller import Caller
 from etcdpy.client.transport.sync_transport import SyncTransport
 from etcdpy.client.watch.stream import Stage, WatchState, WatchStream, error_from_reason
@@ -105,7 +106,7 @@ def test_watch_resumes_after_a_progress_notification() -> None:
     assert [one.start_revision for one in stream.connect()] == [31]
 
 
-def test_requested_progress_is_delivered_but_does_not_change_the_position() -> None:
+def test_requested_progress_of_an_unknown_version_does_not_change_the_position() -> None:
     stream = ListStream()
     watch = open_watch(stream)
     stream.on_response(response(-1, 30))
@@ -113,6 +114,53 @@ def test_requested_progress_is_delivered_but_does_not_change_the_position() -> N
     assert batch is not None
     assert (batch.revision, batch.events) == (30, [])
     assert [one.start_revision for one in stream.connect()] == [11]
+
+
+def answer_status(stream: ListStream, status: pb.StatusResponse | Exception) -> None:
+    async def call(*_: Any, **__: Any) -> pb.StatusResponse:
+        if isinstance(status, Exception):
+            raise status
+        return status
+
+    stream._target = stream.caller.current_endpoint
+    stream.caller.call = call  # type: ignore[method-assign,assignment]
+    stream.caller.transport.run_in_background = lambda work, _: run_sync(work)  # type: ignore[method-assign,assignment]
+
+
+@pytest.mark.parametrize(
+    ("status", "start"),
+    [
+        (pb.StatusResponse(version="3.5.13", header={"member_id": 1}), 31),
+        (pb.StatusResponse(version="3.5.12", header={"member_id": 1}), 11),
+        (pb.StatusResponse(version="3.7.0", header={"member_id": 2}), 11),
+        (WatchEnded("no answer"), 11),
+    ],
+    ids=["in order", "it may overtake", "another member", "unknown"],
+)
+def test_watch_resumes_after_requested_progress_that_cannot_overtake(status: Any, start: int) -> None:
+    stream = ListStream()
+    watch = open_watch(stream)
+    answer_status(stream, status)
+    stream.request_progress()
+    stream.on_response(pb.WatchResponse(header={"revision": 30, "member_id": 1}, watch_id=-1))
+    assert [one.start_revision for one in stream.connect()] == [start]
+    # The version of the next member says nothing about that notification.
+    answer_status(stream, pb.StatusResponse(version="3.7.0"))
+    stream.on_response(response(-1, 30))
+    assert watch.stage is Stage.CREATING
+    assert [one.start_revision for one in stream.connect()] == [start]
+
+
+def test_progress_that_was_requested_before_a_watch_does_not_move_it() -> None:
+    stream = ListStream()
+    open_watch(stream)
+    answer_status(stream, pb.StatusResponse(version="3.7.0"))
+    stream.request_progress()
+    late = stream.add(pb.WatchCreateRequest(key=b"k", start_revision=2))
+    stream.on_response(response(late.watch_id, 30, created=True))
+    stream.on_response(response(-1, 30))
+    stream.on_open()
+    assert [watch.next_revision for watch in stream._watches] == [31, 2]
 
 
 def test_fragments_are_joined_and_incomplete_ones_are_dropped() -> None:

@@ -8,7 +8,6 @@ compaction can remove events between the two.
 
 import bisect
 import math
-import re
 import time
 from collections.abc import Callable, Iterable
 from contextlib import aclosing
@@ -24,14 +23,12 @@ from etcdpy.client.errors import (
     EtcdError,
     FailedPrecondition,
     OutOfRange,
-    PermissionDenied,
     ResourceExhausted,
     Unavailable,
-    Unimplemented,
 )
 from etcdpy.client.keys import bounds
 from etcdpy.client.paging import read_pages
-from etcdpy.client.watch.stream import Stage, WatchStream
+from etcdpy.client.watch.stream import Stage, WatchStream, has_ordered_progress
 from etcdpy.proto import rpc_pb2 as pb
 lazy from etcdpy.client.keys import Keys
 lazy from etcdpy.client.settings import Endpoint
@@ -43,8 +40,6 @@ lazy from etcdpy.client.watch.stream import ReceivedBatch, WatchState
 FIRST_PAGE_KEYS: Final = 100
 PAGE_KEYS_MAX: Final = 20_000
 PAGE_BYTES: Final = 4 << 20
-# The first etcd patch releases in which a requested progress notification never overtakes events.
-_ORDERED_PROGRESS_SINCE: Final = {(3, 4): 31, (3, 5): 13}
 _CHECK_INTERVAL_S_MIN: Final = 0.05
 # End the session if events lag by more than this. Reloading is faster than following a growing backlog.
 LAG_S_MAX: Final = 2.0
@@ -79,6 +74,9 @@ class ViewStream(WatchStream):
             if any(watch.was_created for watch in self._watches):
                 self.on_failure(error or Unavailable("the watch has ended", grpc.StatusCode.UNAVAILABLE))
         return error
+
+    def _ask_for_order(self, member_id: int) -> None:
+        pass  # no watch resumes
 
 
 class Session:
@@ -181,7 +179,9 @@ class Session:
     async def request_progress(self) -> None:
         """Request a progress notification, unless this member's notifications can overtake events."""
         if self._is_progress_ordered is None:
-            self._is_progress_ordered = await self._has_ordered_progress()
+            self._is_progress_ordered = await has_ordered_progress(
+                self._caller, self.stream.endpoint, self._patience_s
+            )
         if self._is_progress_ordered:
             self.stream.request_progress()
 
@@ -297,19 +297,6 @@ class Session:
                 raise
             return None
         return pages
-
-    async def _has_ordered_progress(self) -> bool:
-        endpoint = self.stream.endpoint.text
-        try:
-            status = await self._caller.call(
-                rpcs.STATUS, pb.StatusRequest(), timeout=self._patience_s, endpoint=endpoint
-            )
-        except PermissionDenied:
-            return True  # only newer releases restrict the Status RPC
-        except Unimplemented:
-            return False
-        major, minor, patch = (int(part) for part in [*re.findall(r"\d+", status.version), 0, 0, 0][:3])
-        return (major, minor) > (3, 5) or patch >= _ORDERED_PROGRESS_SINCE.get((major, minor), math.inf)
 
     def _check_alive(self) -> None:
         if not self.is_alive:

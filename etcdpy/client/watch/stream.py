@@ -16,11 +16,17 @@ response shows that the server uses our ids.
 
 A watch that resumes at a revision which the member has not reached waits for it. That is right if the member
 lags. After a restore, it would skip the new writes. A linearizable read distinguishes the two cases.
+
+An idle watch resumes after the last progress notification, or a compaction would end it although it has lost
+nothing. But in old releases of etcd, a requested one can overtake events. So that counts only once the member
+has reported a newer version.
 """
 
+import math
 import re
 from collections import OrderedDict, deque
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import TYPE_CHECKING, Final
@@ -35,7 +41,9 @@ from etcdpy.client.errors import (
     CompactedError,
     EtcdError,
     ForkError,
+    PermissionDenied,
     ResourceExhausted,
+    Unimplemented,
     WatchEnded,
     error_from_status,
 )
@@ -49,7 +57,7 @@ from etcdpy.client.transport.retry import (
     may_have_been_applied,
 )
 from etcdpy.proto import rpc_pb2 as pb
-lazy from etcdpy.client.settings import Settings
+lazy from etcdpy.client.settings import Endpoint, Settings
 lazy from etcdpy.client.transport import Condition
 lazy from etcdpy.client.transport.caller import Caller
 lazy from etcdpy.proto import kv_pb2
@@ -61,6 +69,8 @@ if TYPE_CHECKING:
 # consumer has caught up.
 BUFFERED_EVENTS_MAX: Final = 50_000
 _PROGRESS_ID: Final = -1
+# The first etcd patch releases in which a requested progress notification never overtakes events.
+_ORDERED_PROGRESS_SINCE: Final = {(3, 4): 31, (3, 5): 13}
 # The errors of gRPC and of protobuf for a message that is too large.
 _TOO_LARGE: Final = re.compile(
     "message larger than max|message too large|exception deserializing", re.IGNORECASE
@@ -89,6 +99,14 @@ class Stage(Enum):
     ENDED = "cancelled or failed"
 
 
+@dataclass(slots=True)
+class _ProgressOrder:
+    """What is known about the requested progress notifications of one stream."""
+
+    is_asked: bool = False
+    follows_events: bool = False
+
+
 @dataclass(slots=True, eq=False)
 class WatchState:
     """One watch: its request, its position and the events that its user has not read yet."""
@@ -104,6 +122,10 @@ class WatchState:
     """The first revision that the watch delivers; 0 until the watch is created."""
     resumed_at: int = 0
     """The member's revision when the watch was last created again; 0 until then."""
+    earlier_requests: int = 0
+    """The progress requests that its stream had sent before its creation."""
+    reported: tuple[int, _ProgressOrder] | None = None
+    """The revision of the last answer to a later request, and whether that can be trusted."""
     error: EtcdError | None = None
     batches: deque[ReceivedBatch] = field(default_factory=deque)
     buffered_events: int = 0
@@ -148,6 +170,11 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         self._last_id = 0
         self._ahead: dict[WatchState, int] = {}
         """The watches that have resumed at a member with an older revision, and how far each had come."""
+        self._requests = 0
+        """The number of progress requests since the stream was last opened."""
+        self._responses = 0
+        """The number of responses to them."""
+        self._order = _ProgressOrder()
         self._is_limited = limits_responses(caller.settings)
 
     # Methods for `BaseWatch`.
@@ -191,6 +218,7 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
     def request_progress(self) -> None:
         """Request a progress notification, which covers all watches of the stream."""
         with self.lock:
+            self._requests += 1
             self.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
 
     # Hooks of `PersistentStream`.
@@ -203,6 +231,9 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         self._unsent.clear()
         self._creating.clear()
         self._keeps_ids = None
+        self._requests = 0
+        self._responses = 0
+        self._order = _ProgressOrder()
         for watch in self._watches:
             if watch.stage is not Stage.PAUSED:
                 self._send_create(watch)
@@ -230,7 +261,8 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         if response.created:
             watch = self._match_creation(response)
         elif response.watch_id == _PROGRESS_ID and not response.canceled:
-            self._deliver_progress(response.header.revision)
+            self._responses += 1
+            self._deliver_progress(response.header)
             return
         else:
             watch = self._by_id.get(response.watch_id)
@@ -252,6 +284,8 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
     def _send_create(self, watch: WatchState) -> None:
         watch.stage = Stage.CREATING
         watch.fragments = []
+        if watch.reported is not None and watch.reported[1].follows_events:
+            watch.next_revision = max(watch.next_revision, watch.reported[0] + 1)
         self._unsent[watch] = None
         self._send_creations()
 
@@ -263,6 +297,7 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
     def _send_creation(self, watch: WatchState) -> None:
         self._last_id += 1
         watch.watch_id = self._last_id
+        watch.earlier_requests = self._requests
         request = pb.WatchCreateRequest()
         request.CopyFrom(watch.request)
         request.start_revision = self._choose_start(watch)
@@ -426,15 +461,29 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
         watch.next_revision = max(watch.next_revision, revision + 1)
         self._deliver(watch, ReceivedBatch(revision, events))
 
-    def _deliver_progress(self, revision: int) -> None:
-        """Deliver the response to `request_progress` to all open watches.
-
-        Before etcd 3.5.8 this response could overtake events on the same stream, so it does not advance
-        `next_revision`.
-        """
+    def _deliver_progress(self, header: pb.ResponseHeader) -> None:
+        """Deliver the response to `request_progress` to all open watches."""
         for watch in self._watches:
             if watch.stage is Stage.OPEN:
-                self._deliver(watch, ReceivedBatch(revision, [], is_in_order=False))
+                if watch.earlier_requests < self._responses:  # or it may answer a request before the creation
+                    watch.reported = header.revision, self._order
+                self._deliver(watch, ReceivedBatch(header.revision, [], is_in_order=False))
+        self._ask_for_order(header.member_id)
+
+    def _ask_for_order(self, member_id: int) -> None:
+        """Find out, once for each stream, whether its progress notifications can overtake events."""
+        order = self._order
+        target = self._target
+
+        async def ask(endpoint: Endpoint) -> None:
+            with suppress(EtcdError):  # without an answer, the watches resume after their last events
+                order.follows_events = await has_ordered_progress(
+                    self.caller, endpoint, self.caller.settings.timeout, member_id
+                )
+
+        if target is not None and not order.is_asked:
+            order.is_asked = True
+            self.caller.transport.run_in_background(ask(target), "version-check")
 
     def _deliver(self, watch: WatchState, batch: ReceivedBatch) -> None:
         watch.batches.append(batch)
@@ -446,6 +495,26 @@ class WatchStream(PersistentStream[pb.WatchRequest, pb.WatchResponse]):
 
     def _notify(self, watch: WatchState) -> None:
         watch.changed.notify()
+
+
+async def has_ordered_progress(
+    caller: Caller, endpoint: Endpoint, timeout: float | None, member_id: int = 0
+) -> bool:
+    """Return whether requested progress notifications never overtake events there. Raises EtcdError.
+
+    Args:
+        member_id: the member that must answer, unless it is 0. An endpoint may lead to several.
+    """
+    try:
+        status = await caller.call(rpcs.STATUS, pb.StatusRequest(), timeout=timeout, endpoint=endpoint.text)
+    except PermissionDenied:
+        return True  # only newer releases restrict the Status RPC
+    except Unimplemented:
+        return False
+    if member_id not in (0, status.header.member_id):
+        return False
+    major, minor, patch = (int(part) for part in [*re.findall(r"\d+", status.version), 0, 0, 0][:3])
+    return (major, minor) > (3, 5) or patch >= _ORDERED_PROGRESS_SINCE.get((major, minor), math.inf)
 
 
 def find_size_error(settings: Settings, messages: Iterable[Message]) -> EtcdError | None:

@@ -88,12 +88,6 @@ class ClusterStream(WatchStream):
         self._is_requesting = False
         self._asked = asyncio.Event()
         self._answered = asyncio.Event()
-        self._requests = 0
-        """The number of progress requests since the stream was last opened."""
-        self._responses = 0
-        """The number of responses to them."""
-        self._earlier_requests: dict[WatchState, int] = {}
-        """For each watch, the number of progress requests that were sent before its creation."""
 
     @property
     def takes_watches(self) -> bool:
@@ -129,7 +123,6 @@ class ClusterStream(WatchStream):
             self._askers = dict.fromkeys(askers)
             self._asked.clear()
             self._answered.clear()
-            self._requests += 1
             self.request_progress()
             try:
                 await asyncio.wait_for(self._answered.wait(), PROGRESS_WAIT_S)
@@ -145,11 +138,6 @@ class ClusterStream(WatchStream):
         if self.is_needed() and not self.caller.is_closed:
             watch = self.add(EMPTY_WATCH)
             await watch.changed.wait_for(lambda: watch.stage is Stage.ENDED, None)
-
-    def on_open(self) -> None:
-        self._requests = 0
-        self._responses = 0
-        super().on_open()
 
     def on_response(self, response: pb.WatchResponse) -> None:
         responses = unpack(response)
@@ -175,7 +163,6 @@ class ClusterStream(WatchStream):
             super()._deliver(watch, batch)
 
     def _send_creation(self, watch: WatchState) -> None:
-        self._earlier_requests[watch] = self._requests
         self.progress.pop(watch, None)
         super()._send_creation(watch)
 
@@ -252,14 +239,13 @@ class ClusterStream(WatchStream):
 
     def _end_watch(self, watch: WatchState, error: EtcdError | None) -> None:
         self._started_early.discard(watch)
-        self._earlier_requests.pop(watch, None)
         super()._end_watch(watch, error)
         self._callbacks.pop(watch, None)
 
-    def _deliver_progress(self, revision: int) -> None:
-        self._responses += 1
-        for watch, earlier_requests in self._earlier_requests.items():
-            if watch.stage is Stage.OPEN and earlier_requests < self._responses:
+    def _deliver_progress(self, header: pb.ResponseHeader) -> None:
+        revision = header.revision
+        for watch in self._watches:
+            if watch.stage is Stage.OPEN and watch.earlier_requests < self._responses:
                 if watch in self._callbacks:
                     self.progress[watch] = revision
                 self._deliver(watch, ReceivedBatch(revision, [], is_in_order=False))

@@ -14,7 +14,7 @@ all clients are one audience, and `account_polls` checks each of them.
 A client leaves a shared watch if it reads too slowly or if the shared watch ends. It then starts over with
 its own cluster watch, from the first revision that it has not received.
 
-Before etcd 3.5.8, the answer to a progress request could overtake events, so it does not move that revision.
+Before etcd 3.5.13, the answer to a progress request could overtake events, so it does not move that revision.
 But a client that has got the answer would resume after it. So a compaction up to it does not end the watch.
 """
 
