@@ -7,7 +7,6 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from etcdpy.state.mvcc.watch.backlog import PAUSE_S
-from etcdpy.state.mvcc.watch.catch_up import REST_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -48,12 +47,8 @@ class WatchDelivery:
         self._hub.outbox.end_pause()
         self.deliver()
 
-    def _start_rest(self) -> None:
-        self._timer.call_later(REST_S, self._end_rest)
-
-    def _end_rest(self) -> None:
-        self._hub.passes.is_resting = False
-        self._hub.on_unsynced()
+    def _start_rest(self, seconds: float) -> None:
+        self._timer.call_later(seconds, self._hub.passes.end_rest)
 
     def _catch_up(self) -> bool:
         """Send events to a batch of unsynced watchers. Return whether any remain."""

@@ -177,9 +177,7 @@ def test_a_slow_stream_delays_no_other(bench):
 
 @pytest.mark.parametrize("history", [100, 1500])
 def test_range_watches_that_resume_one_by_one_share_passes(bench, history):
-    for _ in range(history // 50):
-        bench.hub.publish(bench.store.revision + 1, bench.store.write(*((b"%d" % n, b"") for n in range(50))))
-    bench.put(b"a")
+    write_history(bench, history)
     watchers = []
     for _ in range(100):
         watchers.append(bench.watch(b"a", range_end=b"b", start=2))
@@ -188,6 +186,38 @@ def test_range_watches_that_resume_one_by_one_share_passes(bench, history):
     bench.wait(1)
     assert scans <= 12
     assert [bench.batches[watcher] for watcher in watchers] == [[1]] * 100
+
+
+def write_history(bench, rows):
+    for _ in range(rows // 50):
+        bench.hub.publish(bench.store.revision + 1, bench.store.write(*((b"%d" % n, b"") for n in range(50))))
+    bench.put(b"a")
+
+
+def test_rests_grow_while_watches_keep_resuming(bench):
+    write_history(bench, 3000)
+    watchers = []
+    for _ in range(100):
+        watchers.append(bench.watch(b"a", range_end=b"b", start=2))
+        bench.wait(0.02)
+    bench.wait(1)
+    assert bench.store.scans <= 40  # three for each walk through the history
+    assert [bench.batches[watcher] for watcher in watchers] == [[1]] * 100
+
+
+def test_a_rest_delays_only_new_watches_that_would_repeat_a_long_pass(bench):
+    write_history(bench, 5000)
+    first = bench.watch(b"a", range_end=b"b", start=2)
+    bench.wait(0.005)
+    bench.put(b"a")
+    recent = bench.watch(b"a", range_end=b"b", start=bench.store.revision)
+    one_key = bench.watch(b"a", start=bench.store.revision - 1)
+    second = bench.watch(b"a", range_end=b"b", start=2)
+    bench.hub.cancel(bench.watch(b"a", range_end=b"b", start=2))
+    bench.wait(0.04)
+    assert [sum(bench.batches[watcher]) for watcher in (first, recent, one_key, second)] == [2, 1, 2, 0]
+    bench.wait(1)
+    assert (bench.batches[second], bench.hub.slow_watchers) == ([2], 0)
 
 
 def test_a_shutdown_delivers_paused_revisions(bench):

@@ -177,7 +177,7 @@ class WatchMachine:
         self.is_scheduled = False
         self.hub.outbox.on_pause = self.start_pause
         self.is_pausing = False
-        self.hub.passes.on_rest = lambda: None
+        self.hub.passes.on_rest = lambda _: None
         self.sinks = [CheckingSink(self), CheckingSink(self)]
         self.open: dict[Watcher, Expected] = {}
         self.written: list[Event] = []
@@ -200,8 +200,7 @@ class WatchMachine:
 
     def end_rest(self) -> None:
         if self.hub.passes.is_resting:
-            self.hub.passes.is_resting = False
-            self.schedule()
+            self.hub.passes.end_rest()
 
     def change_store(self) -> list[Event]:
         keys = self.rng.sample(KEYS, self.rng.choice([1, 1, 2, 6]))

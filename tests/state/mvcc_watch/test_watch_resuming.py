@@ -34,6 +34,24 @@ def test_each_watcher_costs_a_few_steps(store, sink, is_prefix, are_equal):
     assert resume_all(store, sink, count, is_prefix, are_equal) <= 2.5 * count
 
 
+@pytest.mark.parametrize("has_events", [False, True], ids=["idle", "with events"])
+def test_a_crowd_reads_the_history_less_than_twice(store, sink, has_events):
+    store.rows_max = 128
+    keys = [b"%04d" % number for number in range(1200)]
+    for key in keys + keys * has_events:
+        store.write((key, b"v"))
+    store.write(*((b"other/%d" % number, b"v") for number in range(100)))
+    rows = []
+    events_between = store.events_between
+    store.events_between = lambda *bounds: (rows.append(one) or one for one in events_between(*bounds))
+    hub = WatchHub(store)
+    for number, key in enumerate(keys):
+        hub.watch(key, key + b"/", 3 + number, watch_id=number, sink=sink)
+    finish(hub)
+    assert (hub.synced_watchers, hub.delivered_events) == (len(keys), len(keys) * has_events)
+    assert len(rows) < 2 * sum(map(len, store.events_by_revision.values()))
+
+
 @pytest.mark.patches
 def test_a_large_cohort_is_not_indexed_again_for_those_that_catch_up_with_it(store, sink, monkeypatch):
     added = []

@@ -3,9 +3,10 @@
 A pass sends past events straight to the sinks. The outbox may still have earlier events for a watcher that
 has been deferred since they were collected, so no step may run while `Outbox.blocks_catch_up` is true.
 
-After a restart, a client resumes its watches one at a time, and waits for each confirmation. A pass for each
-would read the history once for each watch, and delay the next one. So after a pass that a new watcher may
-have missed, catching up *rests* for `REST_S`. The watchers that arrive meanwhile share the next pass.
+After a restart, watches resume one at a time. Serving each at once would read the history once for each. So a
+long pass starts a *rest*, during which new watchers that would read the same revisions again wait for each
+other. All other watchers continue. The more rows were read, the longer the rest, so the work follows the time
+that the watchers need to arrive, and not their number times the history.
 """
 
 from collections import deque
@@ -15,7 +16,6 @@ from etcdpy.state.mvcc.watch.history import HistoryPass
 from etcdpy.state.mvcc.watch.turns import Turns
 from etcdpy.state.mvcc.watch.watcher import STEP_ROWS_MAX, Cause, WatcherState
 from etcdpy.storage.backend import READ_ERRORS
-from etcdpy.storage.backend.budget import UNLIMITED
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -31,15 +31,19 @@ if TYPE_CHECKING:
 LARGE_PASSES_MAX: Final = 4
 # A pass for a single key costs about as much as reading this many revisions.
 KEY_PASS_REVISIONS: Final = 64
-# Several times as long as a step, and a tenth of what a lagging watcher may wait in etcd.
-REST_S: Final = 0.01
+# A rest lasts this long for each row since the last one began, which is many times the cost of reading it.
+REST_S_PER_ROW: Final = 0.0001
+# Waiting helps only if others arrive. So a rest lasts at most this long for each watcher that the last one
+# has gathered. That is the mean wait of a lagging watcher in etcd.
+REST_S_PER_WATCHER: Final = 0.05
+REST_S_MAX: Final = 1.0
 
 
 class CatchUp:
     """The passes that serve unsynced watchers.
 
     Attributes:
-        on_rest: called when `is_resting` has to be reset after `REST_S`. Without it, there are no rests.
+        on_rest: called with the seconds after which `end_rest` is due. Without it, there are no rests.
     """
 
     def __init__(self, source: WatchSource, states: WatcherStates, outbox: Outbox) -> None:
@@ -50,23 +54,40 @@ class CatchUp:
         self._outbox = outbox
         self._passes: deque[HistoryPass] = deque()  # those that need another step, in turn
         self._turns = Turns(self._watchers)
-        self._oldest_start = UNLIMITED  # of the range watchers that have started since the last rest
+        self._read_revision = 0  # the newest one that a long pass has read
+        self._rows_read = 0  # by long passes, since the last rest began
+        self._resting: list[Cohort] = []
+        self._gathered = 0  # the watchers of the last rest
+        self._was_shared = False  # see `_take_cohort`
         self.is_resting = False
-        self.on_rest: Callable[[], None] | None = None
+        self.on_rest: Callable[[float], None] | None = None
         self.delivered_events = 0
         self.delivered_responses = 0
 
     @property
     def has_work(self) -> bool:
-        """Whether a watcher is unsynced or a pass is still open, and no rest is running."""
-        return bool(self._watchers.arrivals or self._passes) and not self.is_resting
+        """Whether a watcher waits for a pass, or a pass is still open."""
+        return bool(self._cohorts.revisions or self._passes)
 
     def add(self, watcher: Watcher) -> None:
         """Add a new watcher that starts in the past."""
         watcher.may_merge = True
-        if not watcher.has_one_key:
-            self._oldest_start = min(self._oldest_start, watcher.start_revision)
-        self._states.move(watcher, Cause.START_IN_PAST, watcher.start_revision)
+        start = watcher.start_revision
+        self._states.move(watcher, Cause.START_IN_PAST, start)
+        if self.is_resting and start <= self._read_revision:
+            is_recent = self._source.revision - start < KEY_PASS_REVISIONS
+            if not (watcher.has_one_key and (is_recent or self._favors_key_pass(start))):
+                self._resting.append(self._cohorts.take([watcher], start))
+
+    def end_rest(self) -> None:
+        """Let the watchers that have arrived during the rest wait for a pass."""
+        self.is_resting = False
+        self._gathered = len(self._resting)
+        for cohort in self._resting:
+            self._cohorts.put_back(cohort)
+        self._resting = []
+        if self.has_work:
+            self._states.on_unsynced()
 
     def resume(self, sink: WatchSink, had_backlog: bool) -> None:
         """Make the victims of a sink unsynced."""
@@ -91,9 +112,7 @@ class CatchUp:
         Running passes alternate with new ones, so that a large revision does not block other watchers.
         """
         assert not self._outbox.blocks_catch_up, "past events would overtake queued ones"
-        if self.is_resting:
-            return
-        self._turns.advance()
+        self._turns.advance(len(self._watchers.arrivals) - len(self._resting) > STEP_ROWS_MAX)
         may_start = bool(self._cohorts.revisions) and len(self._passes) < 2 * LARGE_PASSES_MAX
         if self._passes and not (may_start and self._turns.favors_new_pass):
             history: HistoryPass | None = self._passes.popleft()
@@ -138,12 +157,19 @@ class CatchUp:
             return None
         cohort = self._take_cohort(history, first, key, watchers_max)
         history.start(cohort, self._admit, self._deliver_history, self._end_unreadable)
-        is_costly = not key and history.rows_read >= KEY_PASS_REVISIONS
-        if is_costly and self._oldest_start <= history.last and self.on_rest is not None:
-            self._oldest_start = UNLIMITED
-            self.is_resting = True
-            self.on_rest()
+        if not key and history.rows_read >= KEY_PASS_REVISIONS:
+            self._rest_after(history)
         return history
+
+    def _rest_after(self, history: HistoryPass) -> None:
+        """Count a long pass, and start a rest unless one is running."""
+        self._read_revision = max(self._read_revision, history.last)
+        self._rows_read += history.rows_read
+        if self.on_rest is not None and not self.is_resting:
+            self.is_resting = True
+            useful_s = REST_S_PER_WATCHER * max(self._gathered, 1)
+            self.on_rest(min(REST_S_PER_ROW * self._rows_read, useful_s, REST_S_MAX))
+            self._rows_read = 0
 
     def _cancel_compacted(self, watchers_max: int) -> None:
         """Cancel up to `watchers_max` watchers whose history is gone. Their sinks may release holds."""
@@ -162,16 +188,20 @@ class CatchUp:
                     oldest = min(oldest, hold.revision)
         return oldest
 
-    def _choose_key(self, first: int) -> bytes:
-        """Return the only key that a pass from the revision `first` should read, or b"" for all keys.
+    def _favors_key_pass(self, first: int) -> bool:
+        """Return whether a watcher of a single key that waits at the revision `first` gets its own pass.
 
         A pass over all keys serves all lagging watchers, but its cost follows the store's history. So while
         few of them lag far behind, each watcher of a single key is served sooner by a pass of its own.
         """
-        if self._source.revision - first < KEY_PASS_REVISIONS * len(self._watchers.arrivals):
-            return b""
         if first <= self._source.store.compact_revision:
-            return b""  # the store would read all keys anyway
+            return False  # the store would read all keys anyway
+        return self._source.revision - first >= KEY_PASS_REVISIONS * len(self._watchers.arrivals)
+
+    def _choose_key(self, first: int) -> bytes:
+        """Return the only key that a pass from the revision `first` should read, or b"" for all keys."""
+        if not self._favors_key_pass(first):
+            return b""
         readers = self._cohorts.find(first, first, STEP_ROWS_MAX)
         return next((watcher.key for watcher in readers if watcher.has_one_key), b"")
 
@@ -180,8 +210,17 @@ class CatchUp:
 
         A watcher becomes synced only if no write comes between the final pass and its delivery. So that pass
         serves no more watchers than fit in a step. Any other pass over all keys serves all who need it.
+
+        Thousands of watchers would thus repeat a long final pass many times. So it is shared like any other,
+        and leaves the idle ones to short passes. Heavy writes make each pass long, so the next is not shared.
         """
         last = first if history.is_large else history.last + 1
+        if history.is_final and not key:
+            may_share = history.rows_read >= KEY_PASS_REVISIONS and not self._was_shared
+            self._was_shared = (
+                may_share and len(self._cohorts.find(first, last, watchers_max + 1)) > watchers_max
+            )
+            history.is_final = not self._was_shared
         if key or history.is_final:
             return self._cohorts.take(self._find_readers(first, last, key, watchers_max), first)
         return self._cohorts.take_all(first, last)

@@ -57,6 +57,13 @@ class _History:
         self.fields: list[bytes] = []
 
 
+def _may_need(group: WatcherGroup, revision: int) -> bool:
+    """Return False if a group needs no event of a revision. A watch often resumes just after its last one."""
+    for watcher in group.watchers:
+        return len(group.watchers) > 1 or watcher.next_revision <= revision
+    return False
+
+
 class HistoryPass:
     """One catch-up pass over past events. Call `start`, then `step` until it returns False, then `close`.
 
@@ -73,7 +80,7 @@ class HistoryPass:
         last: the last revision of the pass.
         is_large: whether the first revision needs more than one step. If so, the pass ends after it.
         is_final: whether the pass has read up to `end`. It then calls `deliver` also for the watchers that
-            have no events, so that they can become synced.
+            have no events, so that they can become synced. The owner may reset it before `start`.
         cohort: the watchers of the pass. Its revision advances once they have all their events.
     """
 
@@ -189,7 +196,7 @@ class HistoryPass:
                 yield True
             for group in self.cohort.readers.find(event.key):
                 budget.rows_left -= 1
-                if group.watchers and group.accepts(event.type):
+                if group.accepts(event.type) and _may_need(group, revision):
                     history = self._histories.get(group)
                     if history is None:
                         history = _History()

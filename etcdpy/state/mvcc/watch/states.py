@@ -23,7 +23,7 @@ class WatcherStates:
     Attributes:
         sets: every open watcher, in the collection for its state.
         progress_timers: one for each open watcher that has asked for progress notifications.
-        on_unsynced: called when the first watcher becomes unsynced.
+        on_unsynced: called when a watcher becomes unsynced while no other waits for a pass.
     """
 
     def __init__(
@@ -40,7 +40,7 @@ class WatcherStates:
         """Move a watcher to the state that `TRANSITIONS` specifies for `cause`, and set its next revision."""
         state = TRANSITIONS[watcher.state].get(cause)
         assert state is not None, f"{watcher} has no transition for {cause.name}"
-        had_unsynced = bool(self.sets.arrivals)
+        had_unsynced = bool(self.sets.unsynced.revisions)
         self.sets.move(watcher, state, next_revision)
         if state is WatcherState.UNSYNCED and not had_unsynced:
             self.on_unsynced()
