@@ -178,6 +178,13 @@ def test_missing_permission_is_raised_at_the_start(either_servers, connect_runni
         assert Job(client, None).handle.wait(WAIT_S)
 
 
+def test_annotations_of_the_task_are_not_evaluated(admin):
+    def task(election: OnlyForTypeCheckers, stop):  # noqa: F821
+        pass
+
+    assert admin.while_leader("job", task).wait(WAIT_S)
+
+
 async def awaited(election, stop):
     pass
 

@@ -5,6 +5,7 @@ import logging
 import os
 import threading
 from abc import ABC, abstractmethod
+from annotationlib import Format
 from collections.abc import Callable
 from contextlib import suppress
 from inspect import iscoroutinefunction, signature
@@ -36,7 +37,8 @@ class BaseLeaderTask(ABC):
         self, client: LineCalls, name: Key, task: Callable[..., Any], value: str | bytes, ttl: int
     ) -> None:
         try:
-            signature(task).bind(*self._parameters)
+            # Evaluating the annotations would fail for names that only type checkers import.
+            signature(task, annotation_format=Format.FORWARDREF).bind(*self._parameters)
         except TypeError as error:
             raise TypeError(f"`task` is called as task({', '.join(self._parameters)}): {error}") from None
         if iscoroutinefunction(task) and not isinstance(self, AsyncMixin):
