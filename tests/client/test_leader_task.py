@@ -8,6 +8,7 @@ import pytest
 
 from etcdpy.client import Client, PermissionDenied, op, prefix
 from etcdpy.client.recipes import leader_task
+from etcdpy.client.recipes.election import BaseElection
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.land
@@ -117,6 +118,24 @@ def test_lost_leadership_stops_the_task_and_campaigns_again(client, admin, clock
     job.may_end.set()
     job.expect("start")
     assert [admin.txn(run.condition, op.get("k")).succeeded for run in job.elections] == [False, True]
+    job.handle.close()
+
+
+def test_deleted_key_is_noticed_after_a_refused_read(client, admin, monkeypatch):
+    wait_for_event = BaseElection._wait_for_event
+    refusals = [PermissionDenied("etcdserver: permission denied")]
+
+    async def refuse_once(*arguments):
+        if refusals:
+            raise refusals.pop()
+        return await wait_for_event(*arguments)
+
+    monkeypatch.setattr(BaseElection, "_wait_for_event", refuse_once)
+    job = Job(client)
+    job.expect("start")
+    eventually(lambda: not refusals)
+    admin.delete(prefix("job/"))
+    job.expect("stop", "start")
     job.handle.close()
 
 

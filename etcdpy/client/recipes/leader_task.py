@@ -142,14 +142,17 @@ class BaseLeaderTask(ABC):
 
     async def _watch_key(self, election: BaseElection, claim: Claim) -> None:
         """End the leadership if its key is deleted, which the renewals of the lease would not notice."""
-        try:
-            while True:
+        assert claim.lease is not None
+        while claim.lease.is_held and not claim.is_withdrawn:
+            try:
                 found = await election._read(claim, op.get(claim.key))
                 claim.check_key(found.kv)
                 await election._wait_for_event(claim, claim.key, found.header.revision + 1, bool, "delete")
-        except EtcdError as error:
-            if isinstance(error, NotHeld) and not claim.is_withdrawn and claim.lease is not None:
-                self._client._lease_stream.mark_gone(claim.lease.id)
+            except NotHeld:
+                if not claim.is_withdrawn:
+                    self._client._lease_stream.mark_gone(claim.lease.id)
+            except EtcdError:  # the lease can outlast a refusal, such as that of a rate limit
+                await self._transport.sleep(CAMPAIGN_PAUSE_S)
 
     def _begin(self, runner: object, stop: Callable[[], object]) -> bool:
         """Record how to stop a task that is about to run. Return False if it must not run."""
