@@ -130,7 +130,7 @@ async def read_keys(
             done = await client._run(op.txn((), reads))
             found = [result for result in done if isinstance(result, GetResult)]
             header = done.header
-        revision = revision or header.revision
+        revision = revision if revision > 0 else header.revision
         header.revision = revision
         for index, result in zip(batch, found, strict=True):
             result.header = header

@@ -93,7 +93,8 @@ def test_thousand_large_values(client):
     assert [found.value for found in patient.get_many(wanted)] == list(wanted.values())
 
 
-def test_all_batches_read_one_revision(client, either_server):
+@pytest.mark.parametrize("current", [0, -1])
+def test_all_batches_read_one_revision(client, either_server, current):
     wanted = items(400)
     revision = client.put_many(wanted).revision
 
@@ -104,7 +105,7 @@ def test_all_batches_read_one_revision(client, either_server):
 
     with either_server.client() as other:
         intercept(client, delete_after)
-        found = client.get_many(wanted)
+        found = client.get_many(wanted, revision=current)
     assert [result.value for result in found] == list(wanted.values())
     assert {result.header.revision for result in found} == {revision}
 
