@@ -2,10 +2,12 @@
 
 import contextlib
 
+import grpc
 import pytest
 
-from etcdpy.client import Client, CompactedError, EtcdError, NotSent, Settings, Unavailable, prefix
+from etcdpy.client import Client, CompactedError, EtcdError, NoLeader, NotSent, Settings, Unavailable, prefix
 from etcdpy.client.transport import cluster_choice
+from etcdpy.proto import rpc_pb2 as pb
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.release
@@ -116,6 +118,32 @@ def test_cluster_far_behind_stays_the_older_one(sites, connect_running, monkeypa
     client = connect_to(connect_running, new, old)
     assert move(client, new) == b"old"
     eventually(lambda: client.get("site").value == b"new")
+
+
+def test_second_restore_is_followed_while_a_member_without_a_leader_responds(monkeypatch):
+    """The client learns of the third cluster only by a probe, and its revision is below the second's."""
+    clusters = {f"127.0.0.1:{number}": number for number in (1, 2, 3)}
+    revisions = {1: 10, 2: 30, 3: 20}
+
+    def header(endpoint):
+        cluster = clusters[endpoint.text]
+        return pb.ResponseHeader(cluster_id=cluster, revision=revisions[cluster])
+
+    async def respond(endpoint, rpc, request, timeout, metadata, *, needs_leader=True):
+        if clusters[endpoint.text] != 3 and needs_leader:
+            raise NoLeader("etcdserver: no leader", grpc.StatusCode.UNAVAILABLE)
+        return rpc.response(header=header(endpoint))
+
+    def probe(*arguments):
+        return respond(*arguments, needs_leader=("hasleader", "true") in arguments[-1])
+
+    with Client(list(clusters), timeout=WAIT_S) as client:
+        caller = client._caller
+        for endpoint in map(caller.find_endpoint, list(clusters)[:2]):
+            caller.clusters._record(endpoint, header(endpoint))
+        monkeypatch.setattr(caller.transport, "send", respond)
+        monkeypatch.setattr(caller, "first_response", probe)
+        assert client.get("site").header.cluster_id == 3
 
 
 def test_watch_leaves_a_cluster_that_is_replaced(sites, connect_running):

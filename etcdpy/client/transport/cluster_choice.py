@@ -89,12 +89,14 @@ class ClusterChoice:
         """Ask all endpoints until the newest cluster responds. Use `fallback` if they report no id."""
         go_back_at = time.monotonic() + SILENCE_S
         while not self._caller.is_closed:
+            # A cluster that this round finds stays in doubt, because earlier probes asked for no leader.
+            examined = self._maybe_restored.copy()
             responding = {await self._probe(text) for text in self._caller.endpoints} - {0}
             with self._lock:
                 best = max(responding, key=self._order.index, default=fallback)
                 if best in self._maybe_restored:
                     self._order.sort(key=lambda cluster: cluster == best)
-                self._maybe_restored.clear()
+                self._maybe_restored -= {best, *examined}
                 is_decided = best in (self._chosen, self._order[-1]) or time.monotonic() >= go_back_at
                 if is_decided:
                     self._chosen = best
