@@ -109,11 +109,9 @@ def _lost_backup(config: Config) -> Iterator[ConfigError]:
         for request in config.requests("backup-recipient"):
             yield request.refusal("the backup would not be encrypted")
         return
-    # A template without a backup leaves all of its settings empty. Any value shows that one was meant.
-    slips = config.requests("backup-url", "backup-recipient", "backup-retention")
-    is_meant = (
-        config.backup_recipient or config.is_set("backup-retention") or any(slip.value for slip in slips)
-    )
+    # A template without a backup leaves its URL and its recipient empty, but may have a default retention.
+    slips = config.requests("backup-url", "backup-recipient")
+    is_meant = config.backup_recipient or any(slip.value for slip in slips)
     for request in config.requests("backup-url") if is_meant else ():
         yield request.refusal("the backup would not be made")
 

@@ -163,7 +163,7 @@ def test_the_variables_of_clients_and_of_kubernetes_ask_for_nothing(harm):
         (REMOTE, "join", SEPARATE),
         (REMOTE, "discovery-srv", SEPARATE),
         ({"backup-recipient": "age1x"}, "backup-url", "would not be made"),
-        ({"backup-retention": "48h"}, "backup-url", "would not be made"),
+        ({"backup-retention": "48h"}, "backup-url", ""),
         ({"backup-recipient": "none"}, "backup-url", ""),
         ({}, "backup-url", ""),
         ({}, "backup-recipient", ""),
