@@ -21,6 +21,7 @@ def keys_of(kvs: object) -> list[bytes]:
     return [kv.key for kv in kvs]  # type: ignore[attr-defined]
 
 
+@pytest.mark.release
 def test_put_get_and_delete_return_values_and_revisions(client: Client) -> None:
     first = client.put("key", "one")
     assert first.prev_kv is None

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 TIMEOUT_S = 30.0
 
 
+@pytest.mark.release
 def test_lease_is_granted_renewed_and_revoked(client: Client) -> None:
     lease = client.grant(60)
     client.put("leased", "1", lease=lease)

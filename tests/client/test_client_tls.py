@@ -55,6 +55,7 @@ def mutual_tls_server(
         yield secured
 
 
+@pytest.mark.release
 def test_server_with_a_certificate_of_the_ca_is_trusted(tls_server: TlsServer, connect: Connect) -> None:
     for tls in (tls_server.tls(), Tls(ca=tls_server.authority.ca.read_bytes()), tls_server.tls("anybody")):
         client = connect(tls_server.endpoint, tls=tls)

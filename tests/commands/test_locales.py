@@ -108,6 +108,7 @@ def member(environment, directory, **settings):
     return running(environment, flags["listen-client-urls"], *arguments, **settings)
 
 
+@pytest.mark.release
 def test_a_member_reads_its_file_and_variables_as_utf8(environment, legacy, directory):
     settings = member_settings(directory)
     file = directory / "etcd.json"
@@ -196,6 +197,7 @@ with Cluster(pathlib.Path(sys.argv[1]), 1, flags=[flag]) as cluster:
 """
 
 
+@pytest.mark.release
 def test_the_libraries_work_in_the_locale_of_their_program(legacy, directory):
     python(legacy | {"TMPDIR": str(directory)}, LIBRARIES, directory)
 

@@ -125,6 +125,7 @@ def listing(project):
     return [sorted(path.name for path in project.glob(f"{member}/[ams]*")) for member in MEMBERS]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("source", ["volumes", "revision", "snapshot"])
 def test_each_restore_can_be_undone(project, lost, source):
     flag, keys = {
@@ -159,6 +160,7 @@ def follow(project, done, text, **variables):
     return restore(project, *flags, source=source, **variables)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("is_repeated", [False, True])
 def test_the_printed_commands_undo_a_wrong_restore_after_two_lost_volumes(project, lost, is_repeated):
     variables = {"ETCD_BACKUP_URL": lost.archive}
@@ -175,6 +177,7 @@ def test_the_printed_commands_undo_a_wrong_restore_after_two_lost_volumes(projec
     assert stored_keys(project / "m1" / DATABASE) == lost.keys
 
 
+@pytest.mark.release
 def test_data_that_the_script_of_0_7_0_has_set_aside_can_be_gone_back_to(project, lost):
     fill_volumes(project, *lost.volumes)
     assert restore(project, ETCD_BACKUP_URL=lost.archive).returncode == 0
@@ -187,6 +190,7 @@ def test_data_that_the_script_of_0_7_0_has_set_aside_can_be_gone_back_to(project
     assert clusters(project) == [lost.cluster] * 3
 
 
+@pytest.mark.release
 def test_refusals_change_nothing(project, lost):
     fill_volumes(project, *lost.volumes)
     before = listing(project)
@@ -204,6 +208,7 @@ def test_refusals_change_nothing(project, lost):
     assert done.returncode == 0, done.stderr  # the password will enable authentication
 
 
+@pytest.mark.release
 def test_data_with_disabled_authentication_does_not_open_a_cluster_unasked(own_stage, project):
     write_archive(own_stage, project, had_login=True)
     before = listing(project)
@@ -215,6 +220,7 @@ def test_data_with_disabled_authentication_does_not_open_a_cluster_unasked(own_s
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.release
 def test_a_salvage_that_loses_a_key_needs_the_printed_choice(project, utl):
     (utl.directory / "file").write_bytes(sample_snapshot())
     utl.run_ok("snapshot", "restore", "file", "--data-dir=data")
@@ -226,6 +232,7 @@ def test_a_salvage_that_loses_a_key_needs_the_printed_choice(project, utl):
     assert follow(project, done, "--choose=m2", ETCD_BACKUP_URL="none").returncode == 0
 
 
+@pytest.mark.release
 def test_a_volume_with_its_data_in_another_place_is_not_taken_for_empty(project, lost):
     fill_volumes(project, lost.volumes[0], None, None)
     copy(lost.volumes[1], project / "m2/elsewhere")
@@ -241,6 +248,7 @@ def interrupt(project, lost, flag, step, signal_number):
     return restore(project, source=flag, ETCD_BACKUP_URL=lost.archive, **variables)
 
 
+@pytest.mark.release
 def test_after_ctrl_c_the_script_and_the_members_name_the_same_command(project, lost):
     for step in itertools.count(3, 3):
         fill_volumes(project, *lost.volumes)
@@ -390,6 +398,7 @@ def test_volume_can_be_chosen_without_the_key_of_the_archive(own_stage, project)
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("has_data", [True, False])
 def test_run_of_the_released_script_is_not_mixed_with_a_new_one(project, lost, has_data):
     fill_volumes(project, *(lost.volumes if has_data else [None] * 3))

@@ -43,6 +43,7 @@ def test_each_alert_links_to_its_remedy() -> None:
         assert link == f"{page}#{name.lower()}"
 
 
+@pytest.mark.release
 def test_alerts_fire_as_described() -> None:
     promtool("check", "config", "prometheus.yml")
     promtool("test", "rules", "alerts_test.yml")
@@ -62,6 +63,7 @@ def test_stat_panels_show_only_the_present() -> None:
     assert [target["expr"] for target in targets if not target.get("instant")] == []
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("title", "values_by_series", "expected"),
     [
@@ -105,6 +107,7 @@ def test_panel_combines_the_series_of_three_members(
     promtool("test", "rules", file)
 
 
+@pytest.mark.release
 def test_members_export_all_used_metrics(tmp_path: Path) -> None:
     used = set(METRIC.findall("\n".join([*alert_queries(), *dashboard_queries()])))
     assert len(used) > 20

@@ -123,11 +123,13 @@ def check_live_borders(server, transport, watches, value=b"v"):
             assert read_borders(receive, events) == [expected] * watches
 
 
+@pytest.mark.release
 @TRANSPORTS
 def test_each_revision_has_its_own_response(either_server, transport):
     check_live_borders(either_server, transport, 1)
 
 
+@pytest.mark.release
 @TRANSPORTS
 def test_large_values_are_no_backlog(either_server, transport):
     check_live_borders(either_server, transport, 1, bytes(100_000))

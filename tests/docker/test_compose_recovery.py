@@ -85,6 +85,7 @@ def test_cluster_is_recovered_from_one_volume_and_from_a_backup(project: Clone) 
     check_application()
 
 
+@pytest.mark.explore
 def test_archive_is_restored_after_a_snapshot_and_to_ever_earlier_moments(project: Clone) -> None:
     put_and_archive = start_with_backup(project)
     first = put_and_archive("first")
@@ -96,6 +97,7 @@ def test_archive_is_restored_after_a_snapshot_and_to_ever_earlier_moments(projec
         project.check_members(keys)
 
 
+@pytest.mark.explore
 @pytest.mark.parametrize("kind", ["plain", "secure"])
 def test_drill_restores_the_archive_twice(kind: str, project: Clone) -> None:
     """The archive of the cluster without a login is encrypted."""
@@ -148,6 +150,7 @@ def start_with_backup(project: Clone) -> Callable[[str], int]:
     return put_and_archive
 
 
+@pytest.mark.explore
 @pytest.mark.timeout(1200)
 def test_each_recovery_can_be_undone_as_far_as_volumes_are_left(project: Clone) -> None:
     put_and_archive = start_with_backup(project)
@@ -188,6 +191,7 @@ def test_each_recovery_can_be_undone_as_far_as_volumes_are_left(project: Clone) 
         project.check_members(5)
 
 
+@pytest.mark.explore
 @pytest.mark.parametrize("has_backup", [False, True])
 def test_printed_commands_undo_a_wrong_restore_after_two_lost_volumes(
     project: Clone, has_backup: bool
@@ -228,6 +232,7 @@ def test_printed_commands_undo_a_wrong_restore_after_two_lost_volumes(
         project.check_members(2)
 
 
+@pytest.mark.explore
 @pytest.mark.timeout(4000)
 def test_members_that_start_after_a_killed_restore_form_one_cluster_at_most(project: Clone) -> None:
     start_with_backup(project)("kept")
@@ -254,6 +259,7 @@ def test_members_that_start_after_a_killed_restore_form_one_cluster_at_most(proj
     assert step > 10
 
 
+@pytest.mark.explore
 def test_encrypted_archive_wins_over_an_older_snapshot_when_all_volumes_are_lost(project: Clone) -> None:
     """The key and the snapshot share the container's standard input."""
     private, public = generate_identity()

@@ -66,6 +66,7 @@ print(values.CACHE_BYTES, range_cache.CACHE_BYTES_MAX, LOG_BYTES_MAX, LOG_BYTES_
 """
 
 
+@pytest.mark.release
 @pytest.mark.skipif(
     sys.platform != "linux" or memory.memory_bytes() < 1536 * MIB,
     reason="needs Linux, and enough memory to set `ulimit -d` to 1.5 GiB",
@@ -162,6 +163,7 @@ print(limits.segment_bytes, limits.memory_bytes_max, ADMIN_CHANGE_QUEUE_BYTES_MA
 """
 
 
+@pytest.mark.release
 @pytest.mark.patches
 @pytest.mark.parametrize(("memory_mib", "sizes_mib"), [(128, [1, 4, 4]), (1024, [4, 32, 8])])
 def test_the_backup_and_the_audit_log_follow_the_memory(memory_mib, sizes_mib):
@@ -186,6 +188,7 @@ print(memory.own_bytes() - before, RECEIVING_DIVISOR)
 """
 
 
+@pytest.mark.release
 @pytest.mark.patches
 @pytest.mark.skipif(sys.platform != "linux" or platform.libc_ver()[0] != "glibc", reason="needs glibc")
 @pytest.mark.parametrize(("memory_mib", "is_small"), [(128, True), (1024, False)])

@@ -11,9 +11,10 @@ from etcdpy.client import Client
 from tests.support.programs import Kind, clean_environment, reference_program
 from tests.support.server import Server
 
-pytestmark = pytest.mark.skipif(
-    sys.platform != "linux", reason="the imitation translates to the calls of Linux"
-)
+pytestmark = [
+    pytest.mark.land,
+    pytest.mark.skipif(sys.platform != "linux", reason="the imitation translates to the calls of Linux"),
+]
 
 ROOT = Path(__file__).parents[2]
 SIMULATE = (sys.executable, str(ROOT / "tests" / "support" / "other_systems.py"))
@@ -74,6 +75,7 @@ def run(system, *arguments, directory=".", **options):
     return subprocess.run(command, env=environment, cwd=directory, stderr=subprocess.PIPE, **options)
 
 
+@pytest.mark.release
 def test_member_on_macos_keeps_its_data(server):
     with Client(server.endpoint) as client:
         client.put("kept", "1")
@@ -85,13 +87,13 @@ def test_member_on_macos_keeps_its_data(server):
         assert client.get("kept").value == b"1"
 
 
+@pytest.mark.release
 def test_macos_caps_descriptors_and_refuses_options_after_a_reset(tmp_path):
     (tmp_path / "program.py").write_text(DARWIN_CALLS)
     done = run("darwin", "program", directory=tmp_path)
     assert done.returncode == 0, done.stderr.decode()
 
 
-@pytest.mark.land
 def test_member_on_macos_serves_etcdctl(server):
     etcdctl = [reference_program("etcdctl"), f"--endpoints={server.endpoint}", "--command-timeout=1m"]
     for command, output in (("put greeting hello", b"OK\n"), ("get greeting", b"greeting\nhello\n")):

@@ -8,6 +8,7 @@ from importlib.util import find_spec
 from unittest.mock import patch
 
 import grpc
+import pytest
 
 from etcdpy.api.rpc.port.listeners import BACKLOG
 from etcdpy.client import Client
@@ -82,6 +83,7 @@ def test_a_wildcard_is_dialled_at_loopback(monkeypatch):
         dial_blocking("0.0.0.0", port, 30).close()
 
 
+@pytest.mark.release
 def test_the_client_reaches_a_wildcard_at_loopback(etcd):
     port = etcd.endpoint.rpartition(":")[2]
     with (

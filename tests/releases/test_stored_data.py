@@ -43,6 +43,7 @@ def test_every_stored_table_is_known(recorded: dict[str, Any], tmp_path: Path) -
     assert {name for name, rows in recorded["tables"].items() if not rows} <= {"history"}
 
 
+@pytest.mark.land
 def test_data_directory_opens_after_a_kill(recorded: dict[str, Any], tmp_path: Path) -> None:
     assert stored_data.UNFLUSHED not in (tmp_path / "data" / stored_data.DATABASE).read_bytes()
     with stored_data.server(tmp_path) as etcd:
@@ -54,6 +55,7 @@ def test_data_directory_opens_after_a_kill(recorded: dict[str, Any], tmp_path: P
     assert set(recorded["snapshot buckets"]) <= set(stored_data.snapshot_buckets(tmp_path / "again.db"))
 
 
+@pytest.mark.land
 def test_snapshot_is_restored(recorded: dict[str, Any], tmp_path: Path) -> None:
     snapshot, restored = tmp_path / "snapshot.db", tmp_path / "restored"
     flags = (f"--data-dir={restored / 'data'}", "--bump-revision=0")

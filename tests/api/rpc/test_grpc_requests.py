@@ -309,6 +309,7 @@ def test_binary_metadata_is_left_out(unary: MemoryClient, service: Service) -> N
     assert not {"x-bin", "y-bin"} & service.calls[0].metadata.keys()
 
 
+@pytest.mark.release
 def test_route_cache_is_limited(unary: MemoryClient) -> None:
     for number in range(1500):
         assert unary.call(b"x", ("x-number", str(number))).messages == [b"x"]

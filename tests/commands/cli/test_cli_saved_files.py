@@ -69,6 +69,7 @@ def test_file_is_read_in_every_form(form):
     assert (config.name, config.election_timeout_ms, config.auto_tls, warnings) == ("grün", 77, True, [])
 
 
+@pytest.mark.release
 def test_etcd_reads_the_same_forms(tmp_path):
     for form, content in ACCEPTED_BY_ETCD.items():
         (tmp_path / "c.yml").write_bytes(content)

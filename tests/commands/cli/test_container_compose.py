@@ -144,6 +144,7 @@ def test_second_password_of_root_is_ignored(prepare):
     assert prepare(both | {"ETCD_JOIN_USER": "joiner"}).join_password == "old"
 
 
+@pytest.mark.release
 def test_plain_member_of_0_9_0_starts_as_before_and_only_the_check_refuses(prepare, config):
     start(config)
     loaded = prepare(PUBLIC)

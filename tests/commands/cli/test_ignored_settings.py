@@ -49,6 +49,7 @@ def harm(tmp_path, monkeypatch):
     return judge
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("others", "name", "value", "consequence"),
     [

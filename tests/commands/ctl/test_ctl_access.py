@@ -88,6 +88,7 @@ def test_a_permission_above_the_request_limit_changes_nothing(scene):
     assert json.loads(scene.deploy(roles(3900), ALICE, "-y", "-wjson"))["status"] == "done"
 
 
+@pytest.mark.release
 def test_a_team_gets_its_prefix(scene, monkeypatch):
     scene.enable({}, {})
     scene.file.with_name("alice.password").write_bytes(b"\xef\xbb\xbfsecret\r\n")
@@ -118,6 +119,7 @@ def test_a_team_gets_its_prefix(scene, monkeypatch):
     assert scene.accounts == {"roles": {}, "users": {"root": {"roles": ["root"]}}}
 
 
+@pytest.mark.release
 def test_a_refused_file_changes_nothing(scene, monkeypatch):
     admin = {"admin": ROOT["root"]}
     scene.enable(TEAM, ALICE | admin)
@@ -153,6 +155,7 @@ def test_a_refused_file_changes_nothing(scene, monkeypatch):
     assert "only the role root" in scene.errors
 
 
+@pytest.mark.release
 def test_rotated_passwords_are_changes(scene, monkeypatch):
     def logs_in(user, password):
         with suppress(AuthFailed):
@@ -253,6 +256,7 @@ def fill(client, count):
     return names
 
 
+@pytest.mark.release
 def test_a_dump_applies_to_an_empty_cluster_and_dumps_identically(scene, candidate, tmp_path):
     (tmp_path / "source").mkdir()
     empty = scene.endpoint
@@ -275,6 +279,7 @@ def test_a_dump_applies_to_an_empty_cluster_and_dumps_identically(scene, candida
         assert user.call(rpcs.USER_GET, pb.AuthUserGetRequest(name=names[-1])).header.member_id
 
 
+@pytest.mark.release
 def test_a_client_whose_rights_remain_is_never_denied_and_loses_no_event(scene):
     def permissions(*rows):
         return [{"allow": allow, field: key} for allow, field, key in rows]

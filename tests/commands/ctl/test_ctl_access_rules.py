@@ -195,6 +195,7 @@ def random_accounts(rng):
     return Accounts(roles, {user: frozenset(rng.sample(sorted(roles), rng.randint(0, 2))) for user in users})
 
 
+@pytest.mark.release
 def test_the_advice_of_a_refusal_leads_to_a_safe_order():
     rng = random.Random(2)
     refused = 0
@@ -253,6 +254,7 @@ class Store:
         return found
 
 
+@pytest.mark.release
 def test_each_state_between_two_requests_is_safe_and_can_be_continued():
     rng = random.Random(1)
     store = Store()

@@ -25,6 +25,7 @@ def leaves(command: Command) -> Iterator[Command]:
         yield from leaves(child)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("command", list(leaves(ctl.ROOT)), ids=lambda command: command.path)
 def test_function_of_every_command_exists(command: Command) -> None:
     (load,) = command.run.__closure__  # the argument of `commands._import_on_run`

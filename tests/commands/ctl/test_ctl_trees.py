@@ -87,6 +87,7 @@ def test_an_alias_has_the_text_of_the_latest_anchor():
     assert values_of(text) == {"a": "010", "b": "010", "c/0": "no", "d": "no", "e/f": "", "g/f": ""}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", BOMBS)
 def test_aliases_that_repeat_too_much_are_refused(name, monkeypatch):
     monkeypatch.setattr(yaml_aliases, "REPEATED_TOKENS_MAX", 50_000)  # for speed
@@ -138,6 +139,7 @@ JSON_VALUES = st.recursive(
 )
 
 
+@pytest.mark.release
 @settings(deadline=None)
 @given(st.lists(JSON_VALUES, max_size=3), st.sampled_from([None, 2, "\t"]), st.booleans())
 def test_a_json_list_gives_the_same_values_as_in_an_object(items, indent, ensure_ascii):

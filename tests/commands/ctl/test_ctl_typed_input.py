@@ -42,6 +42,7 @@ def ctl(server, tmp_path_factory):
         yield run
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "form", [":{port}", "{host}:{port},", '"{host}:{port}"', "http://{host}:{port}/v3\r"], ids=ascii
 )
@@ -64,6 +65,7 @@ def test_txn_is_read_in_each_encoding(ctl, encoding):
     assert ctl("get", encoding, "--print-value-only")[1] == "grün €\n".encode()
 
 
+@pytest.mark.release
 def test_txn_does_not_depend_on_the_locale(ctl, server):
     assert ctl("put", "é", "à")[0] == 0
     text = '\ufeffval("é") = "\\u00e0"\n\nput è "grün \\xc3\\xa9"\n\n\n'
@@ -112,6 +114,7 @@ def test_no_variable_turns_tls_off_by_a_typo(ctl):
     assert "ETCDCTL_INSECURE_TRANSPORT: " in err
 
 
+@pytest.mark.release
 def test_passwords_from_files(ctl):
     for encoding in SAMPLE:
         assert ctl("user", "add", encoding, "--interactive=false", stdin="grün\r\n".encode(encoding))[0] == 0

@@ -19,7 +19,7 @@ from tests.operations.join.members import NO_DELAY, Members
 from tests.support.application import Application
 from tests.support.waiting import eventually
 
-pytestmark = [pytest.mark.land, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
 
 ALREADY_BOOTSTRAPPED = "has already been bootstrapped"
 # Runs `etcdpyutl`, and kills it before the rename with the given number.
@@ -147,7 +147,7 @@ def site(utl):
 
 
 @pytest.mark.parametrize(
-    "seed", [1, *(pytest.param(seed, marks=pytest.mark.release) for seed in range(2, 17))]
+    "seed", [1, *(pytest.param(seed, marks=pytest.mark.explore) for seed in range(2, 17))]
 )
 def test_no_write_is_lost_in_silence_and_no_old_member_serves_unreported(site, seed):
     rng = random.Random(seed)
@@ -188,7 +188,6 @@ def test_no_write_is_lost_in_silence_and_no_old_member_serves_unreported(site, s
         assert site.keys(others[0]) >= site.archived.keys() - site.given_up
 
 
-@pytest.mark.release
 def test_a_drill_disturbs_nothing_and_the_printed_steps_undo_a_mistaken_recovery(site, utl):
     first, joined, fenced = site.members
     with site.application() as application:

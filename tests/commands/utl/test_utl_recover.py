@@ -165,6 +165,7 @@ def test_forced_member_conflicts_with_the_archive(scene, utl):
     assert recover(utl, data, scene.archive, scene.key).fields["code"] == "conflict"
 
 
+@pytest.mark.release
 def test_forced_member_whose_log_has_lost_the_forced_entries_is_undecided(scene, utl):
     data = copy(scene.lagging, utl.directory / "data")
     salvaging.serve(data, force_new_cluster=True)
@@ -177,6 +178,7 @@ def test_forced_member_whose_log_has_lost_the_forced_entries_is_undecided(scene,
     assert b"forced" in recover(utl, data, f"--choose={data}").keys
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("part", ["record", "index", "database", "log"])
 def test_damaged_directory_wins_alone_or_if_its_log_continues_an_intact_one(scene, utl, part):
     data = continued(scene, utl, [put(b"last", b"last")])
@@ -272,6 +274,7 @@ def test_other_mistakes_are_named(scene, utl):
     assert "not empty" in utl.run("recover", scene.newest, "--data-dir=etcd").errors
 
 
+@pytest.mark.release
 def test_full_target_leaves_nothing(scene, utl):
     for source in [scene.newest, scene.archive, scene.new_snapshot][: sized(1, 3)]:
         for size in [20_000, 1000, 100_000, 10**7][: sized(1, 4)]:

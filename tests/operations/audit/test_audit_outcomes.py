@@ -97,6 +97,7 @@ def test_only_the_start_of_a_refused_txn_is_examined():
     assert seen == [((WRITE_LEVEL, "txn", ""), {"is_skipped": False})]
 
 
+@pytest.mark.release
 def test_cancelled_write_is_recorded_when_it_commits_and_a_lost_one_is_unknown(tmp_path):
     async def scenario():
         async with cluster(tmp_path, audit_log_path=str(path)) as servers:

@@ -140,6 +140,7 @@ def test_a_member_without_a_recipient_does_not_continue_an_encrypted_archive(tmp
     assert SECRET in unpacked_bytes(timeline_at(tmp_path, identity))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("kind", ["simple", "jwt"])
 def test_the_archive_has_no_tokens(tmp_path, kind):
     (tmp_path / "key").write_bytes(bytes(range(65, 129)))
@@ -252,6 +253,7 @@ def test_an_archive_does_not_fill_the_data_volume(tmp_path, monkeypatch):
     asyncio.run(run())
 
 
+@pytest.mark.release
 def test_three_members_write_one_timeline_and_take_over(tmp_path):
     flags = [f"--backup-url=file://{tmp_path}/archive", "--backup-interval=200ms"]
     with ForkingCluster(tmp_path / "cluster", flags=flags) as cluster:
@@ -273,6 +275,7 @@ def test_three_members_write_one_timeline_and_take_over(tmp_path):
     assert span.last.revision >= revision
 
 
+@pytest.mark.release
 def test_a_member_without_the_flag_does_not_import_the_package():
     code = (
         "import sys, etcdpy.commands.cli, etcdpy.embed; sys.exit('etcdpy.operations.backup' in sys.modules)"
@@ -352,6 +355,7 @@ def test_a_member_with_a_wrong_recipient_does_not_start(tmp_path):
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("cause", ["copy", "force"])
 def test_another_history_gets_another_timeline(tmp_path, cause):
     """A copied data directory has the same ids and indexes as its original."""

@@ -62,6 +62,7 @@ def server(etcd_servers: Servers) -> Iterator[Etcd]:
 # Files.
 
 
+@pytest.mark.release
 def test_every_file_has_its_type_and_the_security_headers(server: Etcd) -> None:
     types = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
     for path in (one for one in STATIC.rglob("*") if one.is_file()):

@@ -189,7 +189,7 @@ def is_healthy(member):
 
 
 @pytest.mark.parametrize(
-    "seed", [1, *(pytest.param(seed, marks=pytest.mark.release) for seed in range(2, 21))]
+    "seed", [1, *(pytest.param(seed, marks=pytest.mark.explore) for seed in range(2, 21))]
 )
 def test_real_members_do_what_the_model_predicts(tmp_path, seed):
     with namespaces.Network() as network, Site(tmp_path) as site:

@@ -8,6 +8,8 @@ from etcdpy.operations.fencing.rule import Verdict, check_old_member, check_prem
 from tests.operations.fencing.search import LAYOUTS, Search
 from tests.support.tiers import sized
 
+pytestmark = pytest.mark.land
+
 STEPS = {
     "lose_disk",
     "reuse",
@@ -63,6 +65,7 @@ def name_by_cluster_id(record, history):
     return history.cluster_id in record.cluster_ids
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("patch", "kind", "layout"),
     [

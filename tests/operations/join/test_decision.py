@@ -278,6 +278,7 @@ def allowed_step(own, voters, has_learner, occupied):
     return kind if is_allowed and not occupied else Wait
 
 
+@pytest.mark.release
 def test_every_state_of_a_cluster_of_up_to_five_voters():
     clusters = [one for size in (1, 2, 3, 4) for one in itertools.combinations_with_replacement(VOTERS, size)]
     steps = Counter()

@@ -407,6 +407,7 @@ def test_damaged_members_that_have_restarted_send_their_log_to_the_healthy_one()
     cluster.await_repair()
 
 
+@pytest.mark.land
 def test_damaged_members_serve_if_the_healthy_one_cannot_catch_up() -> None:
     cluster = Cluster(snapshot_count=20, max_wals=1)
     leader, follower, healthy = cluster.roles

@@ -165,6 +165,7 @@ def test_a_conversion_that_would_fill_the_volume_fails_and_leaves_nothing(tmp_pa
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.land
 def test_a_member_without_room_refuses_snapshots_until_there_is_some(tmp_path, monkeypatch):
     volume = Volume(0, 1 << 40, incoming.RESERVE_BYTES_MAX + 1000)
 

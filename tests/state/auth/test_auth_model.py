@@ -32,6 +32,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
+pytestmark = pytest.mark.land
+
 USERS = ["root", "ann", "bob"]
 ROLES = ["root", "ann", "large"]  # a user and a role may have the same name
 RANGES = [(b"a", b""), (b"a", b"b"), (b"a", b"c"), (b"b", b""), (b"b", b"c"), (b"c", b"\0")]

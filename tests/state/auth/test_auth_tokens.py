@@ -206,6 +206,7 @@ def jwt_flag(directory: Path, method: str, key: Any, *, private: bool = True, pu
     return text + (f",pub-key={directory / 'pub.pem'}" if public else "")
 
 
+@pytest.mark.land
 @pytest.mark.parametrize("method", METHODS)
 def test_signed_token_contains_user_revision_and_expiry(tmp_path: Path, method: str) -> None:
     clock = Clock()
@@ -268,6 +269,7 @@ def hmac_token(claims: dict[str, Any], secret: bytes) -> str:
     return (signed + b"." + signature).decode()
 
 
+@pytest.mark.land
 @pytest.mark.parametrize(
     "claims",
     [
@@ -320,6 +322,7 @@ def test_traditional_pem_keys_and_certificates_are_accepted(tmp_path: Path) -> N
     assert create_tokens(f"jwt,sign-method=PS512,priv-key={tmp_path / 'old.pem'}").assign("ann", 1, "", 1)
 
 
+@pytest.mark.land
 @pytest.mark.parametrize(
     ("text", "message"),
     [

@@ -67,6 +67,7 @@ def test_the_next_compaction_removes_a_tombstone_and_its_index_entry(disk: Disk)
     assert list(disk.backend.items(Bucket.LINKS)) == []
 
 
+@pytest.mark.land
 @pytest.mark.parametrize("flushed_steps", range(22))
 @pytest.mark.parametrize("lost_steps", [0, 2])
 def test_compaction_resumes_after_a_crash_at_any_step(

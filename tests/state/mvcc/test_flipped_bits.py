@@ -178,6 +178,7 @@ def wrong_answers(disk, asked, flips):
     return wrong, errors
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("bucket", [Bucket.INDEX, Bucket.LINKS])
 @pytest.mark.parametrize("kind", ["short keys", "long keys", "earlier release"])
 def test_no_flipped_bit_gives_a_wrong_answer(disk, kind, bucket):
@@ -276,6 +277,7 @@ def test_the_scrubber_adds_checksums_and_fills_the_filter(disk):
     assert not any(map(known.lacks, SHORT))
 
 
+@pytest.mark.release
 def test_a_depth_that_wraps_is_no_damage(disk):
     last = (1 << 16) + 8
     for _ in range(last):

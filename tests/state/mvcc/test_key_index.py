@@ -36,6 +36,7 @@ class CountingRows:
         return self._backend.get(bucket, key)
 
 
+@pytest.mark.land
 @pytest.mark.parametrize("deletes_every", [0, 1, 7])
 def test_older_revision_is_found_in_few_lookups(disk: Disk, deletes_every: int) -> None:
     changes: list[int] = []

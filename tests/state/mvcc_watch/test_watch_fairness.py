@@ -4,6 +4,8 @@ import pytest
 
 from etcdpy.state.mvcc import WatchHub
 
+pytestmark = pytest.mark.land
+
 REVISIONS = 400
 REPLAY = 1
 LIVE = 2

@@ -29,6 +29,7 @@ RANGES = [(b"\0", b"\0")] * 3 + [(b"a", b""), (b"a", b"ab"), (b"aa", b"\xff"), (
 VALUES = [None, None, b"1", b"2", b"3", bytes(9000)]
 
 
+@pytest.mark.land
 @pytest.mark.parametrize("seed", range(sized(48, 600)))
 def test_watchers_against_the_model(seed: int, request: pytest.FixtureRequest) -> None:
     if seed % 5 == 4:
@@ -44,6 +45,7 @@ def test_filled_writes_against_the_model(seed: int, monkeypatch: pytest.MonkeyPa
     play(seed)
 
 
+@pytest.mark.land
 @pytest.mark.patches
 @pytest.mark.parametrize("seed", range(sized(12, 300)))
 def test_split_responses_against_the_model(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -51,6 +53,7 @@ def test_split_responses_against_the_model(seed: int, monkeypatch: pytest.Monkey
     play(seed)
 
 
+@pytest.mark.land
 @pytest.mark.patches
 @pytest.mark.parametrize("seed", range(sized(48, 600)))
 def test_backlogs_against_the_model(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:

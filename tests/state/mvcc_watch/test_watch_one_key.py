@@ -37,6 +37,7 @@ def read(store, start, end, key=b""):
     ]
 
 
+@pytest.mark.land
 @pytest.mark.parametrize("seed", range(6))
 def test_the_events_of_a_key_equal_those_in_the_whole_history(store, seed):
     rng = random.Random(seed)

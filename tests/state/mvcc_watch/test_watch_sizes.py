@@ -33,6 +33,7 @@ def test_responses_are_filled_with_whole_revisions(sizes, revisions, responses):
     assert split_responses(list(map(bytes, sizes)), revisions) == responses
 
 
+@pytest.mark.land
 @pytest.mark.parametrize("capacity", [1, 3, 1000])
 @pytest.mark.parametrize("history", HISTORIES)
 def test_old_events_arrive_once_in_small_responses(store, sink, history, capacity):

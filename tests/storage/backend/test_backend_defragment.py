@@ -218,6 +218,7 @@ def memory() -> Iterator[Path]:
         yield Path(directory)
 
 
+@pytest.mark.land
 @pytest.mark.parametrize("seed", range(8))
 def test_writes_during_a_defragmentation_are_in_the_copy(
     memory: Path, seed: int, monkeypatch: pytest.MonkeyPatch

@@ -377,6 +377,7 @@ def test_large_writes_are_not_followed_by_zeros(tmp_path: Path, writer_type: typ
     assert sum(size for _, size in files.writes) == log.metrics.written_bytes
 
 
+@pytest.mark.release
 def test_zeros_are_written_ahead_rarely_and_never_over_data(tmp_path: Path, writer_type: type[Any]) -> None:
     files, segment_bytes = CountingFiles(), 1_000_000
     log = Log.create(tmp_path / "wal", b"who", segment_bytes=segment_bytes, files=files)

@@ -1,7 +1,11 @@
 """`Cluster.leader()` has no token, and finds the leader of a cluster with authentication all the same."""
 
+import pytest
+
 from etcdpy.client import Client
 from etcdpy.testing.servers import Servers
+
+pytestmark = pytest.mark.release
 
 
 def test_the_leader_is_found_with_authentication():
