@@ -52,6 +52,7 @@ def test_a_prefix_is_deleted_only_as_it_was_counted(console, etcd_client):
     for name in "ab":
         etcd_client.put(f"/app/{name}", "")
     open_key(console, "&prefix=/app/")
+    expect(console.get_by_role("treeitem")).to_have_text(["a", "b"])
     start_editing(console)
     console.get_by_role("button", name="Delete this prefix").click()
     confirm("Delete 2 keys?", "cde")
@@ -81,6 +82,24 @@ def test_a_prefix_is_deleted_only_as_it_was_listed(etcd, etcd_client, new_page):
     dialog.get_by_label("Delete them too").check()
     dialog.get_by_role("button", name="Delete").click()
     expect(page.get_by_text("Deleted 2 keys.")).to_be_visible()
+
+
+@pytest.mark.release
+def test_a_prefix_without_a_list_has_its_keys_named(etcd, etcd_client, new_page):
+    def hold_the_list(route):
+        if route.request.post_data_json.get("limit") != 200:
+            route.continue_()
+
+    etcd_client.put("/app/unseen", "")
+    page = new_page()
+    page.route("**/v3/kv/range", hold_the_list)
+    page.goto(f"{etcd.url}/console/#/keys?prefix=/app/")
+    start_editing(page)
+    page.get_by_role("button", name="Delete this prefix").click()
+    dialog = page.get_by_role("dialog", name="Delete 1 key?")
+    expect(dialog).to_be_visible()
+    assert dialog.get_by_role("listitem").all_inner_texts() == ["/app/unseen"]
+    expect(dialog.get_by_label("Delete them too")).to_have_attribute("required", "")
 
 
 @pytest.mark.release

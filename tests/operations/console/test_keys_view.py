@@ -556,6 +556,7 @@ def test_a_deleted_value_leaves_the_screen(console: Page, etcd_client: Client, i
     start_editing(console)
     expect(value(console)).to_have_text("old")
     if is_prefix:
+        expect(console.get_by_role("treeitem")).to_have_text(["key"])
         console.get_by_role("button", name="Delete this prefix").click()
         console.get_by_label("Type /app/ to confirm").fill("/app/")
     else:

@@ -36,6 +36,7 @@ def test_keys_that_differ_in_spaces_are_told_apart(console, etcd_client):
     console.get_by_role("button", name="Show").click()
     start_editing(console)
     expect(console.get_by_label("Prefix")).to_have_value(r"a\x20")
+    expect(rows).to_have_count(3)
     console.get_by_role("button", name="Delete this prefix").click()
     console.get_by_label(r"Type a\x20 to confirm").fill("a ")
     console.get_by_role("dialog").get_by_role("button", name="Delete").click()

@@ -159,6 +159,7 @@ def use_keys(page: Page) -> None:
     page.get_by_role("option", name="/secret/b").wait_for()
     page.get_by_label("Contains").fill("")
     page.get_by_role("button", name="Show").click()
+    page.get_by_role("treeitem", name="b", exact=True).wait_for()
     page.get_by_role("button", name="Delete this prefix").click()
     dialog.get_by_label("to confirm").fill("/secret/")
     dialog.get_by_role("button", name="Delete").click()

@@ -31,14 +31,14 @@ export function deleteKey(current) {
 /**
  * Delete all keys under a prefix. The user must type the prefix to confirm, and again if a key is written meanwhile.
  *
- * `listedAt` is the revision of the list that the user has seen, or null. Keys that were written later are named.
+ * `listedAt` is the revision of the list that the user has seen. Keys that were written later are named.
  */
 export async function deletePrefix(prefix, listedAt) {
   const range = prefixRange(prefix);
   const next = (revision) => String(BigInt(revision) + 1n);
   // The count of a response includes the keys that the filter leaves out.
   const writtenAfter = (revision) => ({...range, keys_only: true, min_mod_revision: next(revision), limit: KEYS_NAMED_MAX});
-  let found = await call("kv/range", listedAt === null ? {...range, count_only: true} : writtenAfter(listedAt));
+  let found = await call("kv/range", writtenAfter(listedAt));
   let {revision} = found.header;
   let conflict = null;
   while (found.count) {
@@ -78,7 +78,7 @@ export async function deletePrefix(prefix, listedAt) {
 /** Name the keys that were written after the user saw the list, or after the dialog whose outcome is `conflict`. */
 function unseenKeys({kvs = [], more = false}, conflict) {
   const result = conflict?.isUnknown ? "Your earlier attempt may have been applied before that." : "Nothing was deleted.";
-  const text = conflict ? `Keys were added or changed meanwhile. ${result}` : "These keys were added or changed after the list was read:";
+  const text = conflict ? `Keys were added or changed meanwhile. ${result}` : "These keys are not in the list, or have changed since it was read:";
   const checkbox = (label, properties) => element("label", {}, element("input", {type: "checkbox", ...properties}), ` ${label}`);
   return [
     element("p", {class: "error", role: "alert"}, text),

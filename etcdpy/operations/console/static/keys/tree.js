@@ -41,8 +41,8 @@ export class Tree {
     this.signal = signal;
     this.root = new Directory(prefix, "", 0);
     this.root.isOpen = true;
-    /** The revision of the store when the first page was read, or null. */
-    this.listedAt = null;
+    /** The revision of the store when the first page was read, or 0. */
+    this.listedAt = 0;
   }
 
   /**
@@ -63,7 +63,7 @@ export class Tree {
         limit: PAGE_KEYS,
         keys_only: true,
       });
-      this.listedAt ??= header.revision;
+      this.listedAt ||= header.revision;
       let last = directory.children.at(-1);
       for (const {key: encoded} of kvs) {
         const key = atob(encoded);

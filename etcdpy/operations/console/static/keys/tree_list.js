@@ -36,7 +36,7 @@ export class TreeList {
     this.#refresh();
   }
 
-  /** The revision after which writes may be missing from the list, or null if it shows nothing yet. */
+  /** The revision after which writes may be missing from the list, or 0 if it shows nothing yet. */
   get listedAt() {
     return this.tree.listedAt;
   }
