@@ -8,7 +8,7 @@ import pytest
 from tests.support.console import expect
 
 if TYPE_CHECKING:
-    from playwright.sync_api import Page
+    from playwright.sync_api import Page, Route
 
     from etcdpy.client import Client
     from etcdpy.testing.servers import Etcd
@@ -44,6 +44,26 @@ def test_a_lease_shows_its_keys_and_is_revoked(console: Page, etcd_client: Clien
     console.get_by_role("button", name="Create").click()
     expect(console.get_by_role("row")).to_contain_text("100 s")
     expect(console.get_by_text("No key has this lease")).to_be_visible()
+
+
+def test_a_revoked_lease_leaves_the_screen_before_it_is_read_again(
+    console: Page, etcd_client: Client
+) -> None:
+    def revoke(route: Route) -> None:
+        console.route("**/timetolive", lambda _: None)
+        route.continue_()
+
+    etcd_client.put("/session", "", lease=etcd_client.lease(500, id=7))
+    console.route("**/lease/revoke", revoke)
+    console.get_by_role("link", name="Leases").click()
+    console.get_by_role("row").click()
+    console.get_by_role("switch", name="Edit").check()
+    console.get_by_role("button", name="Revoke").click()
+    console.get_by_role("dialog").get_by_role("button", name="Revoke").click()
+    expect(console.get_by_text("Revoked.", exact=True)).to_be_visible()
+    detail = console.get_by_label("Selected lease").inner_text()
+    assert "Loading…" in detail
+    assert "/session" not in detail
 
 
 def test_only_the_leases_in_view_are_read(console: Page, etcd_client: Client) -> None:

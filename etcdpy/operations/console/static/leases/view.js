@@ -40,6 +40,7 @@ export function show(container, parameters, signal) {
   function update({id = ""}) {
     if (id === selectedText) {
       leases.reload();
+      return;
     }
     selectedText = id;
     container.classList.toggle("has-detail", Boolean(id));
