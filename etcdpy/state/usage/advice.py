@@ -182,10 +182,10 @@ def _more_space(report: UsageReport, quota: int) -> Step:
         f"{reason}, {change} "
         "Or delete keys that are not needed (del --prefix PREFIX), then compact and defragment."
     )
-    largest = _largest_prefix(report)
-    return Step(
-        "raise-quota", text + (f" The largest prefix is {key_label(largest.prefix)}" if largest else "")
-    )
+    if largest := _largest_prefix(report):
+        # In advice, backticks enclose code, and the console does not show them.
+        text += " The largest prefix is " + key_label(largest.prefix).replace("`", r"\x60")
+    return Step("raise-quota", text)
 
 
 def _largest_prefix(report: UsageReport) -> PrefixUsage | None:

@@ -31,16 +31,17 @@ def raise_alarm(client):
 
 
 @pytest.mark.etcd("--quota-backend-bytes=4000000")
-def test_usage_names_the_same_prefix_to_delete(console, etcd, etcd_client):
+@pytest.mark.parametrize(("name", "label"), [("events", "events"), ("a  `b`", r"a  \x60b\x60")])
+def test_usage_names_the_same_prefix_to_delete(console, etcd, etcd_client, name, label):
     etcd_client.put("/registry/pods/a", "precious")
     with suppress(EtcdError):
         for number in range(100):
-            etcd_client.put(f"/registry/events/{number}", bytes(100_000))
+            etcd_client.put(f"/registry/{name}/{number}", bytes(100_000))
     report = json.loads(run_line(f"etcdpyctl --endpoints={etcd.url} usage -w json"))
     (text,) = (step["text"] for step in report["advice"] if step["action"] == "raise-quota")
-    assert text.endswith(" /registry/events/")
+    assert text.endswith(f" /registry/{label}/")
     console.get_by_role("link", name="Usage").click()
-    expect(console.get_by_role("listitem").filter(has_text="The largest prefix")).to_have_text(text)
+    assert console.get_by_role("listitem").filter(has_text="The largest prefix").inner_text() == text
     expect(console.get_by_role("region", name="Prefixes").get_by_role("link")).to_have_text(["/registry/"])
 
 

@@ -28,7 +28,7 @@ export function databaseSummary({database, advice}) {
 function step({text, command, frees_bytes: bytes}) {
   return element(
     "li",
-    {},
+    {class: "step"},
     adviceText(text),
     bytes && ` This frees about ${formatBytes(bytes)}.`,
     command && element("pre", {class: "value"}, commandText(command)),
