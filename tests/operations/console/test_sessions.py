@@ -1,5 +1,6 @@
 """Nothing of a session outlives it, and only the serving member can end it."""
 
+import json
 from contextlib import closing
 from http.client import HTTPConnection
 
@@ -90,11 +91,29 @@ def test_signing_out_clears_the_address(page):
 
 
 @pytest.mark.release
-@pytest.mark.etcd("--bcrypt-cost=4", "--auth-token-ttl=15")
-def test_an_idle_page_is_cleared_when_its_token_expires(page):
-    page.unroute_all(behavior="wait")
+def test_an_idle_page_is_cleared_when_its_token_ends(root, etcd, new_page):
+    page = new_page()
+    page.clock.install()
+    page.goto(f"{etcd.url}/console/#/keys?prefix=/allowed/&key=/allowed/a")
+    sign_in(page, "alice")
+    expect(page.get_by_text("version 1, shown above")).to_be_visible()
+    end_token(root)
+    page.clock.fast_forward(5000)
     answer(page, None)
     assert SECRET not in page.content()
+
+
+@pytest.mark.release
+@pytest.mark.etcd("--bcrypt-cost=4", "--auth-token-ttl=3600")
+def test_a_check_does_not_extend_the_token(root, etcd):
+    with closing(HTTPConnection(etcd.host, etcd.port, timeout=60)) as connection:
+        token = read_token(connection, "alice")
+        left = []
+        for _ in range(20):
+            connection.request("POST", "/console/session", "{}", {"Authorization": token})
+            left.append(json.load(connection.getresponse())["seconds_left"])
+    assert left == sorted(left, reverse=True)
+    assert left[-1] < left[0] <= 3600
 
 
 @pytest.mark.release
