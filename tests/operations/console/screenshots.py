@@ -60,12 +60,11 @@ def take(browser: Browser, url: str, revision: int) -> None:
     views = {"keys": key, "history": f"{key}&compare={revision}", "cluster": "#/cluster"}
     views["usage"] = "#/usage?prefix=/services/"
     for theme in ("light", "dark"):
-        page = browser.new_page(viewport={"width": 1280, "height": 800}, color_scheme=theme)
+        page = browser.new_page(color_scheme=theme)
         for name, address in views.items():
+            page.set_viewport_size({"width": 1280, "height": 890 if name == "history" else 800})
             page.goto(f"{url}/console/{address}")
             page.reload(wait_until="networkidle")
-            if name == "history":
-                page.get_by_role("region", name="History").scroll_into_view_if_needed()
             page.screenshot(path=DIRECTORY / f"{name}-{theme}.png")
         page.close()
 
