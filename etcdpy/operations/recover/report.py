@@ -316,7 +316,7 @@ def _next_steps(member: NewMember) -> list[str]:
     flags += [f"--data-dir={member.data_dir}"]
     if member.wal_dir:
         flags.append(f"--wal-dir={member.wal_dir}")
-    login = " and --join-password-file with the password of root" if member.has_auth else ""
+    login = " and root's password in ETCD_ROOT_PASSWORD or a --join-password-file" if member.has_auth else ""
     start = f"Start this member with its usual flags and {SHELL.command(flags)}."
     set_aside = (
         "For each other member, run `etcdpyutl recover --data-dir=DIR --set-aside` with its --data-dir and "
