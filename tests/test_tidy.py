@@ -210,9 +210,9 @@ def imported_test_files(text: str) -> Iterator[str]:
 def test_nothing_imports_a_test_file() -> None:
     paths = [*python_files((*FOLDERS, "deploy", ".ci")), *(Path(path.name) for path in ROOT.glob("*.py"))]
     paths.remove(Path("tests/attacks/test_long.py"))  # imports no helper: it runs those tests in a loop
-    found = [
-        f"{path}: {use}" for path in paths for use in imported_test_files((ROOT / path).read_text("utf-8"))
-    ]
+    texts = {path: (ROOT / path).read_text("utf-8") for path in paths}
+    suspects = {path: text for path, text in texts.items() if re.search(r"(?<!def )\btest_", text)}
+    found = [f"{path}: {use}" for path, text in suspects.items() for use in imported_test_files(text)]
     assert not found, "\n".join(found)
     absolute = ("import tests.a.{}", "from tests.{} import b", "from tests.a import b, {}")
     for line in (*absolute, "from .{} import b", "from . import {}", "run('import tests.a.{}')"):

@@ -41,6 +41,7 @@ def intercept(client, around):
     )
 
 
+@pytest.mark.release
 def test_many_keys_are_written_read_and_deleted(client):
     wanted = items(700)
     done = client.put_many(wanted)
@@ -93,6 +94,7 @@ def test_thousand_large_values(client):
     assert [found.value for found in patient.get_many(wanted)] == list(wanted.values())
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("current", [0, -1])
 def test_all_batches_read_one_revision(client, either_server, current):
     wanted = items(400)
@@ -110,6 +112,7 @@ def test_all_batches_read_one_revision(client, either_server, current):
     assert {result.header.revision for result in found} == {revision}
 
 
+@pytest.mark.release
 def test_refused_value_is_reported_with_the_outcome_of_each_key(client):
     wanted = items(1000) | {b"k/00300": bytes(3 << 20)}
     with pytest.raises(BulkWriteError, match=r"keys: \d+ written, \d+ not, 0 unknown") as raised:

@@ -11,6 +11,7 @@ import pytest
 from etcdpy.api.peer import discovery
 from etcdpy.client import (
     AsyncClient,
+    BulkWriteError,
     Client,
     CompactedError,
     EtcdError,
@@ -73,8 +74,12 @@ def test_keepalive_timeout_limits_pings_of_clients_and_of_discovery(seconds, mil
 
 @pytest.mark.parametrize("kind", ERRORS)
 def test_error_survives_pickling_and_copying(kind):
-    is_compacted = kind is CompactedError
-    error = kind("text", grpc.StatusCode.OUT_OF_RANGE, compact_revision=7) if is_compacted else kind("text")
+    if kind is CompactedError:
+        error = kind("text", grpc.StatusCode.OUT_OF_RANGE, compact_revision=7)
+    elif kind is BulkWriteError:
+        error = kind(EtcdError("text"), [b"a"], [b"b"], [b"c"])
+    else:
+        error = kind("text")
     error.maybe_applied = True
     error.add_note("note")
     for clone in (pickle.loads(pickle.dumps(error)), copy.copy(error), copy.deepcopy(error)):
@@ -93,6 +98,7 @@ def test_only_a_write_whose_response_is_too_large_may_have_been_applied(shared_s
     assert client.get("k").value == b"applied"
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("call", "kind", "text"),
     [

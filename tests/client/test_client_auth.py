@@ -63,6 +63,7 @@ def auth_server(server: Etcd) -> Iterator[Etcd]:
             client.role_delete(role)
 
 
+@pytest.mark.release
 def test_users_and_roles_are_changed_and_listed(server: Etcd, connect: Connect) -> None:
     client = connect(server.endpoint)
     before = client.auth_status()
@@ -210,6 +211,7 @@ def was_renewed(lease: Any, deadline: float) -> bool:
     return bool(lease._handle.lease.deadline > deadline)
 
 
+@pytest.mark.release
 def test_watches_and_leases_continue_after_their_token_is_lost(auth_server: Etcd) -> None:
     alice = {"user": "alice", "password": "wonder"}
     with (
@@ -231,6 +233,7 @@ def test_watches_and_leases_continue_after_their_token_is_lost(auth_server: Etcd
         assert client.get("a/held").value == b"1"
 
 
+@pytest.mark.release
 def test_async_calls_and_streams_continue_after_their_token_is_lost(auth_server: Etcd) -> None:
     """Concurrent calls that fail because of the token are all retried, and each is applied once."""
 

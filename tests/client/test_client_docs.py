@@ -51,6 +51,7 @@ def test_the_asyncio_program_counts_its_runs(either_server: Etcd) -> None:
         assert run_asyncio_program(either_server.endpoint, 60).stdout == f"This is run {runs}.\n"
 
 
+@pytest.mark.release
 def test_the_asyncio_program_reports_a_server_that_is_down() -> None:
     with socket.socket() as unserved:
         unserved.bind(("127.0.0.1", 0))

@@ -202,6 +202,7 @@ def test_srv_records_give_endpoints():
     with_dns(RECORDS, check)
 
 
+@pytest.mark.release
 def test_domain_in_the_environment_is_looked_up(variables, monkeypatch, shared_server):
     port = shared_server.endpoint.rpartition(":")[2]
     table = {**RECORDS, "_etcd-client-real._tcp.example.test.": [f"0 0 {port} 127.0.0.1."]}

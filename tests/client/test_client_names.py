@@ -57,6 +57,7 @@ def test_importing_the_package_loads_no_heavy_modules() -> None:
     assert loaded_by("from etcdpy.client import *") >= heavy
 
 
+@pytest.mark.release
 def test_importing_an_exception_does_not_load_the_client() -> None:
     loaded = loaded_by("from etcdpy.client import EtcdError")
     assert "etcdpy.client.errors" in loaded

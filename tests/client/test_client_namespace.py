@@ -192,6 +192,7 @@ def test_every_key_of_every_message_is_translated():
     assert count > 50
 
 
+@pytest.mark.release
 def test_lease_shows_only_the_keys_of_the_namespace(client):
     lease = client.grant(60)
     for key in ("app/", "app/a", "other"):

@@ -62,6 +62,7 @@ def client(shared_server, monkeypatch):
 # Callbacks.
 
 
+@pytest.mark.release
 def test_callbacks_that_raise_or_block_disturb_nothing(client, clock, caplog):
     def logged_errors():  # asyncio logs about the tasks of earlier tests whenever they are collected
         return {one.exc_info[0] for one in caplog.records if one.name == "etcdpy.client"}
@@ -243,6 +244,7 @@ def test_resigning_ends_the_campaign_of_another_thread(client):
 # Keys that must not stay.
 
 
+@pytest.mark.release
 @both_recipes
 @both_leases
 def test_task_that_is_cancelled_at_any_call_leaves_no_key(client, shared_server, recipe, is_lease_given):
@@ -546,6 +548,7 @@ def spare(candidate_servers):
         yield server
 
 
+@pytest.mark.release
 def test_lease_moves_from_a_frozen_member_before_it_expires(server, spare, clock):
     with spare.client() as other:
         other.grant(TTL_S, id=7)
@@ -564,6 +567,7 @@ def test_lease_moves_from_a_frozen_member_before_it_expires(server, spare, clock
     run(scenario())
 
 
+@pytest.mark.release
 def test_watch_moves_from_a_frozen_member_after_the_keepalive_timeout(server, spare):
     endpoints = (server.endpoint, spare.endpoint)
 

@@ -168,6 +168,7 @@ def test_refused_write_is_reported_as_not_applied(
     assert (first.calls, second.calls) == (["Put"], [])
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", READS)
 def test_failed_read_is_retried_at_the_next_endpoint(
     name: str, connect: Connect, start_server: Callable[..., ScriptedServer]

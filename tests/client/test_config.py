@@ -27,6 +27,7 @@ def client(either_server, connect_running):
     return client
 
 
+@pytest.mark.release
 def test_data_is_what_apply_has_stored(shared_server, tmp_path):
     data = {
         "name": "café",
@@ -43,6 +44,7 @@ def test_data_is_what_apply_has_stored(shared_server, tmp_path):
         assert config.value == data
 
 
+@pytest.mark.release
 def test_unusual_keys(client):
     client.put_many({"app/": "", "app/folder/": "", "app/binary": b"\xff", "app2/other": "x"})
     with client.namespace("app/").config("", dict) as config:

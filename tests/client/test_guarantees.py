@@ -65,6 +65,7 @@ def test_the_block_of_what_was_lost_raises(client, other, clock, kind, loss):
         hold()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("loss", ["expiry", "revocation"])
 def test_the_block_of_a_lost_lease_raises(client, other, clock, loss):
     def hold():

@@ -8,7 +8,7 @@ from etcdpy.client import CompactedError, EtcdError, ResourceExhausted, Settings
 from etcdpy.proto import rpc_pb2 as pb
 from tests.client.loop_thread import unwrapped
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 WAIT_S = 30
 # A response is split at 2 MiB.
@@ -29,7 +29,6 @@ def delete_three_megabytes(client):
     client.delete(prefix("a/"))
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("limit", ["grpc", "protobuf"])
 def test_revision_above_a_limit_arrives(connect_running, either_server, monkeypatch, limit):
     if limit == "protobuf":
@@ -45,7 +44,6 @@ def test_revision_above_a_limit_arrives(connect_running, either_server, monkeypa
             watch.next_batch(WAIT_S)
 
 
-@pytest.mark.release
 def test_limit_does_not_interrupt_other_watches(connect_running, shared_server):
     """An idle watch could not resume after the compaction."""
     client = connect_running(shared_server.endpoint, settings=Settings(max_message_bytes=LIMIT_BYTES))
@@ -58,7 +56,6 @@ def test_limit_does_not_interrupt_other_watches(connect_running, shared_server):
         assert len(idle.next_batch(WAIT_S).events) == 1
 
 
-@pytest.mark.release
 def test_previous_values_do_not_interrupt_other_watches(connect_running, either_server, monkeypatch):
     """A deletion's previous values can reach protobuf's limit within the default quota."""
     monkeypatch.setattr(rpcs, "WATCH", replace(rpcs.WATCH, response=LimitedResponse))
@@ -101,7 +98,6 @@ def test_progress_and_closing_reach_watches_with_and_without_previous_values(con
     assert [watch.is_open for watch in watches] == [False, False]
 
 
-@pytest.mark.release
 def test_deletion_of_many_keys_arrives(connect_running, either_server):
     """With fragments, etcd 3.7 would need minutes for it."""
     client = connect_running(either_server.endpoint, timeout=WAIT_S)

@@ -81,6 +81,7 @@ def candidates(admin):
     return admin.get(prefix("job/"), sort_by="create").kvs
 
 
+@pytest.mark.release
 def test_successor_starts_only_after_the_task_has_ended(client, admin):
     first = Job(client)
     first.expect("start")
@@ -165,6 +166,7 @@ def test_closing_the_client_stops_the_task(client):
     assert job.handle.wait(WAIT_S)
 
 
+@pytest.mark.release
 def test_client_may_close_before_the_first_campaign(shared_server):
     async def scenario():
         async with shared_server.async_client() as client:

@@ -41,6 +41,7 @@ def test_an_error_of_the_block_is_not_replaced(server):
         leave_in_outage(server, "lock", ZeroDivisionError())
 
 
+@pytest.mark.release
 def test_a_block_without_an_error_reports_the_failure(server):
     with pytest.raises(EtcdError):
         leave_in_outage(server, "lock", None)

@@ -124,6 +124,7 @@ def test_watches_are_opened_and_resumed_without_waiting_for_each_other(status):
 # Leases.
 
 
+@pytest.mark.release
 def test_concurrent_renewals_share_a_stream(blocking, calls):
     ttls = {blocking.grant(ttl): ttl for ttl in (600, 700, 800)}
     ids = [*ttls, 1] * (ITEMS // 4)

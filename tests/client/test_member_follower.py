@@ -87,6 +87,7 @@ def followers():
     return [thread for thread in threading.enumerate() if thread.name == "etcd-client-members"]
 
 
+@pytest.mark.release
 def test_both_clients_outlive_their_only_given_member(either_servers):
     async def main(cluster):
         given = cluster.followers()[0]

@@ -45,6 +45,7 @@ def fail(queue):
     return item
 
 
+@pytest.mark.release
 @both_leases
 def test_failing_item_waits_ever_longer_while_others_go_on(client, wall, is_lease_given):
     lease = client.lease(TTL_S) if is_lease_given else None
@@ -247,6 +248,7 @@ def test_deliveries_to_workers_without_retries_do_not_count(client, wall):
     assert client.get(prefix("q.queue/attempts/")).count == 0
 
 
+@pytest.mark.release
 @both_leases
 @pytest.mark.parametrize("cause", ["close", "interrupt"])
 def test_item_that_no_program_has_seen_does_not_become_a_dead_letter(

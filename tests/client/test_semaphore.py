@@ -39,6 +39,7 @@ async def join_line(semaphore):
     return task
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("is_lease_given", [False, True], ids=["own leases", "one lease"])
 def test_limit_and_fenced_writes(client, is_lease_given):
     lease = client.lease(TTL_S) if is_lease_given else None

@@ -136,6 +136,7 @@ def test_close_ends_although_the_places_cannot_be_freed(server, monkeypatch):
         assert isinstance(waiter.exception(WAIT_S), Closed)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("kind", KINDS)
 def test_owners_report_a_loss(shared_server, other, connect_running, clock, kind):
     client = connect_running(shared_server.endpoint, timeout=WAIT_S)
@@ -202,6 +203,7 @@ def test_waiter_whose_key_was_not_written_does_not_wait(other, monkeypatch):
         waiter.acquire(0)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("is_written_again", [False, True])
 @pytest.mark.parametrize("kind", KINDS)
 def test_owner_whose_key_was_deleted_writes_nothing(other, kind, is_written_again):

@@ -337,6 +337,7 @@ ACTIONS = ["write", "send", "send_fragment", "send_again", "send_progress", "dis
 steps = st.tuples(st.sampled_from(ACTIONS), st.integers(1, 4))
 
 
+@pytest.mark.release
 @given(st.lists(steps, max_size=60))
 def test_every_event_is_delivered_once_and_in_order(actions: list[tuple[str, int]]) -> None:
     scenario = WatchScenario()

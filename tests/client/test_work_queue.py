@@ -45,6 +45,7 @@ def queue(client):
 # Delivery.
 
 
+@pytest.mark.release
 @both_leases
 def test_items_come_in_order_and_return_to_the_front(client, is_lease_given):
     queue = client.queue("q", ttl=TTL_S, lease=client.lease(TTL_S) if is_lease_given else None, retry_delay=0)

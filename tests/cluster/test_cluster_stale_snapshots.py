@@ -11,7 +11,7 @@ from etcdpy.storage.backend import Bucket
 from tests.support.programs import clean_environment
 from tests.support.quorum import MixedCluster
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 
 def save(program, member, file, *flags):

@@ -215,6 +215,7 @@ def test_a_client_finds_certificates_and_sockets(environment, legacy, directory)
         python(legacy | {"ETCDCTL_ENDPOINTS": f"unix://{directory}/s"}, source)
 
 
+@pytest.mark.release
 def test_a_name_must_be_utf8_but_a_token_need_not(directory):
     command = [*etcdpy_command(), "--check-config", f"--data-dir={directory}", b"--name=" + LATIN_WORD]
     done = subprocess.run(command, env=clean_environment(), capture_output=True, check=False)
@@ -224,6 +225,7 @@ def test_a_name_must_be_utf8_but_a_token_need_not(directory):
     assert member_id(["http://a:1"], os.fsdecode(LATIN_WORD)) == int.from_bytes(digest[:8])
 
 
+@pytest.mark.release
 def test_the_programs_refuse_a_legacy_encoding(legacy):
     for command in ((*etcdpy_command(), "--version"), (*CTL, "version"), (*UTL, "version")):
         done = subprocess.run(command, env=legacy, capture_output=True, check=False)

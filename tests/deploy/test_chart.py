@@ -31,6 +31,7 @@ from tests.deploy.manifests import environment, parse_objects, valid_config
 pytestmark = pytest.mark.land
 
 
+@pytest.mark.release
 def test_lint_passes():
     helm("lint", "--strict", CHART)
     helm("lint", "--strict", CHART, IMAGE, ALL_VALUES)
@@ -59,6 +60,7 @@ def test_defaults_are_three_members_that_compact():
     assert "Job" not in {kind for kind, _ in rendered}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("image", "expected"),
     [
@@ -139,6 +141,7 @@ def test_values_stay_text():
     assert metadata["annotations"].items() >= {"a": text, "on": "true"}.items()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("release", "name"),
     [

@@ -28,7 +28,7 @@ from tests.operations.doctor.stage import PATIENT
 from tests.support.backups import generate_identity, sample_snapshot
 from tests.support.console import PASSWORD, enable_auth
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 # ruff: noqa: F811
 MEMBERS = ("m1", "m2", "m3")
@@ -125,7 +125,6 @@ def listing(project):
     return [sorted(path.name for path in project.glob(f"{member}/[ams]*")) for member in MEMBERS]
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("source", ["volumes", "revision", "snapshot"])
 def test_each_restore_can_be_undone(project, lost, source):
     flag, keys = {
@@ -160,7 +159,6 @@ def follow(project, done, text, **variables):
     return restore(project, *flags, source=source, **variables)
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("is_repeated", [False, True])
 def test_the_printed_commands_undo_a_wrong_restore_after_two_lost_volumes(project, lost, is_repeated):
     variables = {"ETCD_BACKUP_URL": lost.archive}
@@ -177,7 +175,6 @@ def test_the_printed_commands_undo_a_wrong_restore_after_two_lost_volumes(projec
     assert stored_keys(project / "m1" / DATABASE) == lost.keys
 
 
-@pytest.mark.release
 def test_data_that_the_script_of_0_7_0_has_set_aside_can_be_gone_back_to(project, lost):
     fill_volumes(project, *lost.volumes)
     assert restore(project, ETCD_BACKUP_URL=lost.archive).returncode == 0
@@ -190,7 +187,6 @@ def test_data_that_the_script_of_0_7_0_has_set_aside_can_be_gone_back_to(project
     assert clusters(project) == [lost.cluster] * 3
 
 
-@pytest.mark.release
 def test_refusals_change_nothing(project, lost):
     fill_volumes(project, *lost.volumes)
     before = listing(project)
@@ -208,7 +204,6 @@ def test_refusals_change_nothing(project, lost):
     assert done.returncode == 0, done.stderr  # the password will enable authentication
 
 
-@pytest.mark.release
 def test_data_with_disabled_authentication_does_not_open_a_cluster_unasked(own_stage, project):
     write_archive(own_stage, project, had_login=True)
     before = listing(project)
@@ -220,7 +215,6 @@ def test_data_with_disabled_authentication_does_not_open_a_cluster_unasked(own_s
     assert done.returncode == 0, done.stderr
 
 
-@pytest.mark.release
 def test_a_salvage_that_loses_a_key_needs_the_printed_choice(project, utl):
     (utl.directory / "file").write_bytes(sample_snapshot())
     utl.run_ok("snapshot", "restore", "file", "--data-dir=data")
@@ -232,7 +226,6 @@ def test_a_salvage_that_loses_a_key_needs_the_printed_choice(project, utl):
     assert follow(project, done, "--choose=m2", ETCD_BACKUP_URL="none").returncode == 0
 
 
-@pytest.mark.release
 def test_a_volume_with_its_data_in_another_place_is_not_taken_for_empty(project, lost):
     fill_volumes(project, lost.volumes[0], None, None)
     copy(lost.volumes[1], project / "m2/elsewhere")
@@ -248,7 +241,6 @@ def interrupt(project, lost, flag, step, signal_number):
     return restore(project, source=flag, ETCD_BACKUP_URL=lost.archive, **variables)
 
 
-@pytest.mark.release
 def test_after_ctrl_c_the_script_and_the_members_name_the_same_command(project, lost):
     for step in itertools.count(3, 3):
         fill_volumes(project, *lost.volumes)
@@ -259,7 +251,6 @@ def test_after_ctrl_c_the_script_and_the_members_name_the_same_command(project, 
     assert (project / "m2/resume-command").read_text() == "sh restore.sh --recover"
 
 
-@pytest.mark.release
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("flag", ["--recover", "--timeline=latest", "--go-back"])
 def test_script_that_is_killed_at_any_step_can_be_repeated(project, lost, flag):
@@ -280,7 +271,6 @@ def test_script_that_is_killed_at_any_step_can_be_repeated(project, lost, flag):
     assert step > 10
 
 
-@pytest.mark.release
 def test_cluster_with_a_login_accepts_data_with_authentication(own_stage, project):
     write_archive(own_stage, project, has_login=True)
     for source in ("--timeline=latest", SNAPSHOT):
@@ -288,7 +278,6 @@ def test_cluster_with_a_login_accepts_data_with_authentication(own_stage, projec
         assert done.returncode == 0, done.stderr
 
 
-@pytest.mark.release
 def test_recovery_takes_the_newest_volume(own_stage, project):
     server = write_archive(own_stage, project, had_login=True)  # so that each attempt is refused
     for member in ("m2", "m3"):
@@ -312,7 +301,6 @@ def member_ids(data_dir, bucket):
         return {key for key, _ in contents.items(bucket)}
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("flags", [["--timeline=latest"], [SNAPSHOT], ["--recover", "--without=m2"]])
 def test_second_restore_exceeds_and_fences_the_data_of_any_volume(flags, own_stage, project):
     write_archive(own_stage, project)
@@ -328,7 +316,6 @@ def test_second_restore_exceeds_and_fences_the_data_of_any_volume(flags, own_sta
     assert old_id in member_ids(project / "m1", Bucket.MEMBERS_REMOVED)
 
 
-@pytest.mark.release
 def test_volume_that_is_ahead_of_the_archive_is_named(own_stage, project):
     server = write_archive(own_stage, project)
     for member in ("m2", "m3"):
@@ -339,7 +326,6 @@ def test_volume_that_is_ahead_of_the_archive_is_named(own_stage, project):
     assert re.findall(r"(m\d) may be ahead", done.stdout + done.stderr) == ["m2"]
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("is_encrypted", [False, True])
 def test_snapshot_exceeds_the_revisions_of_the_archive(is_encrypted, own_stage, project):
     def restore_without_volumes(*flags):
@@ -367,7 +353,6 @@ def test_snapshot_exceeds_the_revisions_of_the_archive(is_encrypted, own_stage, 
     assert "--recover --without=archive" in restore(project, source="--recover").stderr
 
 
-@pytest.mark.release
 def test_keys_can_be_given_together_with_a_snapshot(own_stage, project):
     identity, recipient = generate_identity()
     (project / "key").write_text(identity, newline="\r\n")
@@ -389,7 +374,6 @@ def test_keys_can_be_given_together_with_a_snapshot(own_stage, project):
             assert sum(bool(record) for _, record in contents.items(Bucket.KEY)) == writes
 
 
-@pytest.mark.release
 def test_volume_can_be_chosen_without_the_key_of_the_archive(own_stage, project):
     write_archive_beyond_snapshot(own_stage, project, f"--backup-recipient={generate_identity()[1]}")
     assert restore(project, "--without=archive", source=SNAPSHOT).returncode == 0
@@ -398,7 +382,6 @@ def test_volume_can_be_chosen_without_the_key_of_the_archive(own_stage, project)
     assert done.returncode == 0, done.stderr
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("has_data", [True, False])
 def test_run_of_the_released_script_is_not_mixed_with_a_new_one(project, lost, has_data):
     fill_volumes(project, *(lost.volumes if has_data else [None] * 3))

@@ -132,6 +132,7 @@ def test_the_only_volume_or_the_backup_is_taken_whichever_has_more(tmp_path, los
     assert recovered_keys(space) == (lost.keys if survivor else lost.early_keys)
 
 
+@pytest.mark.release
 def test_without_claims_the_backup_is_taken_and_there_is_no_way_back(tmp_path, lost, capsys):
     space = FakeNamespace(tmp_path, backup_url=lost.archive, peer_url=lost.peer_url)
     space.recover()

@@ -182,6 +182,7 @@ def test_streams_end_at_their_deadline(both_servers: tuple[Server, Server]) -> N
         assert (reference.status, reference.body.startswith('{"error":{"code":4,')) == (504, True)
 
 
+@pytest.mark.release
 def test_streams_without_permission_fail(reference: Kind, candidate: Kind, tmp_path: Path) -> None:
     with pair(reference, candidate, tmp_path, ("--bcrypt-cost=4",)) as servers:
         for server in servers:

@@ -68,6 +68,7 @@ def without_ignored_headers(page: Page) -> Page:
     return Page(page.status, page.text, headers)
 
 
+@pytest.mark.release
 def test_health(both: Servers) -> None:
     assert fetch_from_both(both, "/health").text == '{"health":"true","reason":""}'
     assert fetch_from_both(both, "/health?serializable=true").status == 200
@@ -138,6 +139,7 @@ def test_extensive_metrics(both: Servers) -> None:
     assert "# TYPE grpc_server_handling_seconds histogram" in ours
 
 
+@pytest.mark.release
 def test_livez_and_readyz(both: Servers) -> None:
     ours = both[1].endpoint
     assert fetch(ours, "/livez?verbose").text == "[+]serializable_read ok\nok\n"

@@ -188,6 +188,7 @@ def test_waiting_lock_with_revoked_lease_fails(locks: LockClient, name: bytes) -
     assert (error.code().name, error.details()) == ("UNKNOWN", "mutex: session is expired")
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("kind", ["cancel", "deadline"])
 def test_cancelled_lock_request_deletes_its_key(locks: LockClient, name: bytes, kind: str) -> None:
     first, second, third = (locks.lease() for _ in range(3))

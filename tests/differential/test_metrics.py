@@ -165,6 +165,7 @@ def test_metric_names_types_and_help_are_equal(pages: tuple[Scrape, Scrape]) -> 
     assert metric_types(theirs, ETCD_ONLY) == metric_types(ours, ETCDPY_ONLY)
 
 
+@pytest.mark.release
 def test_series_are_equal(pages: tuple[Scrape, Scrape]) -> None:
     theirs, ours = pages
     assert theirs.label_names() - ours.label_names() == {

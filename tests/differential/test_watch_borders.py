@@ -135,6 +135,7 @@ def test_large_values_are_no_backlog(either_server, transport):
     check_live_borders(either_server, transport, 1, bytes(100_000))
 
 
+@pytest.mark.release
 @TRANSPORTS
 @pytest.mark.parametrize("value_bytes", [1, 10_000])
 @pytest.mark.parametrize("either_server", ["candidate"], indirect=True)

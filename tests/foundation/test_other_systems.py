@@ -12,7 +12,7 @@ from tests.support.programs import Kind, clean_environment, reference_program
 from tests.support.server import Server
 
 pytestmark = [
-    pytest.mark.land,
+    pytest.mark.release,
     pytest.mark.skipif(sys.platform != "linux", reason="the imitation translates to the calls of Linux"),
 ]
 
@@ -75,7 +75,6 @@ def run(system, *arguments, directory=".", **options):
     return subprocess.run(command, env=environment, cwd=directory, stderr=subprocess.PIPE, **options)
 
 
-@pytest.mark.release
 def test_member_on_macos_keeps_its_data(server):
     with Client(server.endpoint) as client:
         client.put("kept", "1")
@@ -87,7 +86,6 @@ def test_member_on_macos_keeps_its_data(server):
         assert client.get("kept").value == b"1"
 
 
-@pytest.mark.release
 def test_macos_caps_descriptors_and_refuses_options_after_a_reset(tmp_path):
     (tmp_path / "program.py").write_text(DARWIN_CALLS)
     done = run("darwin", "program", directory=tmp_path)
@@ -110,7 +108,6 @@ def test_tests_of_the_readme_pass_on_macos():
         subprocess.run(command, cwd=ROOT, env=clean_environment(TMPDIR=str(temporary)), check=True)
 
 
-@pytest.mark.release
 def test_client_and_commands_run(server, tmp_path):
     (tmp_path / "program.py").write_text(PROGRAM)
     done = run("darwin", "program", server.endpoint, directory=tmp_path)
@@ -118,6 +115,5 @@ def test_client_and_commands_run(server, tmp_path):
     assert (tmp_path / "db").stat().st_size
 
 
-@pytest.mark.release
 def test_memory_is_locked_only_on_linux(tmp_path):
     assert b"works only on Linux" in run("darwin", "etcdpy", "--memory-mlock", directory=tmp_path).stderr

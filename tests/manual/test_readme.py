@@ -12,7 +12,7 @@ import pytest
 from etcdpy.testing.servers import Servers
 from tests.manual.page import ROOT
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 
 def test_the_undo_prints_what_readme_shows():

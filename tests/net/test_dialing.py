@@ -88,6 +88,7 @@ def port_of(server):
     return int(server.url.rpartition(":")[2])
 
 
+@pytest.mark.release
 @needs_silence
 @pytest.mark.parametrize("connect", [peer, join, gateway, doctor])
 @on_both_loops
@@ -97,6 +98,7 @@ async def test_the_second_address_is_tried_while_the_first_is_silent(resolve_to,
         await connect(silence(port_of(server)))
 
 
+@pytest.mark.release
 @needs_silence
 def test_doctor_reports_a_refusal_beside_a_silent_address(resolve_to, silence):
     port = silence(0)
@@ -139,6 +141,7 @@ async def test_the_winner_makes_the_tls_handshake(resolve_to, tmp_path):
         writer.transport.abort()
 
 
+@pytest.mark.release
 @needs_silence
 @pytest.mark.parametrize("addresses", [(UNUSABLE, CLOSED), (CLOSED, OPEN), (SILENT, OPEN)])
 @on_both_loops
@@ -159,6 +162,7 @@ async def test_failed_attempts_leave_no_reference_cycle(resolve_to, silence, add
         assert errors == []
 
 
+@pytest.mark.release
 def test_dials_wait_for_the_slow_refusal_of_windows(resolve_to, monkeypatch):
     connect = asyncio.SelectorEventLoop.sock_connect
 

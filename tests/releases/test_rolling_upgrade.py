@@ -13,7 +13,7 @@ from tests.support.tiers import sized
 from tests.support.waiting import eventually
 from tests.support.writers import Writers
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 # A member that misses 50 writes of each writer needs a snapshot.
 FLAGS = ("--snapshot-count=20", "--snapshot-catchup-entries=5", "--scrub-period=2s", "--bcrypt-cost=4")

@@ -68,6 +68,7 @@ def test_an_archive_is_restored(recorded, tmp_path):
     check_restores(tmp_path, states)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("recorded", OF_RELEASES, ids=name_of)
 def test_an_upgraded_member_continues_its_archive_with_a_new_base(recorded, tmp_path):
     stored_data.unpack(recorded / "files.tar.xz", tmp_path)

@@ -18,6 +18,7 @@ def test_the_directories_of_each_release_are_recorded():
     assert {"27ca04bf", "712c46bc", "f34cd77d"} <= {recorded.parent.name for recorded in RECORDED}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("recorded", RECORDED, ids=lambda path: path.parent.name)
 def test_they_start_stay_out_and_go_back(recorded, tmp_path):
     stored_data.unpack(recorded / "files.tar.xz", tmp_path)

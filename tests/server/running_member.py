@@ -29,7 +29,10 @@ def with_member(test: Test) -> Callable[[], None]:
         ):
             await test(server, client)
 
-    return lambda: asyncio.run(scenario())
+    def run() -> None:  # pytest puts no marker on a lambda
+        asyncio.run(scenario())
+
+    return run
 
 
 def result_of(call: Callable[[Callable[[Any, Exception | None], None]], None]) -> asyncio.Future[Any]:

@@ -221,7 +221,7 @@ def expects_only_seen_values(calls: list[Call]) -> bool:
     return {one.expected for one in calls} <= {None, *(one.seen for one in calls)}
 
 
-@pytest.mark.land
+@pytest.mark.release
 @pytest.mark.parametrize("corruptions", [0, 1, 2])
 def test_the_checker_agrees_on_legal_and_corrupted_histories(corruptions: int) -> None:
     rng = random.Random(corruptions)

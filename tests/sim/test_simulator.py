@@ -134,6 +134,7 @@ def test_a_long_run_needs_each_event_that_its_flags_allow(
     assert run.main([f"--seeds={run.SEEDS_MIN}", *flags.split()]) == status
 
 
+@pytest.mark.release
 def test_the_last_copy_is_not_damaged_beside_a_learner_without_data() -> None:
     assert run.run_seed(1910, 3, 10_000).failure == ""
 

@@ -30,6 +30,7 @@ def test_http2_server_closes_its_connections(clients: ExitStack) -> None:
     gc.collect()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("iterations", range(7))
 def test_stream_server_closes_its_connections(clients: ExitStack, iterations: int) -> None:
     async def read_all(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

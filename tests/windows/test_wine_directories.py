@@ -7,7 +7,7 @@ import pytest
 
 from tests.windows import wine
 
-pytestmark = [pytest.mark.explore, wine.MARKS]
+pytestmark = [pytest.mark.explore, *wine.MARKS]
 
 # Prints the hash that it finds, adds more than the first map of Windows holds, and prints the new hash.
 VISIT = """

@@ -7,7 +7,7 @@ import pytest
 from tests.support.programs import reference_program
 from tests.windows import wine
 
-pytestmark = [pytest.mark.explore, wine.MARKS]
+pytestmark = [pytest.mark.explore, *wine.MARKS]
 
 SESSION = """
 cd "$1"

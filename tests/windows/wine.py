@@ -61,7 +61,7 @@ def find_problem() -> str:
 
 
 # For the tests in `test_wine_*.py`. The first one may have to wait for the installation.
-MARKS = [pytest.mark.explore, needs(find_problem), pytest.mark.timeout(900)]
+MARKS = [needs(find_problem), pytest.mark.timeout(900)]
 
 
 def run(command: list[str], **options) -> subprocess.CompletedProcess:

@@ -51,6 +51,7 @@ def cluster():
     return cluster
 
 
+@pytest.mark.release
 def test_member_that_serves_waits_until_each_voter_has_dialled_it(cluster):
     leader = cluster.leader()
     follower, other = cluster.others(leader)
@@ -101,6 +102,7 @@ def test_wait_is_over_for_good_but_begins_again_with_the_next_start(cluster):
     assert awaited(follower) == ids(other)
 
 
+@pytest.mark.release
 def test_voter_that_never_connects_ends_the_wait_at_its_limit(cluster):
     follower, other = cluster.others(cluster.leader())
     cluster.disconnect(follower, other)

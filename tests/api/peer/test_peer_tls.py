@@ -225,6 +225,7 @@ def test_a_name_of_a_shared_certificate_that_hangs_keeps_no_member_out(
     run(main())
 
 
+@pytest.mark.release
 def test_address_of_a_client_must_match_its_certificate(
     run: Callable[[Coroutine[Any, Any, None]], None], authority: Authority, identity: Identity
 ) -> None:

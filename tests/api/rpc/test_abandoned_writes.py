@@ -151,6 +151,7 @@ def closing_cluster(cluster):
         cluster.stop()
 
 
+@pytest.mark.release
 def test_while_the_member_is_paused(tmp_path, socket_dir, candidate):
     authority = Authority(tmp_path)
     server = Server(candidate, tmp_path / "member")

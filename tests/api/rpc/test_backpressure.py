@@ -145,6 +145,7 @@ async def test_client_may_read_its_last_list_first(tmp_path, path):
         assert scene.peak < LIMIT // 2
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("_disk")
 @run_async
 async def test_small_calls_and_other_clients_pass_waiting_lists(tmp_path):
@@ -165,6 +166,7 @@ async def test_small_calls_and_other_clients_pass_waiting_lists(tmp_path):
         assert scene.peak < LIMIT // 2
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("_disk")
 @run_async
 async def test_lists_of_a_client_that_has_gone_are_not_read(tmp_path):
@@ -191,6 +193,7 @@ async def test_readers_of_one_large_value_share_it(tmp_path):
         assert scene.port.response_bytes < 2 * MIB
 
 
+@pytest.mark.release
 @run_async
 async def test_sorted_lists_whose_indexes_take_all_memory_do_not_wait_for_themselves(tmp_path):
     async with small_port(tmp_path, response_bytes_total_max=256 * KIB) as scene:
@@ -286,6 +289,7 @@ async def test_one_large_event_for_many_watchers_counts_once(tmp_path):
             assert await read_events(peer, stream_id, 1) == [bytes(MIB)]
 
 
+@pytest.mark.release
 @run_async
 async def test_watchers_without_memory_fall_behind_and_compactions_wait_for_them(tmp_path):
     async with small_port(tmp_path) as scene:
@@ -330,6 +334,7 @@ def proposed_keys(member):
     return [pb.PutRequest.FromString(data).key for _, data in member.proposals]
 
 
+@pytest.mark.release
 @run_async
 async def test_flood_of_writes_waits_in_order_and_others_pass_it(tmp_path):
     async with small_port(tmp_path) as scene:
@@ -355,6 +360,7 @@ async def test_flood_of_writes_waits_in_order_and_others_pass_it(tmp_path):
         assert not scene.shared.writers
 
 
+@pytest.mark.release
 @run_async
 async def test_flood_of_small_writes_does_not_keep_out_a_large_one(tmp_path):
     async with small_port(tmp_path, request_bytes_total_max=16 * MIB) as scene:
@@ -397,6 +403,7 @@ async def test_writes_with_large_responses_slow_down_until_they_are_read(tmp_pat
         assert [(await peer.response(one)).status for one in streams] == [OK] * 80
 
 
+@pytest.mark.release
 @run_async
 async def test_clients_keep_the_responses_of_their_writes_although_they_exceed_the_limit(tmp_path):
     async with small_port(tmp_path) as scene:
@@ -412,6 +419,7 @@ async def test_clients_keep_the_responses_of_their_writes_although_they_exceed_t
         assert [one.status for one in await calls] == [OK] * 25
 
 
+@pytest.mark.release
 @run_async
 async def test_writes_of_many_connections_stay_in_their_sockets_while_memory_is_short(tmp_path):
     async with small_port(tmp_path, request_bytes_total_max=8 * MIB) as scene:
@@ -426,6 +434,7 @@ async def test_writes_of_many_connections_stay_in_their_sockets_while_memory_is_
             assert [(await peer.response(one)).status for one in own] == [OK] * 200
 
 
+@pytest.mark.release
 @run_async
 async def test_large_requests_wait_in_a_real_client(tmp_path):
     async with small_port(tmp_path, request_bytes_total_max=16 * MIB) as scene:
@@ -514,6 +523,7 @@ async def test_lists_of_the_gateway_use_the_same_memory(tmp_path, path):
         assert LIMIT // 8 < scene.peak < LIMIT * 5 // 8
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("path", ["range", "txn"])
 @pytest.mark.usefixtures("_disk")
 @run_async
@@ -540,6 +550,7 @@ async def test_list_of_the_gateway_that_fails_has_no_end(tmp_path):
         assert not received.endswith(b"0\r\n\r\n")
 
 
+@pytest.mark.release
 @run_async
 async def test_watchers_of_the_gateway_fall_behind_and_miss_nothing(tmp_path):
     async with small_port(tmp_path) as scene:

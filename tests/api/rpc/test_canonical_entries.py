@@ -69,6 +69,7 @@ def test_entries_of_all_kinds_are_canonical(seed):
     assert len(set(map(kind_of, follower.entries))) >= len(LOGGED_PATHS)
 
 
+@pytest.mark.release
 @simulated
 @pytest.mark.parametrize(
     ("path", "sent", "logged"),
@@ -96,6 +97,7 @@ def nest(txn, levels):
     return txn
 
 
+@pytest.mark.release
 @simulated
 def test_unknown_fields_are_discarded_at_every_level():
     follower = Follower()
@@ -134,6 +136,7 @@ def test_a_forwarded_lease_lookup_is_canonical():
     assert is_canonical(LeaseInternalRequest, received[0])
 
 
+@pytest.mark.release
 @simulated
 @pytest.mark.parametrize(
     ("kind", "data", "keys"),
@@ -160,6 +163,7 @@ def test_repeated_logins_are_canonical():
         assert is_canonical(InternalRaftRequest, data)
 
 
+@pytest.mark.release
 def test_the_fast_path_accepts_only_the_canonical_form(seed):
     names = "compare success failure request_put request_range key value lease result target version"
     names += " request_delete_range"

@@ -263,6 +263,7 @@ def test_key_intervals_contain_the_union(intervals: list[tuple[bytes, bytes]], k
     assert (key in joined) == any(start <= key < end for start, end in intervals)
 
 
+@pytest.mark.release
 def test_many_deletes_and_puts_are_checked_quickly() -> None:
     # Comparing each delete with each put would take 400 million comparisons.
     deletes = nested([delete(b"d%05d" % number, b"d%05d5" % number) for number in range(20_000)])

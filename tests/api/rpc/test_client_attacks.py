@@ -247,6 +247,7 @@ async def test_client_that_reads_no_responses_is_limited(tmp_path: Path) -> None
             await advance_until(lambda: not listeners.port.connections, seconds, listeners)
 
 
+@pytest.mark.release
 @on_both_loops
 async def test_client_with_a_zero_window_is_limited_and_closed(tmp_path: Path) -> None:
     member = port_member()

@@ -186,6 +186,7 @@ async def test_killed_clients_leave_nothing(tmp_path: Path, settings: dict[str, 
     await run_test(tmp_path, settings, test)
 
 
+@pytest.mark.release
 @on_both_loops
 async def test_half_closed_clients_leave_nothing(tmp_path: Path) -> None:
     async def test(server: ServerUnderTest) -> None:
@@ -237,6 +238,7 @@ async def test_expired_calls_leave_nothing(tmp_path: Path, settings: dict[str, A
     await run_test(tmp_path, settings, test)
 
 
+@pytest.mark.release
 @on_both_loops
 async def test_killed_http1_clients_leave_nothing(tmp_path: Path, settings: dict[str, Any]) -> None:
     trust = settings["trust"]

@@ -418,6 +418,7 @@ async def test_call_has_the_common_name_of_the_client(
             assert names.pop() == name
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("der", [True, False])
 def test_revoked_certificates_are_refused(
     tmp_path: Path, authority: Authority, server: Identity, client: Identity, der: bool

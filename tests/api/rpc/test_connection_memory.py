@@ -147,6 +147,7 @@ def test_streams_of_a_closed_connection_are_freed_at_once() -> None:
     assert server.port.request_bytes == 0
 
 
+@pytest.mark.release
 def test_ended_streams_do_not_pile_up_between_checks() -> None:
     server = Server()
     server.held = deque(maxlen=0)

@@ -83,6 +83,7 @@ async def test_large_range_is_read_and_encoded_in_steps(
         peer.close()
 
 
+@pytest.mark.release
 @on_both_loops
 async def test_every_grpc_method_has_a_path(tmp_path: Path) -> None:
     member = port_member()

@@ -61,6 +61,7 @@ def test_forty_of_the_largest_requests_and_responses_fit_into_the_least_memory()
     run_on("asyncio", scenario)
 
 
+@pytest.mark.release
 def test_hashes_of_64_revisions_wait_together():
     async def scenario():
         async with embed.member() as server, AsyncClient(server.client_urls[0]) as client:

@@ -121,6 +121,7 @@ def test_streams_reset_before_their_response_are_counted(client: MemoryClient) -
     assert not client.layer.calls
 
 
+@pytest.mark.release
 def test_ended_streams_leave_no_reference_cycles(client: MemoryClient) -> None:
     def renew(stream_id: int) -> None:
         client.send(open_frame(client, stream_id, TIMEOUT) + wire.body(stream_id, renewal()))
@@ -130,7 +131,8 @@ def test_ended_streams_leave_no_reference_cycles(client: MemoryClient) -> None:
             client.body(stream_id, b"", end=True)
 
     renew(1)
-    gc.collect()
+    while gc.collect():  # what one collection frees can release further garbage of earlier tests
+        pass
     gc.disable()
     try:
         for stream_id in range(3, 203, 2):

@@ -178,6 +178,7 @@ def holds_for_each_key(kvs: list[KeyValue], compare: pb.Compare) -> bool:
     return all(value > wanted if compare.result == pb.Compare.GREATER else value < wanted for value in found)
 
 
+@pytest.mark.release
 @settings(
     max_examples=examples(300), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
 )
@@ -212,6 +213,7 @@ def test_followers_do_not_read_the_ranges_of_a_txn(stores: tuple[Store, ModelSto
     assert store.get(b"a") is None
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("compares", [1, 100])
 def test_many_compares_share_one_read(stores: tuple[Store, ModelStore], compares: int) -> None:
     store, _ = stores

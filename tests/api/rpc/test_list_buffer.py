@@ -67,6 +67,7 @@ async def test_list_that_fits_needs_the_store_no_more_and_is_no_backlog(tmp_path
         assert expected in response.messages[0]
 
 
+@pytest.mark.release
 @run_async
 async def test_unread_lists_cause_no_memory_pressure_and_are_freed_when_cancelled(tmp_path):
     async with large_list(tmp_path) as scene:

@@ -92,6 +92,7 @@ def nearly_full() -> Guarded:
     return guarded
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("name", DELETES)
 def test_the_size_of_a_delete_is_estimated_only_for_a_caller_with_permission(nearly_full, name) -> None:
     path, request = DELETES[name]

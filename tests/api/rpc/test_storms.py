@@ -83,6 +83,7 @@ async def busy_member(tmp_path, monkeypatch, processors=1):
                 peer.abort()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("method", REQUESTS)
 def test_passwords_of_callers_that_have_gone_are_not_hashed(tmp_path, monkeypatch, method):
     async def scenario():
@@ -114,6 +115,7 @@ def test_passwords_of_callers_that_have_gone_are_not_hashed(tmp_path, monkeypatc
     run_on("uvloop", scenario)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("connections", "names"),
     [(1, ["root"]), (1, [f"user{number}" for number in range(20)]), (20, ["other"])],
@@ -137,6 +139,7 @@ def test_a_login_passes_a_flood_from_the_same_address(tmp_path, monkeypatch, con
     run_on("uvloop", scenario)
 
 
+@pytest.mark.release
 def test_thousands_of_passwords_wait_and_each_processor_hashes_one(tmp_path, monkeypatch):
     async def scenario():
         async with busy_member(tmp_path, monkeypatch, processors=5) as (server, bcrypt):

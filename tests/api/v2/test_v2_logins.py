@@ -71,6 +71,7 @@ def test_only_users_with_the_role_root_get_in(root, connect):
     assert b"hidden" in bob.keys("GET", "/k").raw
 
 
+@pytest.mark.release
 @pytest.mark.etcd(*FLAGS, "--v2-allow-anonymous")
 def test_a_flag_keeps_the_keys_open(root, connect):
     assert connect().keys("PUT", "/k", value="1").status == 201
@@ -103,12 +104,14 @@ def test_a_withdrawn_right_ends_requests_and_watches(root, connect, withdrawal):
     assert bob.keys("GET", "/k").status == 401
 
 
+@pytest.mark.release
 def test_enabling_authentication_ends_an_anonymous_watch(etcd_client, connect):
     with closing(connect().wait("/k")) as watch:
         enable_auth(etcd_client)
         assert watch.next() is None
 
 
+@pytest.mark.release
 def test_a_password_is_hashed_once_and_off_the_event_loop(tmp_path, monkeypatch):
     checked = []
     matches = passwords.password_matches
@@ -143,6 +146,7 @@ def test_a_member_that_lags_catches_up_before_it_accepts_a_write():
     assert not access.allows(asyncio.run(access.log_in(SimpleNamespace(headers={}), is_write=True)))
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("method", "status"), [("GET", 401), ("PUT", 500)])
 def test_a_request_that_outlives_its_right_returns_no_value(tmp_path, method, status):
     async def scenario(server, session):

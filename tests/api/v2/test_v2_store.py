@@ -158,6 +158,7 @@ def test_deeply_nested_directories_are_dumped() -> None:
     assert load_store(dump(ClusterState(), store)) == ClusterState()
 
 
+@pytest.mark.release
 def test_expired_keys_are_deleted_in_the_order_of_expiration() -> None:
     store = open_store()
     for name, seconds in (("c", 3), ("a", 1), ("d", 9), ("b", 1)):

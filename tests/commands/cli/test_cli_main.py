@@ -190,7 +190,7 @@ def test_flags_are_refused_like_etcd(
     compare(arguments, tmp_path, {}, capfd)
 
 
-@pytest.mark.land
+@pytest.mark.release
 @pytest.mark.parametrize("variables", REFUSED_VARIABLES, ids=str)
 def test_variables_are_refused_like_etcd(
     variables: dict[str, str],

@@ -63,6 +63,7 @@ def read(content=None, arguments=(), environment=None):
     return config, [{"msg": one.message, **one.fields} for one in messages if one.level == "warn"]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("form", ACCEPTED)
 def test_file_is_read_in_every_form(form):
     config, warnings = read(ACCEPTED[form])
@@ -99,6 +100,7 @@ def test_empty_value_is_the_default(line):
     assert not config.is_set("cors")
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("text", "line", "hint"),
     [
@@ -155,6 +157,7 @@ def test_settings_beside_a_file_are_named():
     assert warning["ignored"] == "--enable-pprof, ETCD_DATA_DIR"
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("content", "line", "hint"),
     [

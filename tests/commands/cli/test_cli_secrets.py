@@ -61,6 +61,7 @@ def test_secrets_are_hidden_in_the_command_line_and_its_errors(capfd, arguments,
     assert "tiger" not in "".join(capfd.readouterr())
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("part", ["a:=", "a=", "://a", "a:@", "a:=,"])
 def test_the_longest_url_of_a_client_is_refused_without_stalling_the_member(part):
     with pytest.raises(BadUrl):
@@ -100,6 +101,7 @@ def test_settings_and_log_lines_hide_secrets(capfd):
     check_output(capfd)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("endpoint", ["http://u:tiger@127.0.0.1:x", "u:tiger/tiger@127.0.0.1:x"])
 @pytest.mark.parametrize("command", ["gateway", "grpc-proxy"])
 def test_proxies_hide_credentials(capfd, monkeypatch, command, endpoint):

@@ -171,6 +171,7 @@ def test_member_without_data_takes_the_scheme_that_the_others_dial(urls, scheme)
     assert container_legacy.choose_peer_scheme("m1", records) == scheme
 
 
+@pytest.mark.release
 def test_edited_password_replaces_the_stored_one_but_a_restart_does_not(config):
     config = replace(config, follows_root_password=True)
     start(config, "first")
@@ -181,6 +182,7 @@ def test_edited_password_replaces_the_stored_one_but_a_restart_does_not(config):
     assert start(config, "second") == by_hand
 
 
+@pytest.mark.release
 def test_outdated_password_of_0_9_0_does_not_come_back(prepare, config):
     stored = start(config, "current")
     assert start(config, "outdated") == stored  # as on hosts
@@ -188,6 +190,7 @@ def test_outdated_password_of_0_9_0_does_not_come_back(prepare, config):
     assert start(replace(config, follows_root_password=True), "outdated") == stored
 
 
+@pytest.mark.release
 def test_plain_volume_is_refused_unless_it_was_used_after_the_secure_ones(
     prepare, config, tmp_path, monkeypatch
 ):

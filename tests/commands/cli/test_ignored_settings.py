@@ -156,6 +156,7 @@ def test_the_variables_of_clients_and_of_kubernetes_ask_for_nothing(harm):
     assert not harm(variables=variables | {"ETCDCTL_DATA_DIR": "a", "ETCDCTL_DISCOVERY_SRV": "a"})
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("others", "name", "consequence"),
     [

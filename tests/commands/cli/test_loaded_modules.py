@@ -38,6 +38,7 @@ def test_a_plain_start_loads_only_the_modules_that_it_needs(tmp_path: Path) -> N
     assert not loaded & SLOW
 
 
+@pytest.mark.release
 def test_a_running_member_imports_nothing_for_its_metrics_or_its_advice(tmp_path: Path) -> None:
     """An import needs a file descriptor, and the files of the release that the member has started with."""
     kind = Kind("etcdpy", (sys.executable, "-X", "importtime", "-m", "etcdpy"))

@@ -220,6 +220,7 @@ def test_member_learns_of_the_login_by_catching_up(tmp_path, served_open):
     assert served_open == [True] * 3 + [False] * 3
 
 
+@pytest.mark.release
 @pytest.mark.patches
 def test_founders_without_the_password_give_a_quorum_to_the_one_that_has_it(
     tmp_path, served_open, monkeypatch

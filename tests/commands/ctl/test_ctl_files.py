@@ -349,6 +349,7 @@ def test_permissions(scene):
     assert key_file.parse_key_file(done.stdout).values == {name.encode(): b"new" for name in TWENTY}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("text", "line", "code", "error"),
     [

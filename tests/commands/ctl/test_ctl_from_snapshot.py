@@ -141,6 +141,7 @@ def differences(read, saved, lines):
     return [line for line in lines if read(line, f"--from-snapshot={saved.file}") != served[line]]
 
 
+@pytest.mark.release
 def test_get_prints_what_a_restored_member_prints(read, saved):
     lines = [f"get {keys} -w json" for keys in SELECTIONS]
     lines += [f"get /app/ --prefix -w json {more}" for more in GET_FLAGS]
@@ -150,6 +151,7 @@ def test_get_prints_what_a_restored_member_prints(read, saved):
     assert [flag.name for flag in flags.GET if f"--{flag.name}" not in " ".join(lines)] == ["stream"]
 
 
+@pytest.mark.release
 def test_ls_find_and_dump_print_what_a_restored_member_prints(read, saved):
     lines = ["ls", "ls /app/ -w json", "ls /none", "find c/ -w json", "find --values ^5 /app/", "find none"]
     lines += ["find gone --rev=8", "dump ''", "dump /app/ --rev=8 -w json", "dump /app/ --rev=3"]
@@ -239,6 +241,7 @@ def values(client, root):
     return {pair.key.decode().removeprefix(root): pair.value for pair in client.get(prefix(root))}
 
 
+@pytest.mark.release
 def test_rollback_restores_a_compacted_prefix_and_keeps_later_writes(cluster, tmp_path):
     server, client = cluster
     root = "/undo/"
@@ -258,6 +261,7 @@ def test_rollback_restores_a_compacted_prefix_and_keeps_later_writes(cluster, tm
     assert client.get("/outside").value == b"kept"
 
 
+@pytest.mark.release
 def test_rollback_overwrites_another_clusters_keys_only_on_request(saved, candidate, tmp_path):
     with Server(candidate, tmp_path, QUICK) as server, Client(server.endpoint) as client:
         assert roll_back(server, "/app/c/", saved.file, "--to-rev=6", "--yes")["status"] == "done"
@@ -270,6 +274,7 @@ def test_rollback_overwrites_another_clusters_keys_only_on_request(saved, candid
         assert values(client, "/app/") == {"c/1": b"5", "c/2": b""}
 
 
+@pytest.mark.release
 def test_rollback_removes_no_value_unless_a_key_confirms_the_snapshot(cluster, saved):
     """The keys of a busy cluster are all newer than a small foreign snapshot, so none contradicts it."""
     server, client = cluster
@@ -282,6 +287,7 @@ def test_rollback_removes_no_value_unless_a_key_confirms_the_snapshot(cluster, s
     assert values(client, "/shop/") == {}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("flag", "code", "problem"),
     [

@@ -162,6 +162,7 @@ def test_one_changed_line_of_a_value_changes_one_line(end, changed):
     assert sum(old != new for old, new in zip(before, after, strict=True)) == 1
 
 
+@pytest.mark.release
 @each_form
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
 @pytest.mark.parametrize("newline", ["\n", "\r\n", "\r"])
@@ -185,6 +186,7 @@ def test_a_value_is_the_text_that_was_typed():
     assert values_of(f"keys:\n  a:\n    base64: |\n      {wrapped}") == {b"a": bytes(99)}
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("parser")
 @pytest.mark.parametrize(
     ("text", "error"),

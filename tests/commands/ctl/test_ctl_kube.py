@@ -52,6 +52,7 @@ class Terminal(io.StringIO):
         return True
 
 
+@pytest.mark.release
 @ETCDPY
 def test_an_undelete_from_an_unconfirmed_history_is_no_success(scene, monkeypatch):
     scene.delete_shop()
@@ -59,6 +60,7 @@ def test_an_undelete_from_an_unconfirmed_history_is_no_success(scene, monkeypatc
     assert "objects may be missing" in scene.refused("ns/shop --dry-run")
 
 
+@pytest.mark.release
 @BOTH_SERVERS
 def test_a_namespace_is_listed_and_returns_one_object_at_a_time(scene):
     neighbour = SETTINGS.but(path="shop2/settings")
@@ -81,6 +83,7 @@ def test_a_namespace_is_listed_and_returns_one_object_at_a_time(scene):
     assert scene.kube("deleted -n shop -wjson")["deletions"][0]["state"] == "restored"
 
 
+@pytest.mark.release
 @BOTH_SERVERS
 def test_a_snapshot_is_a_source(scene, tmp_path):
     scene.store(JOB)
@@ -115,6 +118,7 @@ def test_the_backup_has_a_mark_before_a_compaction_and_a_base(scene):
     assert scene.has(*RESTORED)
 
 
+@pytest.mark.release
 @ETCDPY
 def test_the_backup_of_another_cluster_is_refused(scene, candidate, tmp_path):
     scene.delete_shop()
@@ -132,6 +136,7 @@ def test_a_standby_that_takes_over_the_expired_lease_prevents_the_writes(scene):
     assert "Stop it on each control plane node" in output
 
 
+@pytest.mark.release
 @ETCDPY
 def test_a_terminal_waits_for_the_stop_and_decides_again(scene, monkeypatch):
     scene.delete_shop()
@@ -142,6 +147,7 @@ def test_a_terminal_waits_for_the_stop_and_decides_again(scene, monkeypatch):
     assert [one for one in RESTORED if not scene.has(one)] == [SERVICE]
 
 
+@pytest.mark.release
 @ETCDPY
 def test_without_a_lease_the_user_confirms(scene, monkeypatch):
     scene.remove(LEASE, DEPLOYMENT, REPLICA_SET, WIDGET)
@@ -153,6 +159,7 @@ def test_without_a_lease_the_user_confirms(scene, monkeypatch):
     assert scene.has(*RESTORED)
 
 
+@pytest.mark.release
 @ETCDPY
 def test_a_lone_object_returns_beside_the_controller_manager(scene):
     first = scene.remove(SECRET)
@@ -166,6 +173,7 @@ def test_a_lone_object_returns_beside_the_controller_manager(scene):
     assert scene.has(SECRET)
 
 
+@pytest.mark.release
 @ETCDPY
 @pytest.mark.parametrize(("cause", "code"), [("running again", 1), ("interrupted.", 5)])
 def test_a_second_run_finishes(scene, cause, code):
@@ -185,6 +193,7 @@ def test_a_second_run_finishes(scene, cause, code):
     assert "cleaned up 1 object" in scene.kube("undelete ns/shop")
 
 
+@pytest.mark.release
 @ETCDPY
 @pytest.mark.parametrize(
     ("written", "code"), [(SHOP.but(status={1: "Active"}), 0), (SHOP.marked, 1), (SETTINGS.but(life=2), 1)]
@@ -209,6 +218,7 @@ def test_a_late_second_run_does_not_miss_a_replaced_endpoint_slice(scene, tmp_pa
     assert "Nothing to create" in scene.kube(line)
 
 
+@pytest.mark.release
 @ETCDPY
 def test_dependents_are_found_in_other_namespaces(scene):
     grant = SETTINGS.but(path="other/grant", owners=(SHOP,))
@@ -226,6 +236,7 @@ def test_dependents_are_found_in_other_namespaces(scene):
         assert scene.has(*objects)
 
 
+@pytest.mark.release
 @ETCDPY
 def test_what_is_left_out_is_named(scene):
     scene.store(SECRET.but(key_name="old"), JOB)
@@ -316,6 +327,7 @@ def test_a_second_run_adds_dependents_that_were_made_while_the_crd_was_terminati
     assert scene.has(WIDGET, STATEFUL_SET, CLAIM, newer)
 
 
+@pytest.mark.release
 @ETCDPY
 def test_a_second_run_adds_objects_that_went_before_their_namespace(scene):
     first, newer = scene.remove(SETTINGS), SECRET.but(path="shop/newer")
@@ -328,6 +340,7 @@ def test_a_second_run_adds_objects_that_went_before_their_namespace(scene):
     assert scene.has(*RESTORED, newer)
 
 
+@pytest.mark.release
 @ETCDPY
 @pytest.mark.parametrize("code", [0, 1])
 def test_compactions_restart_the_scan_a_few_times(scene, monkeypatch, code):
@@ -361,6 +374,7 @@ def test_history_leads_to_the_deletions_after_an_api_server_has_written_its_addr
     assert ("\\x" in output, "kube deleted" in output) == (False, True)
 
 
+@pytest.mark.release
 @ETCDPY
 def test_refusals(scene):
     scene.store(SHOP.marked, SHOP.but(path="hidden", key_name="key"))
@@ -380,6 +394,7 @@ def test_refusals(scene):
     assert "check --etcd-prefix" in scene.ctl("kube deleted")
 
 
+@pytest.mark.release
 @ETCDPY
 def test_history_shows_metadata_and_leads_to_undelete(scene):
     as_json = {"kind": "Secret", "metadata": {"uid": "1"}, "data": {"password": SECRET_DATA}}

@@ -81,6 +81,7 @@ def test_a_huge_content_is_not_expanded(declared_size):
         tracemalloc.stop()
 
 
+@pytest.mark.release
 @ETCDPY
 def test_a_compressed_claim_gets_the_warning_about_its_disk(scene):
     scene.store(ERASABLE.but(encode=compressed), CLAIM.marked.but(encode=compressed))
@@ -98,6 +99,7 @@ def test_a_compressed_dependent_in_a_namespace_returns_with_its_cluster_scoped_o
     assert scene.has(ROLE, dependent)
 
 
+@pytest.mark.release
 @ETCDPY
 @pytest.mark.parametrize("stored", [CLAIM, SHOP, STATEFUL_SET, WIDGET, CRD], ids=lambda stored: stored.kind)
 def test_an_unreadable_object_that_holds_a_disk_gets_a_warning(scene, stored):
@@ -120,6 +122,7 @@ def test_an_unreadable_volume_gets_a_warning_when_its_claim_is_gone(scene, chang
     assert "may have missed a deletion in progress" in scene.kube("undelete pvc/data -n shop --dry-run")
 
 
+@pytest.mark.release
 @ETCDPY
 @pytest.mark.parametrize(("change", "code"), [({"encode": damaged}, 1), ({"key_name": "key"}, 0)])
 def test_rollback_refuses_unreadable_objects_beside_the_controller_manager(scene, change, code):
@@ -133,6 +136,7 @@ def test_rollback_refuses_unreadable_objects_beside_the_controller_manager(scene
     assert scene.has(*objects) != bool(code)
 
 
+@pytest.mark.release
 @ETCDPY
 def test_each_command_names_an_unreadable_object(scene):
     unreadable = REPLICA_SET.but(encode=damaged)

@@ -83,6 +83,7 @@ def test_each_row_of_a_span_returns_as_it_was_before_its_own_deletion(scene, sou
     assert "cleaned up 1 object" in scene.kube(line)
 
 
+@pytest.mark.release
 @ETCDPY
 def test_the_list_leads_to_one_command_for_all_rows(scene):
     secrets = [SECRET.but(path=f"shop/login{number}") for number in range(4)]
@@ -100,6 +101,7 @@ def test_the_list_leads_to_one_command_for_all_rows(scene):
     assert scene.has(ROLE, *secrets)
 
 
+@pytest.mark.release
 @BOTH_SERVERS
 def test_a_snapshot_from_the_middle_of_a_deletion_is_enough(scene, tmp_path):
     scene.remove(DEPLOYMENT)
@@ -126,6 +128,7 @@ def test_a_late_snapshot_does_not_prove_that_a_namespace_is_complete(scene, tmp_
     assert "deployment/web" in scene.kube(f"deleted {source}")
 
 
+@pytest.mark.release
 @ETCDPY
 def test_an_omission_does_not_stop_the_other_rows(scene):
     pod = POD.but(owners=())
@@ -158,6 +161,7 @@ def test_of_a_name_that_was_deleted_twice_the_older_object_returns(scene):
     assert scene.has(DEPLOYMENT, REPLICA_SET)
 
 
+@pytest.mark.release
 @ETCDPY
 def test_unusable_spans(scene, tmp_path):
     compacted = scene.remove(SECRET)
@@ -177,6 +181,7 @@ def test_unusable_spans(scene, tmp_path):
     assert "take an earlier snapshot" in scene.refused(f"--revisions={compacted} {source}")
 
 
+@pytest.mark.release
 @ETCDPY
 @pytest.mark.parametrize("marked", [CLAIM, SHOP, STATEFUL_SET, CRD], ids=lambda stored: stored.kind)
 def test_the_command_that_retains_an_endangered_disk_comes_first(scene, marked):
@@ -192,6 +197,7 @@ def test_the_command_that_retains_an_endangered_disk_comes_first(scene, marked):
     assert RETAIN not in scene.kube("deleted")
 
 
+@pytest.mark.release
 @ETCDPY
 @pytest.mark.parametrize("way", ["name", "span", "backup"])
 def test_the_printed_revert_removes_the_mark_of_a_claim(scene, way):
@@ -209,6 +215,7 @@ def test_the_printed_revert_removes_the_mark_of_a_claim(scene, way):
     assert "--revert=" not in scene.refused(line)
 
 
+@pytest.mark.release
 @ETCDPY
 @pytest.mark.parametrize("from_snapshot", [False, True])
 def test_the_printed_revert_undoes_an_overwrite(scene, from_snapshot, tmp_path):
@@ -245,6 +252,7 @@ def test_an_uninstalled_release_gets_its_rollback(scene, records, are_purged, nu
     assert scene.kube(f"{line} -wjson")["remedies"] == []
 
 
+@pytest.mark.release
 @ETCDPY
 @pytest.mark.parametrize(
     ("writes", "number"),

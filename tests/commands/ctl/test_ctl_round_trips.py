@@ -87,6 +87,7 @@ def test_mirror_copies_keys_in_transactions_that_the_destination_accepts(
     assert copied.header.revision - before <= revisions_max
 
 
+@pytest.mark.release
 def test_mirror_merges_the_revisions_of_a_backlog_in_order(copier, client, monkeypatch):
     events = [[event(number, b"a/%d%c" % (number, end), b"1") for end in b"xyz"] for number in range(1, 101)]
     events += [[event(101, b"a/100x", b"2")], [event(102, b"a/100x")], [event(103, b"a/100x", b"3")]]
@@ -168,6 +169,7 @@ def test_a_login_over_tls_is_not_sent_to_an_advertised_plain_url():
     connection.close()
 
 
+@pytest.mark.release
 def test_a_value_that_is_too_large_for_the_command_of_a_watch_is_named():
     code, text = run_command([sys.executable], {"ETCD_WATCH_KEY": "k", "ETCD_WATCH_VALUE": "x" * 3_000_000})
     assert code == 1

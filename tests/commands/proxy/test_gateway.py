@@ -292,7 +292,7 @@ COMMAND_LINES = (
 )
 
 
-@pytest.mark.land
+@pytest.mark.release
 def test_messages_and_exit_codes_are_those_of_etcd(capfd: pytest.CaptureFixture[str]) -> None:
     program = reference_program("etcd")
     with socket.create_server((LOOPBACK, 0)) as busy:

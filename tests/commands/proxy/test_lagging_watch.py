@@ -12,7 +12,7 @@ from tests.support.proxies import GrpcProxy
 from tests.support.server import Server
 from tests.support.tiers import sized
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 
 REVISIONS = list(range(2, 2 + sized(100, 1000)))
@@ -56,7 +56,6 @@ def test_a_member_sends_old_events_in_small_messages(candidate, tmp_path):
         assert received == REVISIONS
 
 
-@pytest.mark.release
 def test_the_proxy_sends_old_events_in_small_messages(either_kind, candidate, tmp_path):
     with Server(either_kind, tmp_path / "server", ("--unsafe-no-fsync",)) as server:
         write_history(server)

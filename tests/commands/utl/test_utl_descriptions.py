@@ -10,7 +10,7 @@ from tests.commands.utl.lost_cluster import lost  # noqa: F401 - a fixture
 from tests.commands.utl.outages import describe, digest_of_files, stored_keys
 from tests.commands.utl.salvaging import DATABASE, append, copy, put
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 # ruff: noqa: F811
 
@@ -33,7 +33,6 @@ def refusal(utl, members, *words):
     return done.errors
 
 
-@pytest.mark.release
 def test_one_command_builds_on_the_right_member_and_names_it_on_the_other(utl, lost, members):
     assert not any(key in (utl.directory / "b.json").read_bytes() for key in lost.keys)
     name = json.loads((utl.directory / "b.json").read_text())["description"]["name"]
@@ -50,7 +49,6 @@ def test_a_description_that_is_not_chosen_raises_the_new_revision(utl, members):
     assert json.loads(output)["new_revision"] == newest + REVISION_MARGIN
 
 
-@pytest.mark.release
 def test_a_stale_description_is_refused(utl, members):
     append(members[0], [put(b"later", b"write")])
     assert "a.json is stale" in refusal(utl, members, "a.json", "b.json", "--data-dir=a")
@@ -70,7 +68,6 @@ def test_a_broken_description_is_refused(utl, members, damage):
     assert "a.json" in refusal(utl, members, "a.json", "b.json", "--data-dir=b")
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("sources", [["b.json", "other.json"], ["other.json"]])
 def test_a_description_of_another_cluster_is_refused(utl, members, sources):
     salvaging.serve(utl.directory / "other")
@@ -79,7 +76,6 @@ def test_a_description_of_another_cluster_is_refused(utl, members, sources):
     assert "nothing was built" in refusal(utl, members, *sources, "--data-dir=b")
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("suffix", ["", ".json"])
 def test_a_write_that_may_be_acknowledged_is_recommended_over_a_later_term(utl, lost, suffix):
     append(copy(lost.volumes[1], utl.directory / "with-write"), [put(b"maybe", b"maybe")])

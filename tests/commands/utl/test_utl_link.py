@@ -10,14 +10,13 @@ from tests.support.programs import reference_program, version_text
 
 UTL = Path(sys.executable).parent / "etcdpyutl"
 
-pytestmark = [pytest.mark.land, pytest.mark.skipif(not UTL.exists(), reason="etcdpy is not installed")]
+pytestmark = [pytest.mark.release, pytest.mark.skipif(not UTL.exists(), reason="etcdpy is not installed")]
 
 
 def link(directory: Path) -> subprocess.CompletedProcess[str]:
     return subprocess.run([UTL, "link", directory], capture_output=True, text=True, check=False)
 
 
-@pytest.mark.release
 def test_programs_report_the_version_of_etcd(tmp_path: Path) -> None:
     directory = tmp_path / "new" / "bin"
     assert [link(directory).returncode for _ in range(2)] == [0, 0]

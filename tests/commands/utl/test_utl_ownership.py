@@ -68,6 +68,7 @@ def test_a_rewritten_database_has_its_owner_at_every_rename(utl, data, access, i
     assert accesses(data) == {access}
 
 
+@pytest.mark.release
 def test_a_crash_of_a_reader_would_leave_no_file_of_root(data):
     give(data, PRIVATE)
     with open_lmdb(data / "member/snap/db"):

@@ -258,6 +258,7 @@ def test_a_copy_beside_its_running_source_uploads_nothing(machine, utl, command,
     assert recover(utl, machine.url).keys == {b"a"}
 
 
+@pytest.mark.release
 def test_a_copy_that_uploads_on_request_is_recovered_only_by_choice(machine, utl):
     drill = restore_copy(machine, "recover", machine.url)
     machine.write("b", timelines=1)  # the copy cannot reach its source, but finds this write
@@ -271,6 +272,7 @@ def test_a_copy_that_uploads_on_request_is_recovered_only_by_choice(machine, utl
     assert recover(utl, machine.url, f"--timeline={machine.timelines()[0].id}").keys == {b"a", b"b"}
 
 
+@pytest.mark.release
 def test_a_restore_at_new_addresses_backs_up_but_is_recovered_only_by_choice(machine, utl):
     """It may be the successor, or a drill that cannot reach its idle source."""
     with machine.running(timelines=1):

@@ -14,7 +14,7 @@ from tests.operations.doctor.stage import PATIENT
 from tests.support.backups import generate_identity
 from tests.support.console import PASSWORD, enable_auth
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 # ruff: noqa: F811
 MEMBERS = ("m1", "m2", "m3")
@@ -35,7 +35,6 @@ def printed_commands(text):
     return [shlex.split(flags) for flags in re.findall(r": restore (--.*)", text)]
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("source", ["best", "archive", "snapshot", "chosen archive", "without two"])
 def test_the_flags_select_the_source_and_one_line_goes_back(utl, lost, monkeypatch, source):
     flags, keys = {
@@ -80,7 +79,6 @@ def test_a_failure_without_a_remedy_gets_no_other_one(utl, lost, monkeypatch, fl
     assert not list(utl.directory.glob("m?/member.before*"))
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("failure", ["archive", "key", "login"])
 def test_a_failure_names_only_its_own_remedy(utl, own_stage, monkeypatch, tmp_path, failure):
     url = (tmp_path / "archive").as_uri()

@@ -59,7 +59,7 @@ from tests.support.tiers import sized
 if TYPE_CHECKING:
     from pathlib import Path
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 BLOCK = 4096
 BUMP = "--bump-revision=2000000000"
@@ -122,7 +122,6 @@ def remove_checksums(data: Path) -> None:
                 txn.put(b"tally", b"")
 
 
-@pytest.mark.release
 @pytest.mark.usefixtures("fixed_bump")
 def test_intact_directory_keeps_everything_also_beyond_the_commit_index(
     utl: Utl, data: Path, truth: Served
@@ -150,7 +149,6 @@ def test_lost_and_older_keys_are_listed(utl: Utl, data: Path, truth: Served) -> 
     assert lines[-2] == f"Salvaged {len(truth.keys) - 2} keys to text. Listed keys: 3."
 
 
-@pytest.mark.release
 def test_small_bump_stays_above_the_revisions_of_listed_keys(utl: Utl, data: Path, truth: Served) -> None:
     for value in (b"first of 001", b"second of 003", b"value of the long key"):
         replace_in(data / DATABASE, value, value.upper())
@@ -169,14 +167,12 @@ def add_later_leaf(utl: Utl, data: Path) -> None:
     overwrite(data / DATABASE, end, (end // image.page_bytes).to_bytes(8, sys.byteorder) + leaf[8:])
 
 
-@pytest.mark.release
 def test_change_that_the_log_lacks_is_listed_beside_a_lost_key(utl: Utl, data: Path) -> None:
     add_later_leaf(utl, data)
     replace_in(data / DATABASE, b"first of 001", b"FIRST OF 001")
     assert salvage(utl, data).fates == {b"key/001": "lost", b"key/004": "uncertain"}
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(
     "tables",
     [
@@ -202,7 +198,6 @@ def test_redundant_pages_cost_nothing(utl: Utl, data: Path, truth: Served, table
     assert result.fates == {}
 
 
-@pytest.mark.release
 def test_both_meta_pages_can_be_lost(utl: Utl, data: Path, truth: Served) -> None:
     overwrite(data / DATABASE, 0, bytes(2 * image_of(data).page_bytes))
     assert salvage(utl, data).served.content() == truth.content()
@@ -217,7 +212,6 @@ def compacted(restored: Original, tmp_path_factory: pytest.TempPathFactory) -> O
     return Original(path, serve(path))
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("table", ["key", "index", "sums", "links", "meta", BRANCHES, MAIN])
 def test_one_page_costs_no_more_without_the_meta_pages(utl: Utl, compacted: Original, table: str) -> None:
     image = image_of(compacted.path)
@@ -231,7 +225,6 @@ def test_one_page_costs_no_more_without_the_meta_pages(utl: Utl, compacted: Orig
         assert result.served.keys.keys() <= compacted.truth.keys.keys()
 
 
-@pytest.mark.release
 def test_earlier_state_with_a_gap_is_not_taken_for_the_last(utl: Utl, data: Path) -> None:
     add_later_leaf(utl, data)
     zero_pages(data, "key", containing=b"first of 100")
@@ -241,7 +234,6 @@ def test_earlier_state_with_a_gap_is_not_taken_for_the_last(utl: Utl, data: Path
     assert result.served.keys[b"key/004"].value == b"only in a page"
 
 
-@pytest.mark.release
 def test_values_without_their_checksums_are_compared_with_the_log(utl: Utl, data: Path) -> None:
     value = random.Random(1).randbytes(10_000)
     refused = put(b"recent/02", b"recent value no", lease=1)
@@ -255,7 +247,6 @@ def test_values_without_their_checksums_are_compared_with_the_log(utl: Utl, data
     assert set(result.fates) == {b"large", b"recent/01", b"recent/02", b"logged"}
 
 
-@pytest.mark.release
 def test_list_is_not_complete_while_a_value_cannot_be_verified(utl: Utl, data: Path) -> None:
     zero_pages(data, "sums")
     replace_in(data / DATABASE, b"first of 001", b"first of 007")
@@ -263,7 +254,6 @@ def test_list_is_not_complete_while_a_value_cannot_be_verified(utl: Utl, data: P
     assert "The list may be incomplete" in utl.run_ok("salvage", data, "--data-dir=text")
 
 
-@pytest.mark.release
 def test_records_are_rebuilt_from_a_log_that_begins_later(utl: Utl, data: Path, truth: Served) -> None:
     replace_in(data / DATABASE, b"recent value", b"RECENT VALUE")
     result = salvage(utl, data)
@@ -271,7 +261,6 @@ def test_records_are_rebuilt_from_a_log_that_begins_later(utl: Utl, data: Path, 
     assert "60 damaged records were rebuilt" in result.warnings
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("damage", ["missing", "truncated", "zeroed", "unchecked"])
 def test_whole_log_replaces_the_database(utl: Utl, founded: Original, damage: str) -> None:
     data = copy(founded.path, utl.directory / "data")
@@ -289,7 +278,6 @@ def test_whole_log_replaces_the_database(utl: Utl, founded: Original, damage: st
     assert (result.fates, result.report["isListComplete"]) == ({}, True)
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("share", [0, 0.3, 0.6, 0.9])
 def test_truncated_database_keeps_its_readable_records(
     utl: Utl, data: Path, truth: Served, share: float
@@ -306,7 +294,6 @@ def test_truncated_database_keeps_its_readable_records(
     assert result.served.v2 == truth.v2
 
 
-@pytest.mark.release
 def test_deleted_key_stays_deleted_without_its_tombstone(utl: Utl, data: Path, truth: Served) -> None:
     tombstone = b"t\n\x07key/040"
     zero_pages(data, "index", containing=b"key/040")
@@ -315,7 +302,6 @@ def test_deleted_key_stays_deleted_without_its_tombstone(utl: Utl, data: Path, t
     assert result.served.content() == truth.content()
 
 
-@pytest.mark.release
 def test_deleted_key_that_comes_back_is_listed(utl: Utl, data: Path) -> None:
     zero_pages(data, "sums", "index")
     replace_in(data / DATABASE, b"t\n\x07key/040", bytes(10))
@@ -325,7 +311,6 @@ def test_deleted_key_that_comes_back_is_listed(utl: Utl, data: Path) -> None:
     assert b"key/040" in result.fates
 
 
-@pytest.mark.release
 def test_record_without_a_name_is_listed_by_its_revision(utl: Utl, data: Path, truth: Served) -> None:
     zero_pages(data, "index", containing=b"key/001")
     replace_in(data / DATABASE, b"first of 001", b"FIRST OF 001")
@@ -334,7 +319,6 @@ def test_record_without_a_name_is_listed_by_its_revision(utl: Utl, data: Path, t
     assert (result.differences(truth), result.report["isListComplete"]) == ({b"key/001"}, False)
 
 
-@pytest.mark.release
 @pytest.mark.usefixtures("fixed_bump")
 def test_log_names_the_keys_that_the_database_has_no_trace_of(utl: Utl, data: Path, truth: Served) -> None:
     zero_pages(data, "index", "key", containing=b"recent/10")
@@ -344,13 +328,11 @@ def test_log_names_the_keys_that_the_database_has_no_trace_of(utl: Utl, data: Pa
     assert result.served.revision == truth.revision + REVISION_MARGIN
 
 
-@pytest.mark.release
 def test_large_value_outlives_its_leaf(utl: Utl, data: Path, truth: Served) -> None:
     zero_pages(data, "key", containing=encode_revision(truth.keys[b"large"].mod_revision))
     assert salvage(utl, data).served.keys[b"large"] == truth.keys[b"large"]
 
 
-@pytest.mark.release
 def test_only_a_compare_of_a_lost_value_is_in_doubt(utl: Utl, data: Path, truth: Served) -> None:
     lost = truth.keys[b"key/001"]
     tail = [
@@ -368,7 +350,6 @@ def test_only_a_compare_of_a_lost_value_is_in_doubt(utl: Utl, data: Path, truth:
     assert result.differences(expected) == set(result.fates)
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(
     ("old", "new"),
     [
@@ -385,7 +366,6 @@ def test_flipped_bit_is_corrected_by_the_digest(
     assert salvage(utl, data).served.content() == truth.content()
 
 
-@pytest.mark.release
 def test_lost_lease_is_granted_again(utl: Utl, data: Path, truth: Served) -> None:
     zero_pages(data, "lease", containing=LEASE.to_bytes(8))
     result = salvage(utl, data)
@@ -393,7 +373,6 @@ def test_lost_lease_is_granted_again(utl: Utl, data: Path, truth: Served) -> Non
     assert (result.served.leases[LEASE], result.served.leases[LEASE + 299]) == (3600, 9299)
 
 
-@pytest.mark.release
 def test_unverifiable_grants_are_removed_and_printed(utl: Utl, data: Path) -> None:
     replace_in(data / DATABASE, b"\x1a\x04key0", b"\x1a\x04zzzz")
     replace_in(data / DATABASE, b"\x1a\x06reader", b"\x1a\x06writer")
@@ -404,7 +383,6 @@ def test_unverifiable_grants_are_removed_and_printed(utl: Utl, data: Path) -> No
     assert 'grant them again: "writer"' in result.warnings
 
 
-@pytest.mark.release
 def test_authentication_stays_on_without_the_users(utl: Utl, data: Path, truth: Served) -> None:
     zero_pages(data, "auth", "authUsers")
     result = salvage(utl, data)
@@ -414,7 +392,6 @@ def test_authentication_stays_on_without_the_users(utl: Utl, data: Path, truth: 
     assert salvage(utl, data, "--root-password-file=password", maintains=True).served.is_auth_enabled
 
 
-@pytest.mark.release
 def test_database_without_checksums_is_salvaged_with_a_warning(utl: Utl, data: Path, truth: Served) -> None:
     remove_checksums(data)
     zero_pages(data, "key", containing=b"first of 100")
@@ -423,14 +400,12 @@ def test_database_without_checksums_is_salvaged_with_a_warning(utl: Utl, data: P
     assert "records have no checksum" in result.warnings
 
 
-@pytest.mark.release
 def test_write_that_an_unverified_auth_revision_rejects_is_listed(utl: Utl, data: Path) -> None:
     remove_checksums(data)
     replace_in(data / DATABASE, b"authRevision\0", b"authRevision\1")
     assert salvage(utl, data).fates[b"tail"] == "uncertain"
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
 def test_directory_of_an_earlier_release_is_salvaged(utl: Utl, release: Path) -> None:
     stored_data.unpack(release / "files.tar.xz", utl.directory / "release")
@@ -446,7 +421,6 @@ def test_directory_of_an_earlier_release_is_salvaged(utl: Utl, release: Path) ->
     assert {key: served.keys[key] for key in flushed} == flushed != {}
 
 
-@pytest.mark.release
 def test_entries_after_a_hole_in_the_log_are_kept(utl: Utl, data: Path) -> None:
     guarded = put_if(b"guarded", compared=b"hole/100", target=pb.Compare.VERSION, version=1)
     append(data, [*(put(b"hole/%03d" % n, bytes([1]) * 100) for n in range(200)), guarded])
@@ -459,7 +433,6 @@ def test_entries_after_a_hole_in_the_log_are_kept(utl: Utl, data: Path) -> None:
     assert (result.fates[b"guarded"], result.report["isListComplete"]) == ("uncertain", False)
 
 
-@pytest.mark.release
 def test_lost_entries_cannot_leave_authentication_off(utl: Utl) -> None:
     data = utl.directory / "data"
     serve(data)
@@ -471,7 +444,6 @@ def test_lost_entries_cannot_leave_authentication_off(utl: Utl) -> None:
     assert (result.served.is_auth_enabled, list(result.served.keys)) == (True, [b"a"])
 
 
-@pytest.mark.release
 def test_authentication_is_enabled_if_the_lost_end_of_the_log_may_have_done_that(utl: Utl) -> None:
     data = utl.directory / "data"
     serve(data)
@@ -484,7 +456,6 @@ def test_authentication_is_enabled_if_the_lost_end_of_the_log_may_have_done_that
     assert "so it is ENABLED now" in result.warnings
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("damage", ["torn", "missing"])
 def test_lost_end_of_the_log_is_reported(utl: Utl, data: Path, damage: str) -> None:
     if damage == "torn":
@@ -496,7 +467,6 @@ def test_lost_end_of_the_log_is_reported(utl: Utl, data: Path, damage: str) -> N
     assert not result.report["isListComplete"]
 
 
-@pytest.mark.release
 def test_damage_to_applied_entries_and_snapshots_costs_nothing(utl: Utl, data: Path, truth: Served) -> None:
     replace_in(segment(data), b"recent value 30", b"RECENT VALUE 30")
     for path in (data / "member/snap").glob("*.snap"):
@@ -505,7 +475,6 @@ def test_damage_to_applied_entries_and_snapshots_costs_nothing(utl: Utl, data: P
     assert (result.served.content(), result.report["isListComplete"]) == (truth.content(), True)
 
 
-@pytest.mark.release
 def test_v2_keys_are_kept_as_far_as_they_are_readable(utl: Utl, data: Path, truth: Served) -> None:
     lose_v2_keys(data)
     result = salvage(utl, data)
@@ -539,7 +508,6 @@ LOSSES = {
 }
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("loss", LOSSES)
 def test_recover_builds_nothing_from_a_salvage_with_losses_until_it_is_chosen(
     utl: Utl, data: Path, loss: str
@@ -556,7 +524,6 @@ def test_recover_builds_nothing_from_a_salvage_with_losses_until_it_is_chosen(
     assert "Salvaged " in utl.run_ok(*shlex.split(command)[1:])
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("damage", ["torn by a crash", "rebuilt from the log", "log that may be missing"])
 def test_recover_needs_no_choice_for_a_salvage_without_losses(utl: Utl, data: Path, damage: str) -> None:
     if damage == "torn by a crash":
@@ -568,7 +535,6 @@ def test_recover_needs_no_choice_for_a_salvage_without_losses(utl: Utl, data: Pa
     assert "Salvaged " in utl.run_ok("recover", "data", "--data-dir=new", "--allow-missing-log")
 
 
-@pytest.mark.release
 def test_logs_can_have_directories_of_their_own(utl: Utl, data: Path, truth: Served) -> None:
     (data / "member/wal").rename(utl.directory / "old-wal")
     flags = ["--data-dir=new", "--from-wal-dir=old-wal", "--wal-dir=new-wal", "-w", "json"]
@@ -576,7 +542,6 @@ def test_logs_can_have_directories_of_their_own(utl: Utl, data: Path, truth: Ser
     assert serve(utl.directory / "new", wal_dir=utl.directory / "new-wal").content() == truth.content()
 
 
-@pytest.mark.release
 @pytest.mark.parametrize(
     ("flags", "message"),
     [
@@ -603,7 +568,6 @@ def test_bad_arguments_create_nothing(utl: Utl, data: Path, flags: str, message:
     assert set(utl.directory.rglob("*")) == before
 
 
-@pytest.mark.release
 def test_missing_log_is_refused_by_default(utl: Utl, data: Path) -> None:
     shutil.rmtree(data / "member/wal")
     error = utl.run("salvage", data, "--data-dir=new").error_text
@@ -612,7 +576,6 @@ def test_missing_log_is_refused_by_default(utl: Utl, data: Path) -> None:
     assert not (utl.directory / "new").exists()
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("was_started", [False, True])
 def test_lost_revision_of_a_restored_member_needs_a_bump(utl: Utl, data: Path, was_started: bool) -> None:
     (data / DATABASE).unlink()
@@ -626,7 +589,6 @@ def test_lost_revision_of_a_restored_member_needs_a_bump(utl: Utl, data: Path, w
     assert not result.report["isListComplete"]
 
 
-@pytest.mark.release
 def test_restored_member_without_its_snapshots_needs_its_database(
     utl: Utl, data: Path, truth: Served
 ) -> None:
@@ -641,7 +603,6 @@ def test_restored_member_without_its_snapshots_needs_its_database(
     assert "before the raft snapshot at 1" in utl.run("verify", data).output
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("has_database", [True, False])
 def test_entries_that_a_hole_may_have_replaced_are_in_doubt(utl: Utl, has_database: bool) -> None:
     data = utl.directory / "data"
@@ -671,7 +632,6 @@ def test_entries_that_a_hole_may_have_replaced_are_in_doubt(utl: Utl, has_databa
     assert (result.served.is_auth_enabled, result.report["isListComplete"]) == (True, False)
 
 
-@pytest.mark.release
 def test_running_member_is_refused(utl: Utl, data: Path) -> None:
     descriptor = lock_data_directory(resolve_layout(str(data), ""))
     result = utl.run("salvage", data, "--data-dir=new", "--timeout=10ms")
@@ -680,7 +640,6 @@ def test_running_member_is_refused(utl: Utl, data: Path) -> None:
     assert not (utl.directory / "new").exists()
 
 
-@pytest.mark.release
 def test_log_of_another_member_is_refused(utl: Utl, data: Path) -> None:
     serve(utl.directory / "other", initial_cluster_token="other")
     result = utl.run("salvage", data, "--data-dir=new", "--from-wal-dir=other/member/wal")
@@ -713,7 +672,6 @@ def damage_at_random(data: Path, earlier: bytes, rng: random.Random) -> Abstract
     return nullcontext()
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("seed", range(sized(16, 1_000)))
 def test_random_damage_changes_only_listed_keys(utl: Utl, data: Path, seed: int) -> None:
     earlier = (data / DATABASE).read_bytes()

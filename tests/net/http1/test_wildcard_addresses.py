@@ -63,12 +63,14 @@ def both(*ports):
     return [f"{host} {port}" for port in ports for host in ("127.0.0.1", "::1")]
 
 
+@pytest.mark.release
 def test_member_serves_both_families(namespace, tmp_path):
     separate = ("http://0.0.0.0:5", "http://[::]:5", "http://0.0.0.0:6", "http://[::1]:6")
     started = member("http://0.0.0.0:1", *separate, "http://127.0.0.1:7")
     assert reached(namespace, tmp_path, *started, range(1, 8)) == [*both(1, 2, 3, 4, 5, 6), "127.0.0.1 7"]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("prelude", ["", WITHOUT_IPV6], ids=["disabled", "absent"])
 def test_member_serves_ipv4_on_a_machine_without_ipv6(namespace, tmp_path, prelude):
     namespace.run("sh", "-c", "echo 1 > /proc/sys/net/ipv6/conf/all/disable_ipv6")
@@ -76,6 +78,7 @@ def test_member_serves_ipv4_on_a_machine_without_ipv6(namespace, tmp_path, prelu
     assert found == [f"127.0.0.1 {port}" for port in range(1, 5)]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("command", "address", "ready"),
     [("gateway", "0.0.0.0:1", "ready to proxy"), ("grpc-proxy", "[::]:1", "started gRPC proxy")],

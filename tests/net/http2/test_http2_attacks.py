@@ -87,6 +87,7 @@ def test_requests_that_timed_out_during_a_pause_may_arrive_with_their_resets() -
     check_still_open(client)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("late", [lambda i: body(i, b"x" * 400), lambda i: request(i, end=True)])
 def test_frames_may_follow_any_number_of_resets(late: Callable[[int], bytes]) -> None:
     """Netty's RST_STREAM overtakes its DATA. The engine has forgotten the first of these streams."""

@@ -40,6 +40,7 @@ def unmarked(issuer=None, **fields):
     return table.ca(issuer, **{"is_ca": None, "usage": SIGN | CERT_SIGN, **fields})
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "make",
     [

@@ -56,6 +56,7 @@ def test_the_user_is_the_last_common_name(authority, server, subject, name):
     assert tls.client_name(connection) == name
 
 
+@pytest.mark.release
 @each_subject
 @pytest.mark.parametrize("allowed", ["root", "alice"])
 def test_members_compare_the_last_common_name_in_both_directions(authority, server, subject, name, allowed):

@@ -28,6 +28,7 @@ def kind(request):
     return request.param
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("sent_count", [0, 1, 2])
 @pytest.mark.parametrize(("issuer", "revoked"), [("root", "upper"), ("upper", "lower"), ("lower", "leaf")])
 def test_each_link_is_checked_whether_it_is_sent_or_trusted(chain, kind, sent_count, issuer, revoked):

@@ -53,6 +53,7 @@ def cached_sessions(context):
     return context._current.first.session_stats()["number"]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("kind", ["client port", "peer port", "without client certificates"])
 @pytest.mark.parametrize("options", [0, ssl.OP_NO_TICKET, OP_NO_EXTENDED_MASTER_SECRET])
 def test_only_the_latest_sessions_are_kept(authority, kind, options):

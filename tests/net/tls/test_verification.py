@@ -43,6 +43,7 @@ def test_the_verdicts_are_those_of_etcd(is_server):
     assert not wrong
 
 
+@pytest.mark.release
 def test_each_accepted_certificate_can_be_our_own():
     trusting = presenting(table.cases()[PLAIN], is_server=False)
     for case in list(table.cases().values())[:: sized(4, 1)]:

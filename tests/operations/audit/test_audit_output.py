@@ -129,6 +129,7 @@ def test_full_volume_loses_no_queued_line_and_leaves_none_torn(tmp_path, monkeyp
     assert (lines[0]["op"], lines[-1]["op"], events_of(lines)) == ("first", "dropped", 10_001)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("callers", [1, 5000])
 def test_flood_of_refusals_is_summed_up(tmp_path, callers):
     log, denied = Log(path := tmp_path / "audit.log"), to_rpc_error(PermissionDenied())

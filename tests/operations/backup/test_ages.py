@@ -37,6 +37,7 @@ def test_an_impossible_age_is_refused(text, problem):
         parse_age(text, NOW)
 
 
+@pytest.mark.release
 def test_an_export_by_age_equals_one_by_the_printed_time(recording, tmp_path):
     url, mark = recording.write(tmp_path / "archive"), recording.points["leases"].mark
     age_s = (time.time_ns() - mark.time_ns) // SECOND - 1  # the next mark is a minute later

@@ -51,6 +51,7 @@ def clock_error_s(monkeypatch):
     return error_s
 
 
+@pytest.mark.release
 def test_members_that_start_together_make_one_timeline_and_one_base():
     cluster = ArchivedCluster().start()
     cluster.run_for(1.0)
@@ -61,6 +62,7 @@ def test_members_that_start_together_make_one_timeline_and_one_base():
     assert len(cluster.timeline().bases) == len(cluster.uploaders()) == 1
 
 
+@pytest.mark.release
 def test_a_busy_cluster_uploads_once_in_an_interval():
     cluster = ArchivedCluster().start()
     cluster.write(10.0)
@@ -70,6 +72,7 @@ def test_a_busy_cluster_uploads_once_in_an_interval():
     assert cluster.requests("list") - listed <= 6
 
 
+@pytest.mark.release
 def test_an_idle_cluster_sends_no_requests_even_with_logins_and_health_checks():
     cluster = ArchivedCluster().start()
     cluster.write(1.0)
@@ -86,6 +89,7 @@ def test_an_idle_cluster_sends_no_requests_even_with_logins_and_health_checks():
     assert cluster.timeline().choose().last_index == cluster.leader().process.member.applied_index
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("fault", ["leader dies", "uploader dies", "store fails", "uploader is cut off"])
 def test_no_write_is_unarchived_for_ten_seconds(fault):
     cluster = ArchivedCluster().start()
@@ -117,6 +121,7 @@ def test_no_write_is_unarchived_for_ten_seconds(fault):
     assert cluster.acknowledged[-1][0] > cluster.clock.now - 1
 
 
+@pytest.mark.release
 def test_a_member_that_is_cut_off_does_not_claim_that_all_is_archived():
     """The alert takes the lowest age of all members."""
     cluster = ArchivedCluster().start()
@@ -161,6 +166,7 @@ def test_a_member_that_stops_before_the_first_step_of_a_task_opens_no_snapshot(m
     assert opened == []
 
 
+@pytest.mark.release
 def test_two_uploaders_write_no_overlapping_segments():
     """Each member's requests are so slow that the others take over meanwhile."""
     cluster = ArchivedCluster().start()
@@ -305,6 +311,7 @@ def test_a_gap_is_recorded_and_closed_by_a_base(cause):
         timeline.choose(revision=before + 1)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("has_timeline", [True, False])
 def test_a_member_that_gets_a_snapshot_leaves_the_upload_to_the_others(has_timeline):
     cluster = ArchivedCluster(snapshot_count=20)
@@ -351,6 +358,7 @@ def test_a_repaired_member_continues_the_archive():
     assert len(cluster.timeline().bases) == 1
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("seconds", [0.5, 8.0])
 def test_a_new_cluster_with_the_same_id_gets_its_own_timeline(seconds):
     old = ArchivedCluster().start()
@@ -460,6 +468,7 @@ def test_a_log_that_outgrows_its_base_gets_another():
     assert len(cluster.timeline().bases) > 1
 
 
+@pytest.mark.release
 def test_old_files_are_pruned_and_the_retention_stays_restorable():
     cluster = ArchivedCluster(1, backup_interval_s=0.5, backup_retention_s=10.0).start()
     cluster.write(45.0, pause_s=0.5)
@@ -473,6 +482,7 @@ def test_old_files_are_pruned_and_the_retention_stays_restorable():
     assert cluster.timeline().choose().revision == cluster.revision()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("is_flag_set", [False, True])
 def test_only_the_flag_shortens_the_retention_of_an_archive(is_flag_set):
     """A retention of 6 s stands for the default of the two members that take over."""
@@ -508,6 +518,7 @@ def test_a_clock_that_jumps_ahead_prunes_nothing_and_is_reported(clock_error_s):
     assert report.failures > failures
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("ahead_writes", "restarts", "later_writes"),
     [(1, False, 10), (30, False, 10), (1, False, 0), (1, True, 10)],

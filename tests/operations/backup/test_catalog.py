@@ -47,6 +47,7 @@ def test_spans_end_at_a_gap_and_say_why(history):
     assert [span.end_reason for span in catalog.spans()] == ["a gap: the store was down", ""]
 
 
+@pytest.mark.release
 def test_each_revision_and_time_is_chosen_or_refused(history):
     catalog = history.catalog()
     for number in range(1, 101):
@@ -89,6 +90,7 @@ def test_a_clock_that_is_set_back_keeps_the_order():
     assert history.catalog().choose(time_ns=7 * SECOND).revision == 7
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("damage", ["missing", "header", "body", "foreign"])
 @pytest.mark.parametrize("first", [6, 16, 46, 81])
 def test_no_moment_behind_a_damaged_segment_is_restored(history, damage, first):

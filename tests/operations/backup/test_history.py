@@ -191,6 +191,7 @@ def test_odd_keys_and_values_are_escaped(scene):
     assert (base64.b64decode(change["key"]), base64.b64decode(change["value"])) == (scene.root + ODD, ODD)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("key", [ODD, b"--prefix", b"a b;*'`x`"])
 def test_a_shell_runs_the_command_for_an_odd_key(scene, key):
     scene.client.put(key, "good")

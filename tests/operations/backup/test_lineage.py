@@ -23,7 +23,7 @@ from tests.operations.backup.rolling_back import OFTEN, QUICK, wait_until_archiv
 from tests.support.server import Server
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 
 class Generations(KubeScene):
@@ -134,7 +134,6 @@ def test_the_past_leads_through_a_restore_and_a_recovery(scene):
     assert f"earlier past, in timeline {oldest}" in str(history(scene, scene.source)["notes"])
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("unarchived", [{"b": "new"}, {"a": None}])
 def test_writes_that_only_the_directory_had_are_a_gap(scene, unarchived):
     last = scene.archived(a="archived")
@@ -148,7 +147,6 @@ def test_writes_that_only_the_directory_had_are_a_gap(scene, unarchived):
     assert scene.keys == {"a": "archived"}
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("is_recovered_again", [False, True])
 def test_a_deletion_that_was_given_up_and_repeated_is_not_the_parents(scene, is_recovered_again):
     last = scene.put(a="kept")
@@ -162,7 +160,6 @@ def test_a_deletion_that_was_given_up_and_repeated_is_not_the_parents(scene, is_
     assert scene.past(code=1) == ([last], [last + 1])
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("is_compacted", [False, True])
 def test_a_forced_member_that_lagged_has_its_own_revisions(scene, tmp_path, is_compacted):
     scene.put(a="good")
@@ -186,7 +183,6 @@ def test_a_forced_member_that_lagged_has_its_own_revisions(scene, tmp_path, is_c
     assert scene.keys == {"a": "good", "own": "new"}
 
 
-@pytest.mark.release
 def test_the_rest_is_a_gap_once_the_search_for_the_fork_reaches_its_limit(scene, monkeypatch):
     proven = scene.put(kept="old")
     scene.put(a="passing", b="passing")
@@ -206,7 +202,6 @@ def test_the_rest_is_a_gap_once_the_search_for_the_fork_reaches_its_limit(scene,
     assert scene.keys == {"kept": "old"}
 
 
-@pytest.mark.release
 def test_an_unreadable_ancestor_is_a_gap(scene):
     scene.restore(scene.archived(a="old"))
     newest = scene.archived(a="new")
@@ -216,7 +211,6 @@ def test_an_unreadable_ancestor_is_a_gap(scene):
     assert (revisions, min(gaps)) == ([newest], 2)
 
 
-@pytest.mark.release
 def test_kubernetes_objects_return_from_before_a_recovery(scene):
     scene.store(CRD, SYSTEM, VOLUME, *RESTORED)
     began = scene.delete_shop()

@@ -13,7 +13,7 @@ from etcdpy.operations.backup.retention import prune
 from tests.operations.backup.archives import SECOND, History, back_to, read_moment
 from tests.support.tiers import sized
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 
 class RandomArchive(History):

@@ -41,6 +41,7 @@ def recipients_of_the_last_segment(cluster):
     return cluster.timeline().log.last_header().recipients
 
 
+@pytest.mark.release
 def test_a_member_warns_once_before_it_takes_over_with_another_recipient(start, warnings):
     cluster = ArchivedCluster()
     *usual, odd = cluster.machines
@@ -82,6 +83,7 @@ def paused(cluster):
     return [cluster.archiver(machine).lacks_recipient for machine in cluster.running()]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("has_mark", [True, False], ids=["marked", "of 0.9.0"])
 @pytest.mark.parametrize("size", [1, 3])
 def test_another_cluster_without_a_recipient_adds_nothing_and_serves(start, size, has_mark):
@@ -97,6 +99,7 @@ def test_another_cluster_without_a_recipient_adds_nothing_and_serves(start, size
     assert (paused(second), second.metric("upload_failing")) == ([True] * size, [1] * size)
 
 
+@pytest.mark.release
 def test_only_the_members_with_a_recipient_upload(start):
     cluster = ArchivedCluster()
     *usual, odd = cluster.machines
@@ -112,6 +115,7 @@ def test_only_the_members_with_a_recipient_upload(start):
     assert plain_files(cluster) == []
 
 
+@pytest.mark.release
 def test_a_plain_uploader_gives_way_to_the_first_member_with_a_recipient(start):
     cluster = ArchivedCluster()
     *usual, odd = cluster.machines
@@ -142,6 +146,7 @@ def test_an_empty_recipient_pauses_a_new_archive_and_a_plain_one(start):
     assert (paused(later), len(later.timelines())) == ([True], 1)
 
 
+@pytest.mark.release
 def test_members_report_while_their_uploads_fail():
     cluster = ArchivedCluster().start()
     cluster.write(10)

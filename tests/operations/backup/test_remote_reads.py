@@ -41,6 +41,7 @@ def files_in(root):
     return {str(one.relative_to(root)): one.read_bytes() for one in root.rglob("*") if one.is_file()}
 
 
+@pytest.mark.release
 def test_a_restore_retries_each_request(server, recording):
     statuses = {}
     server.before = lambda name: next(statuses.setdefault(name, itertools.cycle((503, 429, None))))

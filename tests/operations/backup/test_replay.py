@@ -61,6 +61,7 @@ def test_the_log_gives_the_state_after_each_step(recording, state):
     check_each_step(recording, state)
 
 
+@pytest.mark.release
 def test_the_log_of_etcd_gives_the_state_after_each_step(reference, state, tmp_path):
     recording = record(reference, tmp_path / "etcd")
     check_each_step(recording, state)
@@ -99,6 +100,7 @@ def test_unflushed_changes_are_bounded(state, monkeypatch):
     assert max(pending) < 300
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "large",
     [
@@ -154,6 +156,7 @@ def stored(state):
     return list(backend.items(Bucket.KEY)), indexed, store.hash()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("seed", range(4))
 def test_postponed_compactions_leave_what_those_of_a_member_leave(state, tmp_path, monkeypatch, seed):
     monkeypatch.setattr(applying, "BATCH_OPERATIONS_MAX", 5)

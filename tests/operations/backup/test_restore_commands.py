@@ -138,6 +138,7 @@ def rewrite(path, change):
     path.write_bytes(json.dumps(with_checksum(fields)).encode() + b"\n" + body)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("folder", "change", "problem"),
     [
@@ -339,6 +340,7 @@ def test_a_damaged_newest_base_is_reported_and_an_older_one_is_used(url, points,
     assert damaged.name in refused("verify", url)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("position", [-1, 30], ids=["body", "header"])
 def test_a_damaged_last_segment_is_never_skipped(recording, points, tmp_path, position):
     url, whole = recording.write(tmp_path / "archive", until="last put"), points["password"]

@@ -40,6 +40,7 @@ def start(tmp_path, capfd, monkeypatch):
         yield start_server
 
 
+@pytest.mark.release
 def test_compacted_revisions_and_times_come_from_an_encrypted_archive(
     start, candidate, tmp_path, monkeypatch
 ):
@@ -119,6 +120,7 @@ def restore(server, snapshot, *flags):
     subprocess.run([*command, f"--data-dir={server.data_directory}"], check=True, capture_output=True)
 
 
+@pytest.mark.release
 def test_the_archive_of_another_cluster_or_timeline_is_refused(
     start, candidate, reference, tmp_path, monkeypatch
 ):
@@ -179,6 +181,7 @@ def test_the_timeline_of_the_cluster_is_chosen(start, candidate, tmp_path):
     assert scene.keys == {"a": "second"}
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("is_compacted", [False, True])
 def test_writes_during_the_replay_are_left_alone(start, candidate, tmp_path, monkeypatch, is_compacted):
     url = (tmp_path / "archive").as_uri()
@@ -211,6 +214,7 @@ def test_writes_during_the_replay_are_left_alone(start, candidate, tmp_path, mon
     }
 
 
+@pytest.mark.release
 def test_rollback_and_history_do_not_scan_an_intact_archive(start, candidate, tmp_path, monkeypatch):
     url = (tmp_path / "archive").as_uri()
     scene = start(Server(candidate, tmp_path, (*QUICK, OFTEN, f"--backup-url={url}")))

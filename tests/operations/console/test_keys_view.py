@@ -348,6 +348,7 @@ def test_edit_mode_is_off_after_going_back(console: Page, etcd: Etcd) -> None:
     expect(console.get_by_role("switch", name="Edit")).not_to_be_checked()
 
 
+@pytest.mark.release
 def test_edit_fails_if_the_key_has_changed(console: Page, etcd_client: Client) -> None:
     etcd_client.put("k", "first")
     open_key(console, "k")
@@ -408,6 +409,7 @@ def test_binary_value_is_edited_as_digits_and_keeps_its_lease(console: Page, etc
     assert (found.value, found.lease) == (b"\x00\xfe\n", lease.id)
 
 
+@pytest.mark.release
 def test_key_is_created_and_deleted(console: Page, etcd_client: Client) -> None:
     start_editing(console)
     console.get_by_role("button", name="New key").click()

@@ -51,6 +51,7 @@ def calls_to(config: Config, *client_urls: str) -> MemberCalls:
     return MemberCalls(config, member)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("kind", ["trusted CA", "trusted CA of the peer port", "auto-tls"])
 def test_a_call_has_the_rights_of_its_token(tmp_path: Path, kind: str) -> None:
     async def scenario() -> None:

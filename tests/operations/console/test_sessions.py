@@ -71,6 +71,7 @@ def answer(page, user):
     expect(page.get_by_role("dialog", name="Sign in")).to_have_count(0)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("successor", [None, "bob"])
 def test_a_value_ends_with_its_session(page, root, successor):
     end_token_at(page, root, '"limit":100}')

@@ -138,6 +138,7 @@ def test_other_advice_of_a_running_member_has_steps_for_hosts_only_there(text, m
     assert not HOST_STEPS.search(fit_to_place(text))
 
 
+@pytest.mark.release
 def test_a_stale_password_for_the_join_is_a_finding_until_it_is_corrected(own_stage, tmp_path):
     file = tmp_path / "password"
     file.write_text(PASSWORD)

@@ -107,6 +107,7 @@ def test_reading_accounts_has_a_deadline():
     assert set(read_accounts([visit(), visit()], -1).values()) == {NO_RESPONSE}
 
 
+@pytest.mark.release
 def test_an_auth_revision_that_only_one_member_has_is_found(own_stage):
     cluster = own_stage.cluster(kinds=[own_stage.kind] * 2)
     enable_auth(own_stage.client(cluster.members[0]))

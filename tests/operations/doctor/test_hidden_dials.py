@@ -44,6 +44,7 @@ def examine(
     return 2 in visits[0].contact.metrics.connected_peers, clock.now - started_s
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("peer_writes", "etcd_writes", "probe_periods_s", "is_connected"),
     [

@@ -48,6 +48,7 @@ def test_ignored_flag_beside_a_url_that_works_is_only_a_note():
     assert any(f"member update 1 --peer-urls={OTHER}" in note for note in found.notes)
 
 
+@pytest.mark.release
 def test_moved_cluster_gets_advice_that_works(own_stage):
     cluster = own_stage.cluster(kinds=[own_stage.kind] * 2)
     moved = cluster.members[0]

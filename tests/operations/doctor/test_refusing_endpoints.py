@@ -7,7 +7,7 @@ from tests.operations.doctor.stage import BY_LOAD, codes, finding
 from tests.support.client import Client
 from tests.support.console import PASSWORD, enable_auth
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 
 LOGIN = f"--user=root:{PASSWORD}"

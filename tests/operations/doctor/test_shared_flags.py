@@ -54,6 +54,7 @@ def differences(*members):
     return [(one.text.split()[0], one.member_ids) for one in found]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("flag", SHARED_FLAGS)
 def test_each_flag_of_the_table_is_compared_and_shows_no_secret(flag):
     odd = configured(3, f"{ENABLING} --{flag}={OTHER_VALUES[flag]}")
@@ -104,6 +105,7 @@ def test_shared_flags_exist():
     assert set(SHARED_FLAGS) <= set(FLAGS)
 
 
+@pytest.mark.release
 def test_doctor_finds_the_only_member_with_a_backup(own_stage, tmp_path):
     cluster = own_stage.cluster(kinds=[own_stage.kind] * 2)
     odd = cluster.members[1]

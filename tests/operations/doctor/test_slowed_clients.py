@@ -15,7 +15,7 @@ from tests.support.scrape import scrape
 from tests.support.server import Server
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 
 def test_root_learns_who_is_slowed_down_and_others_only_that_it_happens(candidate, tmp_path, ctl):

@@ -75,6 +75,7 @@ def test_no_write_goes_through_a_member_that_is_known_to_refuse():
     assert visit.contact.write is None
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "shared", ["candidate", pytest.param("reference", marks=pytest.mark.release)], indirect=True
 )

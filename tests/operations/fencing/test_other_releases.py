@@ -9,7 +9,7 @@ from tests.support.programs import built_kind
 from tests.support.releases import PREVIOUS_RELEASE, extracted
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 
 @pytest.fixture
@@ -31,7 +31,6 @@ def recover_beside(site, command, *words):
     site.recover(recovered, *words)
 
 
-@pytest.mark.release
 def test_a_copy_with_skip_peer_check_stops_no_member_of_the_previous_release(tmp_path, previous):
     with Site(tmp_path) as site:
         staging, returning, other = site.members
@@ -67,7 +66,6 @@ def test_old_members_go_on_and_the_recovered_cluster_reports_them(tmp_path, rele
             site.write(member, "still")
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("is_secure", [False, True], ids=["plain", "tls"])
 def test_a_recovered_member_does_not_start_beside_them(tmp_path, is_secure):
     command = built_kind("3.7").command
@@ -79,7 +77,6 @@ def test_a_recovered_member_does_not_start_beside_them(tmp_path, is_secure):
         site.write(old[0], "still")
 
 
-@pytest.mark.release
 def test_the_previous_release_opens_the_recovered_directory(site, previous):
     recovered = site.members[0]
     site.kill_all()
@@ -93,7 +90,6 @@ def recover_with(server, site, member, *words):
     subprocess.run([*etcdpyutl, "recover", f"--data-dir={site.data(member)}", *words], check=True)
 
 
-@pytest.mark.release
 def test_an_old_member_of_the_previous_release_is_fenced(tmp_path, previous):
     with Site(tmp_path) as site:
         recovered, old, _ = site.members
@@ -105,7 +101,6 @@ def test_an_old_member_of_the_previous_release_is_fenced(tmp_path, previous):
         site.write(recovered, "still")
 
 
-@pytest.mark.release
 def test_a_cluster_that_the_previous_release_has_recovered_upgrades_and_goes_back(tmp_path, previous):
     with Site(tmp_path) as site:
         recovered, *others = site.members

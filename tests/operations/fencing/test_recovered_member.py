@@ -9,7 +9,7 @@ import pytest
 from tests.operations.fencing.hosts import GAVE_WAY, REPORTED, Site, wait_for_archive, with_archive
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 
 TWO_HOURS_BEHIND = """

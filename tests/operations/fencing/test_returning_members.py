@@ -73,6 +73,7 @@ def test_a_quorum_with_unread_writes_is_fenced_until_the_operator_goes_back(site
     assert (site.voters(old[0]), site.count(recovered, "unread")) == (ids, 7)
 
 
+@pytest.mark.release
 def test_after_going_back_they_serve_beside_the_new_cluster_and_both_sides_report_it(site):
     recovered, *old = site.members
     miss_writes_and_recover(site, 7)
@@ -93,6 +94,7 @@ def test_after_going_back_they_serve_beside_the_new_cluster_and_both_sides_repor
     )
 
 
+@pytest.mark.release
 def test_a_lone_voter_is_fenced_by_its_recovered_learner(tmp_path):
     with Site(tmp_path, 1) as site:
         (voter,) = site.members
@@ -109,6 +111,7 @@ def test_a_lone_voter_is_fenced_by_its_recovered_learner(tmp_path):
         assert "lacks up to 1 of this member's writes" in site.log(voter)
 
 
+@pytest.mark.release
 def test_a_leader_of_its_own_cluster_ends_the_fence_for_good(tmp_path):
     with Site(tmp_path, 5) as site:
         recovered, fenced, *others = site.members
@@ -124,6 +127,7 @@ def test_a_leader_of_its_own_cluster_ends_the_fence_for_good(tmp_path):
         assert (site.is_fenced(fenced), site.has_outlived(fenced)) == (False, True)
 
 
+@pytest.mark.release
 def test_a_member_that_was_down_during_a_split_helps_the_side_that_has_served(tmp_path):
     with Site(tmp_path, 5) as site:
         recovered, absent, *serving = site.members
@@ -142,6 +146,7 @@ def test_a_member_that_was_down_during_a_split_helps_the_side_that_has_served(tm
         site.write(absent, "still")
 
 
+@pytest.mark.release
 def test_a_member_that_lags_far_or_has_only_a_snapshot_is_fenced(tmp_path):
     with Site(tmp_path, 5, "--snapshot-count=1", "--snapshot-catchup-entries=1") as site:
         recovered, lagging, current, *_ = site.members
@@ -156,6 +161,7 @@ def test_a_member_that_lags_far_or_has_only_a_snapshot_is_fenced(tmp_path):
             site.check_fenced(member)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("flags", [[], ["--revision=2"]], ids=["newest", "moment"])
 def test_an_archive_as_the_only_source_fences_them(tmp_path, flags, capsys):
     site, url = with_archive(tmp_path)
@@ -174,6 +180,7 @@ def test_an_archive_as_the_only_source_fences_them(tmp_path, flags, capsys):
             site.check_fenced(member)
 
 
+@pytest.mark.release
 def test_a_snapshot_as_the_only_source_fences_nobody_but_is_reported(site):
     recovered, *old = site.members
     with site.connect(recovered) as client:
@@ -186,6 +193,7 @@ def test_a_snapshot_as_the_only_source_fences_nobody_but_is_reported(site):
         site.wait_for(member, SPLIT_BRAIN)
 
 
+@pytest.mark.release
 def test_the_growing_archive_does_not_fence_a_copy_with_skip_peer_check(tmp_path):
     site, url = with_archive(tmp_path)
     with site:
@@ -201,6 +209,7 @@ def test_the_growing_archive_does_not_fence_a_copy_with_skip_peer_check(tmp_path
         assert site.count(staging, "since") == 0
 
 
+@pytest.mark.release
 def test_a_returning_member_is_not_fenced_by_a_copy_with_skip_peer_check(site):
     staging, returning, other = site.members
     recover_and_serve(site, staging, site.data(staging), "--skip-peer-check")
@@ -210,6 +219,7 @@ def test_a_returning_member_is_not_fenced_by_a_copy_with_skip_peer_check(site):
     site.write(returning, "still")
 
 
+@pytest.mark.release
 def test_a_side_that_has_served_beside_the_new_cluster_is_not_stopped_and_restarts(site):
     recovered, *old = site.members
     recover_and_serve(site, recovered)
@@ -229,6 +239,7 @@ def test_a_side_that_has_served_beside_the_new_cluster_is_not_stopped_and_restar
     site.write(old[0], "still")
 
 
+@pytest.mark.release
 def test_unread_writes_of_a_member_that_joins_are_reported_until_its_copy_is_gone(site):
     recovered, ahead, running = site.members
     miss_writes_and_recover(site, 7)
@@ -245,6 +256,7 @@ def test_unread_writes_of_a_member_that_joins_are_reported_until_its_copy_is_gon
     eventually(lambda: "left-out-writes" not in site.findings(ahead), 60)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("unread", [0, 7])
 def test_a_recovery_that_never_started_has_only_the_unread_writes_of_its_source(site, unread):
     recovered, unused, _ = site.members
@@ -257,6 +269,7 @@ def test_a_recovery_that_never_started_has_only_the_unread_writes_of_its_source(
     assert left_out_by(site, unused) == ([unread] if unread else [])
 
 
+@pytest.mark.release
 def test_a_member_that_lagged_across_a_change_of_membership_has_no_unread_writes(tmp_path, monkeypatch):
     monkeypatch.setattr(scope, "REQUEST_IDS_MAX", 1)  # so that a few writes are a long lag
     with Site(tmp_path, 4) as site:
@@ -280,6 +293,7 @@ def left_out_by(site, member):
     return list(read_notes(wal_dir, cluster_id).unread.values())
 
 
+@pytest.mark.release
 def test_a_member_that_has_joined_fences_too(site):
     recovered, joiner, old = site.members
     recover_and_serve(site, recovered)
@@ -294,6 +308,7 @@ def test_a_member_that_has_joined_fences_too(site):
     site.check_fenced(old)
 
 
+@pytest.mark.release
 def test_a_leftover_member_does_not_stop_a_restored_majority(site):
     *restored, leftover = site.members
     recover_and_serve(site, restored[0])
@@ -315,6 +330,7 @@ def test_a_leftover_member_does_not_stop_a_restored_majority(site):
         site.write(member, "after")
 
 
+@pytest.mark.release
 def test_the_undo_of_setting_aside_changes_nothing_for_the_recovered_member(site, capsys):
     recovered, old, _ = site.members
     recover_and_serve(site, recovered)
@@ -329,6 +345,7 @@ def test_the_undo_of_setting_aside_changes_nothing_for_the_recovered_member(site
     site.write(recovered, "new")
 
 
+@pytest.mark.release
 def test_a_wiped_member_does_not_bootstrap_and_can_join_by_its_error(site):
     recovered, wiped, _ = site.members
     recover_and_serve(site, recovered)
@@ -339,6 +356,7 @@ def test_a_wiped_member_does_not_bootstrap_and_can_join_by_its_error(site):
     assert site.count(wiped, "first") == 1
 
 
+@pytest.mark.release
 def test_members_that_were_set_aside_do_not_bootstrap(site):
     site.kill_all()
     for member in site.members:
@@ -351,6 +369,7 @@ def test_members_that_were_set_aside_do_not_bootstrap(site):
         site.wait_for(member, "no member answers at the URLs of --join")
 
 
+@pytest.mark.release
 def test_a_fenced_member_can_be_recovered_instead(site):
     recovered, old, _ = site.members
     recover_and_serve(site, recovered)

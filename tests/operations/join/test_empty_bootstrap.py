@@ -21,7 +21,7 @@ from etcdpy.operations.join import archive_check
 from tests.operations.join.members import NO_DELAY, Members
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.release
 
 
 ALLOW = "--refuse-empty-bootstrap=false"
@@ -80,7 +80,6 @@ def test_a_member_that_lost_its_volume_is_refused(members, joins):
         assert client.get("key").kvs
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("kind", ["user", "v2 key"])
 def test_data_without_a_revision_counts_too(members, kind):
     member, flags = alone(members)
@@ -99,7 +98,6 @@ def test_data_without_a_revision_counts_too(members, kind):
     assert members.ends_with(member, REFUSED) == 1
 
 
-@pytest.mark.release
 def test_a_member_with_data_starts_while_the_archive_is_unreadable(members):
     member, flags = alone(members)
     members.run(member, *flags)
@@ -111,7 +109,6 @@ def test_a_member_with_data_starts_while_the_archive_is_unreadable(members):
     members.ready(member)
 
 
-@pytest.mark.release
 def test_a_store_that_does_not_respond_is_named_in_the_log(monkeypatch):
     monkeypatch.setattr(archive_check, "SLOW_S", 0)
 
@@ -129,7 +126,6 @@ def test_a_store_that_does_not_respond_is_named_in_the_log(monkeypatch):
     asyncio.run(run())
 
 
-@pytest.mark.release
 def test_a_damaged_timeline_counts_as_data(members):
     member, flags = alone(members)
     members.run(member, *flags)
@@ -142,7 +138,6 @@ def test_a_damaged_timeline_counts_as_data(members):
     assert members.ends_with(member, REFUSED) == 1
 
 
-@pytest.mark.release
 def test_the_archive_of_an_unused_cluster_is_empty(members):
     member, flags = alone(members)
     for _ in range(2):
@@ -152,7 +147,6 @@ def test_the_archive_of_an_unused_cluster_is_empty(members):
         members.lose_data(member)
 
 
-@pytest.mark.release
 @with_and_without_join
 def test_an_unreadable_archive_is_tried_again(members, joins):
     member, flags = alone(members, joins)
@@ -165,7 +159,6 @@ def test_an_unreadable_archive_is_tried_again(members, joins):
     members.ready(member)
 
 
-@pytest.mark.release
 @pytest.mark.parametrize("way", ["new", "existing", "join"])
 def test_the_third_member_of_a_new_cluster_starts_late(members, way):
     *early, late = members.members
@@ -179,7 +172,6 @@ def test_the_third_member_of_a_new_cluster_starts_late(members, way):
     assert WARNING not in members.log(late)
 
 
-@pytest.mark.release
 def test_three_members_with_join_bootstrap_once(members):
     flags = (members.initial(*members.members), members.join(*members.members))
     for member in members.members:
@@ -213,7 +205,6 @@ def test_an_empty_cluster_is_reported_until_the_old_timeline_is_gone(members):
     assert "empty-bootstrap" not in findings(members, member)
 
 
-@pytest.mark.release
 def test_a_member_that_was_restored_from_an_older_snapshot_is_not_reported(members):
     member, flags = alone(members)
     members.run(member, *flags)
@@ -231,7 +222,6 @@ def test_a_member_that_was_restored_from_an_older_snapshot_is_not_reported(membe
     assert WARNING not in members.log(member)
 
 
-@pytest.mark.release
 @with_and_without_join
 def test_a_member_whose_disks_are_both_unmounted_waits_also_after_a_restart(members, joins):
     member, flags = alone(members, joins)

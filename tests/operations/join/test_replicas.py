@@ -14,6 +14,8 @@ from tests.support.programs import built_kind, clean_environment, etcdpy_command
 from tests.support.scrape import scrape
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.land
+
 SERVES = "--learner-serves-clients"
 LAG = ("etcdpy_replica_lag_seconds", ())
 
@@ -36,7 +38,7 @@ def lag_at(endpoint):
     return scrape(endpoint).values[LAG]
 
 
-@pytest.mark.land
+@pytest.mark.release
 def test_replica_joins_and_replaces_itself_as_a_learner(tmp_path):
     with one_voter(tmp_path, 2) as cluster, cluster.under_writes():
         voter, replica = cluster.members
@@ -82,7 +84,6 @@ def test_promoted_replica_replaces_itself_as_a_voter_also_after_a_crash(tmp_path
         assert entry_of(cluster, replica).is_learner
 
 
-@pytest.mark.land
 def test_replica_founds_no_cluster(tmp_path):
     with Members(tmp_path, 1) as cluster:
         (replica,) = cluster.members

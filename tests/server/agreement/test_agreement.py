@@ -350,6 +350,7 @@ def test_a_damaged_checksum_is_repaired():
 # With one member down.
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("is_known", [True, False], ids=["known", "found by the source"])
 def test_a_member_that_is_right_is_not_repaired_from_a_wrong_one(is_known):
     scene = Scene()

@@ -96,6 +96,7 @@ def test_request_line_names_the_caller_and_the_key(tmp_path, flag, level):
     assert (len(txn["request content"]), read["response count"]) == (1027, 2)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(("first_level", "metrics"), [("info", "basic"), ("debug", "extensive")])
 def test_request_lines_follow_a_change_of_the_log_level(tmp_path, first_level, metrics):
     flags = ("--audit-log-path=", "--enable-pprof", f"--log-level={first_level}", f"--metrics={metrics}")

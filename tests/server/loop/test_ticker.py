@@ -78,6 +78,7 @@ def test_a_follower_ticks_as_often_as_the_leader_without_its_timer(phase, monkey
     assert len(ticks) == pytest.approx(30, abs=1)
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("either_way")
 @pytest.mark.parametrize("phase", PHASES)
 @pytest.mark.parametrize("ends_with_append", [False, True])

@@ -447,6 +447,7 @@ async def test_a_physical_compaction_that_meets_an_unreadable_page_fails_and_nam
             assert "etcdpyutl recover" in text
 
 
+@pytest.mark.release
 @run_async
 async def test_the_check_of_a_write_reads_each_value_of_overlapping_ranges_once(tmp_path, monkeypatch):
     async with damaged(tmp_path) as scene:

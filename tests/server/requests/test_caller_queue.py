@@ -57,6 +57,7 @@ def test_a_patient_caller_does_not_starve_under_overload():
     assert taken == [*range(NEWCOMER_TURNS_MAX), "patient"]
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("hosts", [1, 1000])
 @pytest.mark.parametrize("patience", [4, 20, 100])
 def test_all_clients_that_retry_get_in(hosts, patience):

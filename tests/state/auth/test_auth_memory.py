@@ -10,7 +10,7 @@ from etcdpy.proto import rpc_pb2 as pb
 from etcdpy.proto.auth_pb2 import Permission
 from etcdpy.state.auth import AuthStore, SimpleTokens
 
-pytestmark = pytest.mark.land
+pytestmark = pytest.mark.explore
 
 # Protobuf allocates outside of Python's heap, so the test measures the process. Large values put a leak far
 # above the noise: it would take at least 64 MiB.

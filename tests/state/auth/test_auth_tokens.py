@@ -322,7 +322,7 @@ def test_traditional_pem_keys_and_certificates_are_accepted(tmp_path: Path) -> N
     assert create_tokens(f"jwt,sign-method=PS512,priv-key={tmp_path / 'old.pem'}").assign("ann", 1, "", 1)
 
 
-@pytest.mark.land
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("text", "message"),
     [

@@ -76,6 +76,7 @@ def test_member_with_the_process_id_of_an_earlier_one(monkeypatch: pytest.Monkey
     system.kill.assert_not_called()
 
 
+@pytest.mark.release
 def test_closing_the_starter_ends_members_and_removes_directories(tmp_path: Path) -> None:
     adopted = tmp_path / "adopted"
     adopted.mkdir()
@@ -89,6 +90,7 @@ def test_closing_the_starter_ends_members_and_removes_directories(tmp_path: Path
         starter.launch([], {}, tmp_path / "log")
 
 
+@pytest.mark.release
 def test_starter_that_cannot_start_reports_the_reason(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
