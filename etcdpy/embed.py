@@ -106,8 +106,10 @@ if not __debug__:
 type _OnReady = Callable[[Server], None] | None
 
 SWITCH_INTERVAL_S = 0.000_5
-# Requests create no reference cycles, so the default (a collection every 700 allocations) only wastes time.
-GC_THRESHOLD = 50_000
+# Requests create no reference cycles, so the default thresholds only waste time. But a collection stops the
+# event loop for 0.6 ms for each 1,000 objects that it visits. So the two young generations stay small, and a
+# full collection follows only after millions of new objects.
+GC_THRESHOLDS = (6000, 0, 400)
 # Password hashing uses one thread per available CPU, up to this limit (about 600 logins per second).
 LOGIN_THREADS_MAX = 32
 # Exit status after a disk failure or an internal error.
@@ -622,7 +624,7 @@ def run(
     # Limits how long a thread that finishes disk I/O waits for the event loop to release the GIL.
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     gc.freeze()
-    gc.set_threshold(GC_THRESHOLD)
+    gc.set_threshold(*GC_THRESHOLDS)
     gc.enable()
     result = process.run(_run(config, log, root_password, on_ready, on_failure))
     return process.end_by(result) if isinstance(result, signal.Signals) else result

@@ -3,6 +3,7 @@
 The hub has no clock or scheduler of its own, so this module supplies them.
 """
 
+import gc
 from math import inf
 from typing import TYPE_CHECKING
 
@@ -62,6 +63,10 @@ class WatchDelivery:
         # Events are normally delivered after each batch of entries. If an entry fails, that is skipped, and
         # the events of the earlier entries are still waiting.
         self.deliver()
+        # Python starts a collection by the number of allocations minus that of frees. Watchers that catch up
+        # move between indexes, so new objects pile up unnoticed, until one collection stalls all requests.
+        if self._hub.passes.has_work or self._hub.passes.is_resting:
+            gc.collect(1)
         # The tick after a late one comes sooner than `tick_s`. By the real time, a progress interval could
         # then end just after that tick, and its response would wait for one more. So each tick counts in
         # full.
