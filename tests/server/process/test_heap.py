@@ -10,7 +10,7 @@ from etcdpy.foundation.memory import own_bytes
 from etcdpy.server.process.heap import CHECKS_WITHOUT_TRIM_MAX
 
 pytestmark = [
-    pytest.mark.land,
+    pytest.mark.release,
     pytest.mark.skipif(platform.libc_ver()[0] != "glibc" or not own_bytes(), reason="needs glibc and /proc"),
 ]
 
@@ -29,6 +29,7 @@ print(own_bytes() - start)
 """
 
 
+@pytest.mark.explore
 @pytest.mark.parametrize(
     ("checks_in_use", "checks_after", "is_returned"),
     [
@@ -76,7 +77,6 @@ with asyncio.Runner(loop_factory=JumpingLoop) as runner:
 """
 
 
-@pytest.mark.release
 def test_a_running_server_checks_the_heap_in_each_interval(tmp_path):
     output = subprocess.check_output([sys.executable, "-c", SERVER, tmp_path], text=True, timeout=120)
     assert output.split() == ["True"] * 3
