@@ -14,6 +14,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
+pytestmark = pytest.mark.land
+
 
 WRITERS = 5
 ELECTION_TIMEOUT_S = 1.0

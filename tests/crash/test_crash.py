@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 
     from tests.support.programs import Kind
 
+pytestmark = pytest.mark.land
+
 
 ANSWERS_MIN, ANSWERS_MAX = 60, 700  # in one round, before the kill
 LOAD_SECONDS_MAX = 60.0
@@ -166,7 +168,6 @@ def test_nothing_acknowledged_is_lost_twenty_times(
         run_rounds(server, seed, int(pytestconfig.getoption("--rounds")) or 20)
 
 
-@pytest.mark.land
 def test_etcd_passes_this_test_too(reference: Kind, seed: int, tmp_path: Path) -> None:
     """A failure here is a mistake in the test. (With 3.5.1 it finds the write that etcd loses.)"""
     with Server(reference, tmp_path, FLAGS) as server:

@@ -19,7 +19,7 @@ from tests.support.waiting import wait_until
 if TYPE_CHECKING:
     from grpc import aio
 
-pytestmark = pytest.mark.usefixtures("transport")
+pytestmark = [pytest.mark.land, pytest.mark.usefixtures("transport")]
 
 LOCK, ELECTION = "/v3lockpb.Lock/", "/v3electionpb.Election/"
 NO_LEASE = "etcdserver: requested lease not found"

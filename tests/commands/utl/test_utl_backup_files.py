@@ -27,6 +27,8 @@ from tests.support.tiers import installed_program, sized
 
 from .conftest import Utl
 
+pytestmark = pytest.mark.land
+
 RESTORE = ("snapshot", "restore", "--data-dir=outer/new", "--bump-revision=0")
 SKIP = "--skip-hash-check"
 FAULTS = ("is empty", "is truncated", "is a foreign file", "is damaged")
@@ -277,7 +279,6 @@ def test_missing_decoder_is_explained(utl, monkeypatch):
     assert "`zstd -d`" in refusal(utl, b"\x28\xb5\x2f\xfd" + bytes(100), *RESTORE)
 
 
-@pytest.mark.land
 @pytest.mark.parametrize("program", ["gzip", "bzip2", "xz", "zstd", "lz4"])
 def test_program_decompresses_if_python_cannot(sample, utl, monkeypatch, program):
     path = installed_program(program)

@@ -22,6 +22,8 @@ if TYPE_CHECKING:
 
     from tests.commands.utl.conftest import Utl
 
+pytestmark = pytest.mark.land
+
 LEASE = 0x0123_4567_89AB_CDEF
 
 

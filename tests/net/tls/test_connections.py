@@ -32,6 +32,8 @@ from tests.net.tls.handshakes import handshake, presenting
 from tests.support.server import Server
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.land
+
 ROOT = table.ca()
 both_clients = pytest.mark.parametrize("kind", [Client, AsyncClient])
 

@@ -32,6 +32,8 @@ from tests.operations.backup.archives import History, back_to, with_checksum
 from tests.support.backups import generate_identity
 from tests.support.tiers import sized
 
+pytestmark = pytest.mark.land
+
 PRIVATE, PUBLIC = generate_identity()
 OTHER_PRIVATE, OTHER_PUBLIC = generate_identity()
 ENCRYPTED = {"recipients": Recipients([PUBLIC]), "identities": Identities([PRIVATE])}

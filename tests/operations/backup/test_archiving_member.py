@@ -33,6 +33,8 @@ from tests.support.forking import ForkingCluster
 from tests.support.scrape import scrape
 from tests.support.waiting import eventually, wait_until
 
+pytestmark = pytest.mark.land
+
 SECRET = b"a value that nobody may read"
 
 

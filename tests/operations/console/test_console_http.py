@@ -27,6 +27,8 @@ if TYPE_CHECKING:
     from etcdpy.client import Client
     from etcdpy.testing.servers import Etcd, Servers
 
+pytestmark = pytest.mark.land
+
 STATIC = Path(etcdpy.operations.console.__file__).parent / "static"
 REFUSED = "web pages from {} may not use this server; --cors={} allows it\n"
 

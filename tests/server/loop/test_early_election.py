@@ -9,7 +9,7 @@ from etcdpy.raft.messages import CAMPAIGN_EARLY, Message, MessageType
 from tests.server.three_members import LEASE, TICK_S, ThreeMembers
 from tests.simulation.network import Cut
 
-pytestmark = pytest.mark.patches  # the simulator puts its own disk under the member
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator puts its own disk under the member
 
 ELECTION_S = 1.0
 

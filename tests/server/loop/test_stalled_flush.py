@@ -16,7 +16,7 @@ from etcdpy.state.mvcc.errors import Finding
 from etcdpy.storage.backend.errors import VolumeFull
 from tests.server.three_members import TICK_S, ThreeMembers, disk, stalled_flush
 
-pytestmark = pytest.mark.patches  # the simulator replaces the disk
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator replaces the disk
 
 VALUE_BYTES, PUTS, ROWS_MAX = 1000, 30, 6
 
@@ -234,7 +234,6 @@ def stall_for(cluster, process, seconds):
     return is_stalled
 
 
-@pytest.mark.land
 @pytest.mark.parametrize("seconds", [30, pytest.param(300, marks=pytest.mark.release)])
 def test_equally_slow_disks_cause_at_most_two_elections(cluster, seconds):
     """The worst case: the members stall in turn, so the others always look healthy."""

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from etcdpy.server.base.proposals import Result
     from tests.simulation.machine import Process
 
-pytestmark = pytest.mark.patches  # the simulator replaces the disk
+pytestmark = [pytest.mark.land, pytest.mark.patches]  # the simulator replaces the disk
 
 
 def raft_state(process: Process) -> tuple[object, ...]:
@@ -67,7 +67,6 @@ def test_the_old_file_is_removed_from_a_volume_that_is_short_of_space(is_short_b
     assert follower.machine.damaged_database is None
 
 
-@pytest.mark.land
 @pytest.mark.parametrize(
     ("data_free", "wal_free", "is_halted", "is_kept"),
     [
@@ -218,7 +217,6 @@ def refuse_databases(process: Process, error: OSError, *, is_refusing: Any = lam
 NO_ROOM = OSError(errno.ENOSPC, "no room for the snapshot")
 
 
-@pytest.mark.land
 @pytest.mark.parametrize("has_quorum", [True, False])
 def test_a_file_that_leaves_no_room_goes_first_only_if_a_healthy_quorum_agrees(has_quorum: bool) -> None:
     cluster = Cluster()
@@ -255,7 +253,6 @@ def test_a_file_stays_if_its_replacement_would_not_fit_either() -> None:
     assert follower.machine.database is database
 
 
-@pytest.mark.land
 def test_transfers_that_keep_failing_are_reported_and_become_rare() -> None:
     cluster = Cluster()
     follower = cluster.roles[1]
@@ -290,7 +287,6 @@ def test_a_repair_adopts_the_configuration_changes_since_the_halt() -> None:
     assert set(damaged.peers.transport.ids()) == {leader.machine.id, *leader.node.conf_state.learners}
 
 
-@pytest.mark.land
 @pytest.mark.parametrize("is_repair", [True, False])
 def test_a_received_database_drops_the_simple_tokens(is_repair: bool) -> None:
     """The member skips the entries that the new database contains, and they may have changed a password."""
@@ -407,7 +403,6 @@ def test_damaged_members_that_have_restarted_send_their_log_to_the_healthy_one()
     cluster.await_repair()
 
 
-@pytest.mark.land
 def test_damaged_members_serve_if_the_healthy_one_cannot_catch_up() -> None:
     cluster = Cluster(snapshot_count=20, max_wals=1)
     leader, follower, healthy = cluster.roles

@@ -20,6 +20,8 @@ from etcdpy.storage.backend.volume import Volume
 from tests.support.inprocess import cluster, isolate, leader_of, outrun, put, run
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.land
+
 HEAD = Snapshot(7, 1, ConfState([1]), b"")
 LEASE = 9
 RECORDS = [
@@ -165,7 +167,6 @@ def test_a_conversion_that_would_fill_the_volume_fails_and_leaves_nothing(tmp_pa
     assert not list(tmp_path.iterdir())
 
 
-@pytest.mark.land
 def test_a_member_without_room_refuses_snapshots_until_there_is_some(tmp_path, monkeypatch):
     volume = Volume(0, 1 << 40, incoming.RESERVE_BYTES_MAX + 1000)
 

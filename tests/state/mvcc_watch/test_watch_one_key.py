@@ -11,6 +11,8 @@ from etcdpy.state.mvcc.scrub import CrossCheck
 from etcdpy.storage.backend import Backend, BackendCorrupt, Bucket
 from tests.state.mvcc_watch.conftest import finish
 
+pytestmark = pytest.mark.land
+
 KEYS = [b"a", b"ab", b"c" * 600]
 
 
@@ -37,7 +39,6 @@ def read(store, start, end, key=b""):
     ]
 
 
-@pytest.mark.land
 @pytest.mark.parametrize("seed", range(6))
 def test_the_events_of_a_key_equal_those_in_the_whole_history(store, seed):
     rng = random.Random(seed)

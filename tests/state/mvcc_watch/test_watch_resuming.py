@@ -113,6 +113,11 @@ def test_no_pass_relies_on_a_hold_that_a_sink_has_just_released(store, sink):
     for start in (2, 4):
         hub.watch(b"a", b"", start, watch_id=start, sink=sink)
     ended = []
-    sink.compacted = lambda watcher, _: (ended.append(watcher.watch_id), hub.cancel(held))
+
+    def compacted(watcher, _):
+        ended.append(watcher.watch_id)
+        hub.cancel(held)
+
+    sink.compacted = compacted
     finish(hub)
     assert (ended, sink.responses) == ([2, 4], {})

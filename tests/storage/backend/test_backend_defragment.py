@@ -17,6 +17,8 @@ from etcdpy.storage.backend.volume import Volume
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+pytestmark = pytest.mark.land
+
 ROWS = 5000
 
 
@@ -218,7 +220,6 @@ def memory() -> Iterator[Path]:
         yield Path(directory)
 
 
-@pytest.mark.land
 @pytest.mark.parametrize("seed", range(8))
 def test_writes_during_a_defragmentation_are_in_the_copy(
     memory: Path, seed: int, monkeypatch: pytest.MonkeyPatch

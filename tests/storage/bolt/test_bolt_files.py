@@ -33,6 +33,8 @@ from tests.support.tiers import examples
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+pytestmark = pytest.mark.land
+
 Content = dict[bytes, dict[bytes, bytes]]
 
 keys = st.binary(min_size=1, max_size=40) | st.integers(1, 1 << 62).map(
