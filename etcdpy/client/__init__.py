@@ -127,4 +127,4 @@ lazy from etcdpy.client.watch import AsyncWatch as AsyncWatch
 lazy from etcdpy.client.watch import Watch as Watch
 
 if not TYPE_CHECKING:  # type checkers read the names above, but no computed list
-    __all__ = [name for name in dir() if not name.startswith(("_", "TYPE_"))]
+    __all__ = [name for name in dir() if name[0].isalpha() and name != "TYPE_CHECKING"]
