@@ -91,8 +91,9 @@ def programs():
 
 
 def installed(name):
-    problem = f"{name} is not installed: pip install -r tests/client/requirements.txt"
-    return pytest.param(name, marks=needs(lambda: "" if importlib.util.find_spec(name) else problem))
+    problem = f"{name} or fastapi is not installed: pip install -r tests/client/requirements.txt"
+    is_installed = all(map(importlib.util.find_spec, (name, "fastapi")))
+    return pytest.param(name, marks=needs(lambda: "" if is_installed else problem))
 
 
 @pytest.mark.parametrize("checker", [installed(name) for name in CHECKERS])
