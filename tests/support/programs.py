@@ -43,6 +43,7 @@ OLD_RELEASE = "3.5.1"
 OLD_CASE = pytest.param(OLD_RELEASE, marks=pytest.mark.explore)
 # The names of two fixtures, for tests that run on both servers. The run on etcd checks the test, not etcdpy.
 BOTH_KINDS = ("candidate", pytest.param("reference", marks=pytest.mark.release))
+ETCDPYCTL = (sys.executable, "-m", "etcdpy.commands.ctl.main")
 KUBERNETES_MODULE = Path(__file__).parent.parent / "kubernetes"
 JETCD_PROJECT = Path(__file__).parent.parent / "interop_clients" / "jetcd"
 
@@ -93,7 +94,7 @@ def etcdpy_command() -> tuple[str, ...]:
 def ctl_command() -> tuple[str, ...]:
     """Return a tool that prepares or changes a cluster: etcdpyctl in README's tests, otherwise etcdctl."""
     if is_in_readme_test():
-        return (sys.executable, "-m", "etcdpy.commands.ctl.main")
+        return ETCDPYCTL
     return (reference_program("etcdctl"),)
 
 

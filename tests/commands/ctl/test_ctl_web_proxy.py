@@ -21,7 +21,7 @@ from etcdpy.operations.doctor.connection import diagnose
 from etcdpy.operations.doctor.sockets import Dialer
 from etcdpy.testing.ports import free_ports
 from tests.client.tls_server import make_tls_server
-from tests.support.programs import ctl_command
+from tests.support.programs import ETCDPYCTL
 
 pytestmark = pytest.mark.land
 
@@ -67,7 +67,7 @@ def test_proxy_is_used_only_with_the_flag(authority):
     endpoint = f"https://0.0.0.0:{free_ports(1)[0]}"  # a closed port of this machine, but not loopback
 
     def put(*flags):
-        command = [*ctl_command(), f"--endpoints={endpoint}", "--insecure-skip-tls-verify", *flags]
+        command = [*ETCDPYCTL, f"--endpoints={endpoint}", "--insecure-skip-tls-verify", *flags]
         return subprocess.run([*command, "put", "a", "1"], capture_output=True, text=True, check=False)
 
     assert "HTTPS_PROXY has no effect without --proxy-from-env" in put("--command-timeout=1s").stderr
