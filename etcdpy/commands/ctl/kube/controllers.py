@@ -1,5 +1,8 @@
 """Finds out whether the controller manager is running, by observing its Lease.
 
+No order of writes is safe while it runs: the garbage collector remembers deleted uids, a StatefulSet creates
+empty PVCs, and a volume without its claim is reclaimed.
+
 The times in the Lease come from another machine's clock, so only a write that we see counts as a renewal.
 """
 
