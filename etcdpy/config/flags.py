@@ -446,7 +446,8 @@ class SecurityFlags:
         ORIGINS,
         ("*",),
         "Allowed origins for cross-origin resource sharing, separated by commas (* is all). Web pages of "
-        "other sites can use the member only if this is set; setting * allows all of them.",
+        "sites other than localhost and the member itself are refused unless this flag or --host-whitelist "
+        "names them. Setting * allows all pages.",
     )
     host_whitelist: tuple[str, ...] = flag(
         HOST_NAMES,
