@@ -80,8 +80,9 @@ def _install_programs(script: str, directory: Path) -> dict[str, str]:
     programs = {name: str(INSTALLED / name) for name in ("etcdpy", "etcdpyctl")}
     if re.search(r"(?<![\w./-])etcd(ctl|utl)?\s", script):
         programs |= {name: reference_program(name) for name in ("etcd", "etcdctl", "etcdutl")}
-    if re.search(r"\bcurl\s", script):
-        programs["curl"] = installed_program("curl")
+    for name in ("curl", "promtool"):
+        if re.search(rf"\b{name}\s", script):
+            programs[name] = installed_program(name)
     for name in (*programs, "ready", "stop"):
         command = shlex.join([sys.executable, "-IS", str(HERE / "commands.py"), name])
         (directory / name).write_text(f'#!/bin/sh\nexec {command} "$@"\n')
