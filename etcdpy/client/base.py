@@ -54,6 +54,7 @@ class Calls:
         The prefix is added to the keys in all requests, watches and recipes, and removed from the keys in
         their results. The copy shares this client's connections, so closing either client closes both.
         Methods that take no keys, such as `compact`, `revoke` and `snapshot`, apply to the whole cluster.
+        In a namespace, a transaction cannot delete `prefix("")` or `from_key` and put a key in that range.
 
         Args:
             prefix: should usually end with a separator, because `"app"` also matches keys under `"app2"`.

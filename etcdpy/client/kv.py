@@ -129,7 +129,7 @@ class KvCalls(Calls):
         """Iterate over a range in key order, at a single revision.
 
         Each page of `page_size` keys is a separate request that can fail over to another endpoint, so that
-        reading millions of keys survives the failure of a member.
+        reading millions of keys survives a member's crash. A member that hangs causes `DeadlineExceeded`.
 
         Args:
             revision, serializable, keys_only: as for `get`.

@@ -216,6 +216,7 @@ class LeaseCalls(Calls):
     @sync_or_async_resource(Lease, AsyncLease)
     async def keep_alive(self, lease: SupportsLease | int) -> Lease | AsyncLease:
         """Renew an existing lease now, then keep renewing it in the background. Raises LeaseNotFound."""
+        # Behind etcd's gRPC proxy, this can time out for a lease that is already being renewed.
         renewed_at = lease_stream.clock()
         ttl = await self._keep_alive_once(lease_id(lease))
         return self._start_renewing(lease_id(lease), ttl, renewed_at)

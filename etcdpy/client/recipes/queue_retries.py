@@ -7,7 +7,7 @@ from typing import Final
 
 from etcdpy.client.arguments import checked_interval
 
-# Upper limit of the exponential retry delay.
+# Upper limit of the exponential retry delay. Thousands of delayed items slow down each `get`.
 DELAY_S_MAX: Final = 3600.0
 # The longest TTL that a server grants.
 _RETRY_DELAY_S_MAX: Final = 9_000_000_000

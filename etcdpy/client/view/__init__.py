@@ -81,6 +81,8 @@ class Followed:
     async def wait_for_revision(self, revision: int, timeout: Timeout = DEFAULT) -> None:
         """Wait until the view is connected and shows this revision or a later one.
 
+        Behind etcd's gRPC proxy, or with etcd before 3.4.31 and 3.5.13, this can take a second and a reload.
+
         Args:
             revision: for example `client.put(...).header.revision`. The write can be outside the view.
             timeout: seconds, or None for no limit. The default is the client's timeout.

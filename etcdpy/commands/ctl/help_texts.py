@@ -72,6 +72,11 @@ USAGE_EXAMPLES: Final = f"""  # The largest prefixes and keys
   # Keys like user:17:name, as JSON
   {NAME} usage --separator=: -w json"""
 
+LOCK: Final = """Acquires a named lock, and holds it while the command runs, or else until Ctrl-C.
+
+If the lock is lost, the exit code is 1. The command's process group then gets SIGTERM, and SIGKILL 2 s
+later. On Windows, the command and its children are killed at once."""
+
 TOP: Final = """Shows who uses the cluster now, summed over its members, with the heaviest first.
 
 On a terminal, the report refreshes until Ctrl-C. The members count only while the command runs. With
@@ -80,7 +85,8 @@ authentication, it requires the root role. Members that run etcd are listed as n
 SHARE estimates the part of all load: a request weighs as much as four events or 4 KiB. FAILED counts the
 requests that ended with an error. IN and OUT are the sizes of protobuf messages, also for the JSON gateway.
 A transaction counts under the key of its first operation. Without a token, the user is the name in the
-client's certificate. Under /registry/, an API group and its resource are one level."""
+client's certificate. Under /registry/, an API group and its resource are one level.
+A member keeps the 1,024 heaviest rows of each table. If there are more, light rows can be undercounted."""
 
 TOP_EXAMPLES: Final = f"""  # Watch the load
   {NAME} top
@@ -210,16 +216,19 @@ implies --format=env, and .toml implies --format=tree.
   traefik  Traefik's dynamic configuration, as a tree; an empty map such as "tls: {}" becomes true, and
            the items after 9 are named 910, 911 and so on, because Traefik sorts them as text
   env      a .env file; a $ that other programs would expand needs single quotes
-  dir      a folder with one key for each file; hidden names are skipped
-  etcdctl  the output of "etcdctl get -w json"; the prefix is optional
-  consul   the output of "consul kv export"; the prefix is optional
+  dir      a folder with one key for each file; hidden names are skipped, and links must stay inside it
+  etcdctl  the output of "etcdctl get -w json"; keys that had a lease are skipped
+  consul   the output of "consul kv export"; flags, namespaces and partitions are dropped
+The last two have whole keys, so they need --dest-prefix only for --prune. With --dest-prefix=/old, their
+key /app/host becomes /old/app/host. A skipped key is not pruned either.
 
 Nothing is written if the file names a key that has a lease, if a permission or space is missing, or if a
 removed list item or a key that is null would stay without --prune. --prune keeps keys with leases, and
 refuses Kubernetes' keys and a prefix that looks mistyped.
 
 A key that another client changes meanwhile is skipped, and the exit code is then 1. A large change needs
-several transactions; if it is interrupted, run the command again."""
+several transactions; if it is interrupted, run the command again. The exit code is 3 for an invalid file,
+5 after a signal, 128 for an invalid flag or if it cannot ask for confirmation, and 1 for other errors."""
 
 APPLY_EXAMPLES: Final = f"""  # Make the file's prefix match the file
   {NAME} apply app.yaml --prune --diff
@@ -243,6 +252,7 @@ AUTH_APPLY: Final = """Makes the users and roles of a file match it. The file - 
     alice: {roles: [payments], password_env: ALICE_PASSWORD}
 
 A permission allows read, write or readwrite. It has a prefix, a key, or from with an optional to.
+Such a range includes its start, but not its end. A binary key is written as {base64: /w==}.
 A user's password is in password_file, relative to the file, or in the variable password_env. Without
 them, a new user can log in only with a certificate, and an existing one keeps its password. A password that
 differs is changed. The command finds that out with a login.
@@ -256,7 +266,10 @@ AUTH_APPLY_EXAMPLES: Final = f"""  # Make all accounts match the file
 EDIT: Final = """Opens the value of a key in $VISUAL or $EDITOR, and writes it when the editor exits.
 
 The key keeps its lease, and a value without a final line feed gets none. If another client has changed the
-key meanwhile, nothing is written, and the error names the file with your text."""
+key meanwhile, nothing is written, and the error names the file with your text.
+
+With -w json, the status is done or unchanged, which exit with 0, or else conflict, failed or unknown. Unknown
+means that the write may have been applied."""
 
 EDIT_EXAMPLES: Final = f"""  # Use an editor that has its own window
   VISUAL="code --wait" {NAME} edit /app/config.json"""
