@@ -60,6 +60,37 @@ groups:
         {{ $value | printf "%.0f" }} writes failed in 15 minutes on {{ $labels.instance }}.
         Each election can fail a few. If it continues, the members have no stable leader.
 
+  - alert: EtcdRequestsFail
+    # Only the codes of a server's failure count. A healthy member also uses them to end streams, and to refuse
+    # some logins, locks and elections, so only the unary calls for keys and leases count.
+    expr: >-
+      sum by (job, instance, grpc_method) (rate(grpc_server_handled_total{
+      job=~".*etcd.*", grpc_type="unary", grpc_service=~"etcdserverpb.(KV|Lease)",
+      grpc_code=~"Unknown|Internal|Unavailable|DataLoss|ResourceExhausted|DeadlineExceeded"}[5m]))
+      / sum by (job, instance, grpc_method) (rate(grpc_server_handled_total{job=~".*etcd.*"}[5m])) > 0.01
+    for: 10m
+    labels:
+      severity: warning
+    annotations:
+      runbook_url: docs/operate/alerts.md#etcdrequestsfail
+      description: >-
+        {{ $value | humanizePercentage }} of the {{ $labels.grpc_method }} requests fail on {{ $labels.instance }}.
+        Usual reasons: no leader, no space, or overload.
+
+  - alert: EtcdRequestsSlow
+    # grpc_server_handling_seconds would need --metrics=extensive. Logins and compactions are slow by design.
+    expr: >-
+      histogram_quantile(0.99, sum by (job, instance, type, le) (rate(etcd_server_request_duration_seconds_bucket{
+      type=~"Range|ReadonlyTxn|Put|DeleteRange|Txn|LeaseGrant|LeaseRevoke"}[5m]))) > 0.5
+    for: 10m
+    labels:
+      severity: warning
+    annotations:
+      runbook_url: docs/operate/alerts.md#etcdrequestsslow
+      description: >-
+        {{ $labels.type }} requests take {{ $value | humanizeDuration }} on {{ $labels.instance }} (99th percentile).
+        Usual reasons: a slow disk or network, or large ranges.
+
   - alert: EtcdSlowFsync
     expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m])) > 0.5
     for: 10m

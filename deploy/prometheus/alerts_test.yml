@@ -23,6 +23,25 @@ tests:
   - {series: 'etcd_server_quota_backend_bytes{job="etcd", instance="a"}', values: 100x60}
   - {series: 'etcdpy_event_loop_delay_seconds_bucket{job="etcd", instance="a", le="0.064"}', values: 0+599x60}
   - {series: 'etcdpy_event_loop_delay_seconds_bucket{job="etcd", instance="a", le="+Inf"}', values: 0+600x60}
+  # Mistakes of clients, streams that end, and the writes that one election has failed.
+  - {series: 'grpc_server_handled_total{job="etcd", instance="a", grpc_type="unary", grpc_service="etcdserverpb.KV", grpc_method="Range", grpc_code="OK"}', values: 0+600x60}
+  - {series: 'grpc_server_handled_total{job="etcd", instance="a", grpc_type="unary", grpc_service="etcdserverpb.KV", grpc_method="Range", grpc_code="OutOfRange"}', values: 0+60x60}
+  - {series: 'grpc_server_handled_total{job="etcd", instance="a", grpc_type="unary", grpc_service="etcdserverpb.KV", grpc_method="Range", grpc_code="PermissionDenied"}', values: 0+60x60}
+  - {series: 'grpc_server_handled_total{job="etcd", instance="a", grpc_type="unary", grpc_service="etcdserverpb.KV", grpc_method="Range", grpc_code="Canceled"}', values: 0+60x60}
+  - {series: 'grpc_server_handled_total{job="etcd", instance="a", grpc_type="unary", grpc_service="etcdserverpb.Lease", grpc_method="LeaseRevoke", grpc_code="NotFound"}', values: 0+60x60}
+  - {series: 'grpc_server_handled_total{job="etcd", instance="a", grpc_type="unary", grpc_service="etcdserverpb.Auth", grpc_method="Authenticate", grpc_code="InvalidArgument"}', values: 0+60x60}
+  - {series: 'grpc_server_handled_total{job="etcd", instance="a", grpc_type="unary", grpc_service="etcdserverpb.Auth", grpc_method="Authenticate", grpc_code="Unknown"}', values: 0+60x60}
+  - {series: 'grpc_server_handled_total{job="etcd", instance="a", grpc_type="unary", grpc_service="v3electionpb.Election", grpc_method="Leader", grpc_code="Unknown"}', values: 0+60x60}
+  - {series: 'grpc_server_handled_total{job="etcd", instance="a", grpc_type="bidi_stream", grpc_service="etcdserverpb.Watch", grpc_method="Watch", grpc_code="Canceled"}', values: 0+60x60}
+  - {series: 'grpc_server_handled_total{job="etcd", instance="a", grpc_type="bidi_stream", grpc_service="etcdserverpb.Lease", grpc_method="LeaseKeepAlive", grpc_code="Unavailable"}', values: 0+60x60}
+  - {series: 'grpc_server_handled_total{job="etcd", instance="a", grpc_type="unary", grpc_service="etcdserverpb.KV", grpc_method="Put", grpc_code="OK"}', values: 0+60x60}
+  - {series: 'grpc_server_handled_total{job="etcd", instance="a", grpc_type="unary", grpc_service="etcdserverpb.KV", grpc_method="Put", grpc_code="Unavailable"}', values: 0x20 50x40}
+  # A rare slow read, and compactions that always take long.
+  - {series: 'etcd_server_request_duration_seconds_bucket{job="etcd", instance="a", success="true", type="Range", le="0.256"}', values: 0+599x60}
+  - {series: 'etcd_server_request_duration_seconds_bucket{job="etcd", instance="a", success="true", type="Range", le="1.024"}', values: 0+600x60}
+  - {series: 'etcd_server_request_duration_seconds_bucket{job="etcd", instance="a", success="true", type="Range", le="+Inf"}', values: 0+600x60}
+  - {series: 'etcd_server_request_duration_seconds_bucket{job="etcd", instance="a", success="true", type="Compaction", le="1.024"}', values: 0x60}
+  - {series: 'etcd_server_request_duration_seconds_bucket{job="etcd", instance="a", success="true", type="Compaction", le="+Inf"}', values: 0+1x60}
   # A long compaction that makes progress.
   - {series: 'etcdpy_scheduler_backlog{job="etcd", instance="a", kind="compaction"}', values: 900000-10000x60}
   # Damage that was compacted away in time. The first pass has not ended on a, and the scrubber is off on b.
@@ -92,6 +111,13 @@ tests:
   - {series: 'etcdpy_db_disagreements{job="etcd", instance="b"}', values: 2x60}
   - {series: 'etcdpy_replica_lag_seconds{job="etcd", instance="b"}', values: 1+60x60}
   - {series: 'etcdpy_split_brain{job="etcd", instance="b", cluster_id="1"}', values: 1x60}
+  # Many good reads do not hide the writes.
+  - {series: 'grpc_server_handled_total{job="etcd", instance="a", grpc_type="unary", grpc_service="etcdserverpb.KV", grpc_method="Range", grpc_code="OK"}', values: 0+60000x60}
+  - {series: 'grpc_server_handled_total{job="etcd", instance="a", grpc_type="unary", grpc_service="etcdserverpb.KV", grpc_method="Put", grpc_code="OK"}', values: 0+570x60}
+  - {series: 'grpc_server_handled_total{job="etcd", instance="a", grpc_type="unary", grpc_service="etcdserverpb.KV", grpc_method="Put", grpc_code="Unavailable"}', values: 0+30x60}
+  - {series: 'etcd_server_request_duration_seconds_bucket{job="etcd", instance="a", success="true", type="Put", le="0.512"}', values: 0+500x60}
+  - {series: 'etcd_server_request_duration_seconds_bucket{job="etcd", instance="a", success="true", type="Put", le="1.024"}', values: 0+600x60}
+  - {series: 'etcd_server_request_duration_seconds_bucket{job="etcd", instance="a", success="true", type="Put", le="+Inf"}', values: 0+600x60}
   # Only b needs a decision, because a has found damage.
   - {series: 'etcdpy_db_outvoted{job="etcd", instance="a"}', values: 1x60}
   - {series: 'etcdpy_db_outvoted{job="etcd", instance="b"}', values: 1x60}
@@ -133,6 +159,8 @@ tests:
     - {labels: '{alertname="EtcdQuorumLost"}', value: 1}
     - {labels: '{alertname="EtcdQuotaNearlyFull"}', value: 1}
     - {labels: '{alertname="EtcdReplicaLags"}', value: 1}
+    - {labels: '{alertname="EtcdRequestsFail"}', value: 1}
+    - {labels: '{alertname="EtcdRequestsSlow"}', value: 1}
     - {labels: '{alertname="EtcdScrubOverdue"}', value: 1}
     - {labels: '{alertname="EtcdSlowCommit"}', value: 1}
     - {labels: '{alertname="EtcdSlowFsync"}', value: 1}
