@@ -8,7 +8,7 @@ from etcdpy.commands.ctl import commands as ctl
 from etcdpy.commands.proxy.gateway import GATEWAY
 from etcdpy.commands.proxy.grpc_proxy import GRPC_PROXY
 from etcdpy.commands.utl import commands as utl
-from etcdpy.config import removed_flags
+from etcdpy.config import image_variables, removed_flags
 from etcdpy.config.feature_gates import GATES
 from etcdpy.config.flags import FLAGS
 from etcdpy.config.help import USAGE
@@ -20,6 +20,20 @@ DIRECTORY = Path(__file__).resolve().parents[2] / "docs" / "reference"
 COMMAND = "python -m tests.manual.reference"
 # Passing etcd's default `*` for these turns off a protection, so the table must not suggest it.
 UNSET_DIFFERS = ("cors", "host-whitelist")
+VARIABLES = {
+    image_variables.PASSWORD: (
+        "Password of the user `root`, of up to 72 bytes. It enables authentication in a cluster that has "
+        "never had it, and is the default password for `--join`."
+    ),
+    image_variables.PASSWORD_FILE: (
+        "Path to a file with that password. A member of a cluster that has a login also starts without it."
+    ),
+    image_variables.ALLOW_NONE: (
+        "With `no`, a member serves only a cluster that has a login. `yes` allows an empty root password, "
+        "and lets the image serve a new volume at its default address without one."
+    ),
+    image_variables.DEBUG: "`true` makes `debug` the default log level.",
+}
 
 
 def pages() -> dict[str, str]:
@@ -49,6 +63,8 @@ def _server():
     for section, flags in groupby(FLAGS.values(), key=lambda flag: flag.section):
         yield f"## {section}"
         yield table(("flag", "default", "meaning"), map(_server_flag, flags))
+    yield "## Variables without a flag"
+    yield table(("variable", "meaning"), [(f"`{name}`", text) for name, text in VARIABLES.items()])
     yield "## Feature gates"
     rows = [
         (f"`{name}`", gate.stage.value.lower(), str(gate.default).lower()) for name, gate in GATES.items()
