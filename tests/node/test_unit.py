@@ -1,4 +1,4 @@
-"""The unit under a real systemd, with the commands of cluster.md and upgrade.md in docs/operate."""
+"""The unit under a real systemd, with the commands of production.md and upgrade.md in docs/operate."""
 
 import re
 import time
@@ -10,9 +10,9 @@ from tests.node.rig import blocks
 from tests.support.waiting import eventually
 
 pytestmark = [pytest.mark.explore, pytest.mark.timeout(2400)]
-INSTALL, MAKE_DIRECTORY = blocks("docs/operate/cluster.md", "Run it under systemd")
+INSTALL, _ = blocks("docs/operate/production.md", "Install")
 UPGRADE_PAGE = (ROOT / "docs/operate/upgrade.md").read_text()
-*_, CHECK, UPGRADE, _, GO_BACK = re.findall(r"```sh\n([^`]+)", UPGRADE_PAGE)
+*_, CHECK, UPGRADE, _, GO_BACK, _ = re.findall(r"```sh\n([^`]+)", UPGRADE_PAGE)
 (LOGROTATE,) = re.findall(r"```text\n(/var/log/etcdpy[^`]+)", (ROOT / "docs/operate/undo.md").read_text())
 AUDIT_LOG = "/var/log/etcdpy/audit.log"
 ARCHIVE = "file:///mnt/backup/etcdpy"
@@ -31,14 +31,13 @@ def test_service_survives_a_crash_a_rotation_and_a_recovery_by_root(node):
     paste("cp -r /src/{deploy,etcdpy,pyproject.toml,setup.py,README.md,LICENSE} .")
     paste(f"echo ETCD_AUDIT_LOG_PATH={AUDIT_LOG} >/etc/default/etcdpy")
     paste(INSTALL.replace("ETCDPY_PURE=0", "ETCDPY_PURE=1"))  # the node has no compiler
-    paste("etcdpyctl put greeting hello")
+    paste("systemctl enable --now etcdpy && etcdpyctl put greeting hello")
 
     assert "is valid" in paste(CHECK.replace("ETCDPY_PURE=0", "ETCDPY_PURE=1"))
     for commands in (UPGRADE, UPGRADE, GO_BACK, UPGRADE):
         paste(commands)
         assert "hello" in paste("etcdpyctl get greeting")
 
-    paste(MAKE_DIRECTORY)
     paste(f"echo ETCD_BACKUP_URL={ARCHIVE} >>/etc/default/etcdpy && systemctl kill --signal=KILL etcdpy")
     repeat("etcdpyctl backup now")
 
