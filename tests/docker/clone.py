@@ -38,6 +38,11 @@ def blocks(heading: str, language: str = "sh") -> list[str]:
     return re.findall(rf"```{language}\n([^`]+)", section)
 
 
+def checkout_command(commit: str) -> str:
+    """Return what stands in for `git checkout`, because a test's clone has no history."""
+    return f"rm -r etcdpy deploy && git -C {ROOT} archive {commit} etcdpy deploy {' '.join(FILES)} | tar -x"
+
+
 (START,) = blocks("Start")
 (UPDATE,) = blocks("Change settings")
 (TURN_ON_LOGIN,) = blocks("Turn on the login")
@@ -76,9 +81,7 @@ class Clone:
             shutil.copytree(ROOT / name, self.directory / name, ignore=shutil.ignore_patterns("__pycache__"))
 
     def check_out_release(self, commit: str) -> None:
-        self.run(
-            f"rm -r etcdpy deploy; git -C {ROOT} archive {commit} etcdpy deploy {' '.join(FILES)} | tar -x"
-        )
+        self.run(checkout_command(commit))
 
     def set(self, *lines: str) -> None:
         """Add lines to `.env`."""

@@ -4,7 +4,8 @@ import re
 
 import pytest
 
-from tests.docker.clone import PORTS, REPLACE, START, UPDATE, Clone
+from etcdpy import __version__
+from tests.docker.clone import PORTS, REPLACE, START, UPDATE, Clone, blocks, checkout_command
 from tests.docker.engine import missing_requirement
 from tests.operations.backup import drill
 from tests.support.releases import PREVIOUS_RELEASE
@@ -76,7 +77,10 @@ def test_clone_with_the_same_name_gets_the_volumes_only_if_it_takes_them_over(cl
     other.check_members(0)
 
 
-def test_previous_release_is_upgraded_under_load(cluster):
+def test_previous_release_is_upgraded_and_comes_back_under_load(cluster):
+    (go_back,) = blocks("Go back")
+    checkout = f"git checkout {PREVIOUS_RELEASE}"
+    assert checkout in go_back
     cluster.check_out_release(PREVIOUS_RELEASE)
     cluster.run(START)
     cluster.put("kept")
@@ -84,6 +88,10 @@ def test_previous_release_is_upgraded_under_load(cluster):
         cluster.check_out()
         assert cluster.roll(UPDATE) == list(PORTS)
         cluster.lose_volume("m2")
+        assert cluster.roll(go_back.replace(checkout, checkout_command(PREVIOUS_RELEASE))) == list(PORTS)
+        assert __version__ not in cluster.run("docker compose exec m1 etcdpy --version")
+        cluster.check_out()
+        assert cluster.roll(UPDATE) == list(PORTS)
     cluster.check_members()
     assert "ETCDPY_VOLUMES_OF=cluster" in refusal(cluster, include(cluster))
 

@@ -10,7 +10,6 @@ from tests.support.tiers import needs
 
 RELEASE = "f34cd77d"
 SAVE, UPGRADE = blocks("Upgrade")
-LEAVE, GO_BACK = blocks("Go back")
 ALL = list(PORTS)
 OLD_BACKUP = """\
 cp deploy/compose/backup.yml docker-compose.override.yml
@@ -146,38 +145,3 @@ def test_clones_of_two_releases_run_side_by_side(old, tmp_path_factory, monkeypa
             clones.append(clone)
     label = docker("inspect", "--format={{.Config.Labels.clone}}", f"production-etcdpy:{__version__}")
     assert label == "production"
-
-
-@pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "secure"])
-def test_a_snapshot_leads_back_in_a_second_clone(project, tmp_path_factory, monkeypatch, has_tls):
-    project.set("ETCD_ROOT_PASSWORD=secret", f"ETCDPY_TLS={str(has_tls).lower()}")
-    project.login = "export ETCDCTL_USER=root:secret"
-    if has_tls:
-        project.login += f" ETCDCTL_CACERT={project.directory}/secure/ca.pem"
-    project.run(START)
-    project.put("kept")
-    revision = project.ctl("get kept")["header"]["revision"]
-    project.run(LEAVE.replace("etcdpyctl", "etcdpyctl --user=root:secret").replace(" ~", " ."))
-
-    monkeypatch.delenv("COMPOSE_PROJECT_NAME")
-    old = Clone(tmp_path_factory.mktemp("previous"), project.inside)
-    old.check_out_release(RELEASE)
-    old.set("ETCDPY_PUBLISH_IP=127.0.0.1")
-    old.login = project.login  # the clients keep their settings
-    if has_tls:
-        old.run(
-            f"mkdir secure; cp {project.directory}/secure/ca.pem {project.directory}/secure/ca-key.pem secure"
-        )
-        old.run("echo secret >secure/root.password; sh deploy/compose/secure.sh")
-    else:
-        old.set("ETCD_ROOT_PASSWORD=secret")
-    old.run("docker compose up --build --wait")
-    old.run(GO_BACK.replace("$HOME", str(project.directory)))
-    assert "etcdpy-0.9.0" in old.run("docker compose exec m1 etcdpy --version")
-    old.check_members()
-    assert old.ctl("get kept")["header"]["revision"] >= revision
-
-    old.run("docker compose stop")
-    monkeypatch.setenv("COMPOSE_PROJECT_NAME", "tests")
-    project.run(START)
-    project.check_members()
