@@ -65,7 +65,7 @@ groups:
     # some logins, locks and elections, so only the unary calls for keys and leases count.
     expr: >-
       sum by (job, instance, grpc_method) (rate(grpc_server_handled_total{
-      job=~".*etcd.*", grpc_type="unary", grpc_service=~"etcdserverpb.(KV|Lease)",
+      grpc_type="unary", grpc_service=~"etcdserverpb.(KV|Lease)",
       grpc_code=~"Unknown|Internal|Unavailable|DataLoss|ResourceExhausted|DeadlineExceeded"}[5m]))
       / sum by (job, instance, grpc_method) (rate(grpc_server_handled_total{job=~".*etcd.*"}[5m])) > 0.01
     for: 10m
