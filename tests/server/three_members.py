@@ -60,6 +60,13 @@ class ThreeMembers:
         process = next(one for one in self.processes if one.member.member_id == message.to)
         process.run_pending(process.raft_loop.step, message)
 
+    def restart(self, process: Process) -> Process:
+        """Cut the power of a member, and start it again."""
+        process.machine.crash()
+        started = process.machine.start()
+        self.processes[self.processes.index(process)] = started
+        return started
+
     def disconnect(self, process: Process, *others: Process) -> None:
         """Close all connections between a member and the others. This replaces earlier cuts."""
         pairs = [(process.member.member_id, other.member.member_id) for other in others]
@@ -78,20 +85,20 @@ class ThreeMembers:
     def tick(self, process: Process) -> None:
         process.run_pending(process.raft_loop.tick)
 
-    def run_until(self, condition: Callable[[], bool]) -> None:
+    def run_until(self, condition: Callable[[], bool], *, checks_each_event: bool = False) -> None:
         for _ in range(TICKS_MAX):
             if condition():
                 return
             for process in self.processes:
                 if process is not self.frozen:
                     self.tick(process)
-            self.pass_time(TICK_S)
+            self.pass_time(TICK_S, condition if checks_each_event else None)
         pytest.fail("the condition was never true")
 
-    def pass_time(self, seconds: float) -> None:
+    def pass_time(self, seconds: float, ends_early: Callable[[], bool] | None = None) -> None:
         ended: list[bool] = []
         self.clock.later(seconds, lambda _: ended.append(True))
-        while not ended:
+        while not ended and not (ends_early and ends_early()):
             handler, argument = self.clock.next()
             handler(argument)
 

@@ -12,8 +12,8 @@ earliest point where it could be violated, so that the report contains the event
 - no request is in the log twice, even a harmless one: when Raft returns the second copy to be applied;
 - a read index covers every entry committed before the request: when Raft returns the read index.
 
-Two more invariants concern the stores: each revision has the same records on all members, and members at the
-same applied index have made the same writes.
+Three more invariants concern the stores: each revision has the same records on all members, members at the
+same applied index have made the same writes, and each flush stores exactly the writes up to its index.
 """
 
 from typing import TYPE_CHECKING
@@ -181,6 +181,12 @@ class RaftChecker:
         if history_id not in (0, self._history_id):
             raise Violation(f"{member_id:x} has history id {history_id:x}, another {self._history_id:x}")
 
+    def check_flushed_term(self, id_: int, index: int, term: int) -> None:
+        """Check that a database has the term of the entry at its consistent index."""
+        entry = self.committed[index]
+        if entry is not None and entry.term != term:
+            raise Violation(f"{id_:x} has flushed index {index} with term {term}, not {entry.term}")
+
     def check_leader(self, node: RawNode) -> None:
         """Check election safety and leader completeness for a leader."""
         known = self.leader_by_term.get(node.term)
@@ -267,6 +273,7 @@ class StoreChecker:
         self.records_of: dict[int, list[bytes]] = {}
         """Maps each revision to the keys of its records in the KEY bucket, in order."""
         self._states: dict[int, tuple[int, int]] = {}
+        self._digests: dict[int, int] = {}  # by index, of both applied and flushed states
 
     def record(self, key: bytes, value: bytes) -> None:
         """Check that a record written to the KEY bucket matches what other members wrote."""
@@ -284,7 +291,8 @@ class StoreChecker:
         return None if known is None else known[0]
 
     def flushed(self, id_: int, database: Database) -> None:
-        """Check that a flushed database contains no record from an entry after its consistent index."""
+        """Check that a flushed database has the writes up to its consistent index, and no others."""
+        self._check_digest(id_, "has flushed", database.index, database.digest)
         known = self._states.get(database.index)
         revision = int.from_bytes(max(database.buckets[Bucket.KEY], default=b"")[:8], "big")
         if known is not None and revision > known[0]:
@@ -300,3 +308,9 @@ class StoreChecker:
                 f"at index {index} {id_:x} is at revision {revision} with digest {digest:08x}, "
                 f"elsewhere {known[0]} with {known[1]:08x}"
             )
+        self._check_digest(id_, "has applied", index, digest)
+
+    def _check_digest(self, id_: int, action: str, index: int, digest: int) -> None:
+        known = self._digests.setdefault(index, digest)
+        if known != digest:
+            raise Violation(f"{id_:x} {action} index {index} with digest {digest:08x}, elsewhere {known:08x}")

@@ -472,10 +472,15 @@ class Process:
         def committed(_: object) -> None:
             if self.alive and not self.loop.maybe_postpone(committed):
                 self.loop.run_event(self.member.run, commit)
-                if not self.machine.database.is_faulty:
-                    self.world.store_checker.flushed(self.machine.id, self.machine.database)
+                self._check_flushed()
 
         self.world.clock.later(0.002 + 0.05 * self.world.rng.random(), committed)
+
+    def _check_flushed(self) -> None:
+        database = self.machine.database
+        if not database.is_faulty:
+            self.world.store_checker.flushed(self.machine.id, database)
+            self.world.raft_checker.check_flushed_term(self.machine.id, database.index, database.term)
 
     # The log writer: `server.disk.log_writer.Disk`.
 
@@ -577,6 +582,7 @@ class Process:
                 break
         if rng.random() < 0.5:
             self.backend.commit_frozen()
+            self._check_flushed()
 
     def check_streams(self) -> None:
         """Check that no peer stream had a read error, which the peer port would otherwise hide."""

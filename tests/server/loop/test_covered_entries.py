@@ -9,6 +9,7 @@ from etcdpy.raft.messages import ConfChange, ConfChangeType, Entry, EntryType
 from etcdpy.server.base.damage import Damage
 from etcdpy.server.loop.committed_entries import CommittedEntries
 from etcdpy.state.mvcc.errors import Finding
+from etcdpy.storage.backend import BackendError
 
 pytestmark = [pytest.mark.land, pytest.mark.patches]
 
@@ -75,6 +76,23 @@ def test_a_snapshot_ends_the_wait_for_a_flush_of_the_old_database(member, commit
     committed.skip_to(5)
     committed.add(additions(6))
     assert added_ids(member) == [6]
+
+
+@pytest.mark.parametrize(
+    ("error", "is_replaced", "resumes"),
+    [(None, False, True), (BackendError("cannot write"), False, False), (None, True, False)],
+)
+def test_a_large_entry_is_staged_only_after_a_flush_of_the_current_database(
+    member, committed, error, is_replaced, resumes
+):
+    backend = member.state.backend
+    member.state.applier.configure_mock(is_busy=True, needs_flush=True, rows=1, resume=lambda rows: None)
+    committed.add([Entry(1, 1), Entry(1, 2), Entry(1, 3, data=b"large")])
+    assert committed.awaits_flush
+    if is_replaced:
+        member.state.backend = Mock()
+    backend.flush_before_staging.call_args.args[0](error)
+    assert committed.awaits_flush is not resumes
 
 
 def test_a_repair_continues_after_the_last_entry_of_its_database(member, committed):

@@ -46,6 +46,41 @@ def start_delete(cluster, leader):
     return results
 
 
+SMALL_WRITES = {
+    "put": pb.PutRequest(key=b"small"),
+    "delete_range": pb.DeleteRangeRequest(key=b"big/0"),
+    "lease_grant": pb.LeaseGrantRequest(ID=8, TTL=600),  # changes no revision
+}
+# A revocation knows its size at once, so its flush begins in the step that has applied the small write. A
+# delete first counts its keys for several steps.
+LARGE_WRITES = {"lease_revoke": pb.LeaseRevokeRequest(ID=LEASE), "delete_range": DELETE_ALL}
+
+
+@pytest.mark.parametrize(
+    ("small", "large"), [*((small, "lease_revoke") for small in SMALL_WRITES), ("put", "delete_range")]
+)
+def test_a_crash_after_each_flush_around_a_large_entry_applies_every_entry_once(small, large):
+    """The simulated members also fail if a flush stores other writes than those up to its index."""
+    cluster, leader = filled(30)
+    follower = cluster.others(leader)[0]
+    cluster.run_until(lambda: follower.machine.database.index == leader.member.applied_index)
+    writes = [(small, SMALL_WRITES[small]), (large, LARGE_WRITES[large]), ("put", SMALL_WRITES["put"])]
+    last_index = leader.member.applied_index + len(writes)
+    for kind, request in writes:  # in one turn, so that they are committed together
+        leader.member.propose(kind, request.SerializeToString(), lambda result: None)
+    leader.run_pending()
+
+    crashed_at = [follower.machine.database.index]
+    while crashed_at[-1] < last_index:
+        database = follower.machine.database
+        cluster.run_until(lambda database=database: database.index > crashed_at[-1], checks_each_event=True)
+        crashed_at.append(database.index)
+        follower = cluster.restart(follower)
+    assert crashed_at[1] == last_index - 2, "the flush before the large entry has the small one"
+    cluster.run_until(lambda: follower.member.applied_index == leader.member.applied_index >= last_index)
+    assert follower.backend.digest == leader.backend.digest
+
+
 def test_renewals_and_stale_reads_go_on_while_later_entries_and_linearizable_reads_wait():
     cluster, leader = filled()
     member, store = leader.member, leader.member.state.store
