@@ -33,11 +33,12 @@ RECORDS = [
 ]
 
 
-def snapshot_of(records, page_bytes=4096):
+def snapshot_of(records, page_bytes=4096, index=HEAD.index):
     """Return a file as a member sends it, and the first page of its records."""
     builder = bolt.DatabaseBuilder(page_bytes)
     pages = [builder.add([(LEASE.to_bytes(8, "big"), b"")]), builder.end_bucket(b"lease")]
     pages += [builder.add([(b"user", bytes(5000))]), builder.end_bucket(b"authUsers")]
+    pages += [builder.add([(b"consistent_index", index.to_bytes(8, "big"))]), builder.end_bucket(b"meta")]
     records_page = builder.next_page
     pages += [builder.add(records), builder.end_bucket(b"key"), builder.finish()]
     return builder.layout.encode() + b"".join(pages), records_page
@@ -88,6 +89,26 @@ def test_a_short_file_or_a_wrong_page_is_refused(tmp_path, page_error, missing_b
     with pytest.raises(BadSnapshot):
         run(uploads_to(tmp_path).store(1, HEAD, chunks(data[: len(data) - missing_bytes]), page + page_error))
     assert not list(tmp_path.iterdir())
+
+
+def test_a_database_with_an_entry_after_its_snapshot_is_refused(tmp_path):
+    """The member would apply that entry twice."""
+    data, page = snapshot_of(RECORDS[:2], index=HEAD.index + 1)
+    with pytest.raises(BadSnapshot, match="the database is at index 8, the snapshot at 7"):
+        run(uploads_to(tmp_path).store(1, HEAD, chunks(data), page))
+    assert not list(tmp_path.iterdir())
+
+
+def test_an_installation_keeps_later_databases_and_a_start_keeps_none(tmp_path):
+    """Raft may already have accepted the later snapshot, and another one may still be converted."""
+    received = ReceivedDatabases(tmp_path)
+    kept = {received.path(0x1B), tmp_path / f"tmp.{received.path(0x1C).name}", tmp_path / "db"}
+    for path in (received.path(0x19), received.path(0x1A), *kept):
+        path.touch()
+    received.clean(0x1A)
+    assert set(tmp_path.iterdir()) == kept
+    received.clean()
+    assert list(tmp_path.iterdir()) == [tmp_path / "db"]
 
 
 def test_an_interrupted_upload_ends_its_conversion_and_leaves_nothing(tmp_path):
