@@ -253,7 +253,7 @@ class TimelineCatalog:
             return "the members resumed the log after a base; where they had stopped is not recorded"
         # A base is uploaded immediately, but the entries just before it may arrive up to an interval later.
         is_ahead = len(later) == 1 and bool(self.segments) and self.segments[-1] <= last_index
-        return "the log has not reached the next base" if is_ahead else None
+        return "the last changes before the next base are not uploaded yet" if is_ahead else None
 
     def check_headers(self) -> None:
         """Read all headers, to find wrong sizes, holes and files of another history. Raises StoreError."""

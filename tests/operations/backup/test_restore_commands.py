@@ -385,7 +385,7 @@ def test_a_base_that_is_ahead_of_the_log_is_no_damage(recording, points, tmp_pat
     url = recording.write(tmp_path / "archive", until="compacted")
     segment_after(points["deleted"]).unlink()
     (timeline,) = backup_json("verify", url)["timelines"]
-    assert timeline["spans"][0]["end_reason"] == "a gap: the log has not reached the next base"
+    assert timeline["spans"][0]["end_reason"].endswith("before the next base are not uploaded yet")
 
     gap = Gap(points["deleted"].mark.index, "the uploader has died")
     recording.write(tmp_path / "archive", gap=gap)
