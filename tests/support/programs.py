@@ -150,7 +150,7 @@ def built_kubernetes_tests(package: str = ".") -> Path:
     go = installed_program("go")
     with locked_cache("kubernetes.lock") as cache:  # its minutes must not block tests that only need etcd
         path = cache / f"{(KUBERNETES_MODULE / package).name}.test"
-        command = [go, "test", "-c", "-o", str(path), f"./{package}"]
+        command = [go, "test", "-c", "-vet=off", "-o", str(path), f"./{package}"]
         subprocess.run(command, cwd=KUBERNETES_MODULE, check=True)
     return path
 
