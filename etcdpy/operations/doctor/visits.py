@@ -160,8 +160,7 @@ def hash_all(visits: list[Visit]) -> dict[Visit, Hash | str]:
 
 def hash_if_cheap(visits: list[Visit], *, is_allowed: bool) -> tuple[dict[Visit, Hash | str], str]:
     """Hash the databases if they are small. Return the hashes, or the reason why they were not compared."""
-    voters = _voters(visits)
-    statuses = [visit.contact.status for visit in voters if visit.contact.status]
+    statuses = [visit.contact.status for visit in _voters(visits) if visit.contact.status]
     if len(statuses) < 2:
         return {}, ""
     if not is_allowed:
@@ -170,7 +169,7 @@ def hash_if_cheap(visits: list[Visit], *, is_allowed: bool) -> tuple[dict[Visit,
         return {}, f"above {human_bytes(SMALL_DATABASE_BYTES)} only {USE_HASH}"
     if len({status.version for status in statuses}) > 1:  # releases of etcd hash tombstones differently
         return {}, f"between different versions only {USE_HASH}"
-    hashes = hash_all(voters)
+    hashes = hash_all(_voters(visits))
     problems = [f"a hash was refused: {result}" for result in hashes.values() if isinstance(result, str)]
     if problems or len(_revisions(list(hashes.values()))) > 1:
         return {}, next(iter(problems), "the members were at different revisions")
@@ -199,6 +198,8 @@ def _hash_at_common_revision(voters: list[Visit]) -> list[Hash | str]:
         try:
             response = visit.source.call(rpcs.HASH_KV, pb.HashKVRequest(revision=wanted), visit.token)
         except EtcdError as error:
+            if visit.contact.read_s == math.inf and not visit.token and "user name" in error.text:
+                return "it needs root's login, and a login needs a quorum"
             # etcd 3.5 can hash the last compacted revision only when it is requested as revision 0.
             return fetch(visit, 0) if wanted and "compacted" in error.text else error_text(error)
         return Hash(wanted or response.header.revision, response.compact_revision, response.hash)

@@ -9,13 +9,14 @@ from types import SimpleNamespace
 
 import pytest
 
+from etcdpy.client.errors import EtcdError
 from etcdpy.commands.ctl.doctor_text import report_text
 from etcdpy.operations.doctor import rules
 from etcdpy.operations.doctor.accounts import CHANGED, read_accounts
 from etcdpy.operations.doctor.causes import Cause
 from etcdpy.operations.doctor.observations import Contact, Write
 from etcdpy.operations.doctor.report import report_json
-from etcdpy.operations.doctor.visits import NO_RESPONSE, Visit
+from etcdpy.operations.doctor.visits import NO_RESPONSE, Visit, hash_if_cheap
 from etcdpy.proto import rpc_pb2 as pb
 from tests.operations.doctor.reports import checked, codes, member, report, silent
 from tests.operations.doctor.stage import change_auth_revision, finding, wait_for
@@ -32,6 +33,18 @@ def examined(number, members):
     visit = Visit(source, replace(usual.contact, listed=()))
     visit.examine()
     return replace(usual, contact=visit.contact)
+
+
+@pytest.mark.parametrize(
+    ("read_s", "reason"), [(math.inf, "a login needs a quorum"), (0.01, "name not found")]
+)
+def test_hash_that_is_refused_without_a_quorum_does_not_blame_the_user(read_s, reason):
+    def refuse(*_):
+        raise EtcdError("etcdserver: user name not found")
+
+    contacts = [replace(member(number).contact, read_s=read_s) for number in (1, 2)]
+    visits = [Visit(SimpleNamespace(call=refuse), contact) for contact in contacts]
+    assert hash_if_cheap(visits, is_allowed=True)[1].endswith(reason)
 
 
 def test_a_member_that_does_not_list_itself_is_reported_and_a_proxy_is_not():
