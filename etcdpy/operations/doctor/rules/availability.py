@@ -72,8 +72,8 @@ def check_quorum(seen: Observations) -> Iterator[Finding | Unchecked]:
             Severity.WARNING,
             "even-size",
             f"{quorum.voters} voting members survive no more failures than {quorum.voters - 1}.",
-            "Make their number odd: add a member with --join, or remove one. Removal is permanent, so remove "
-            "no working member while another one is down.",
+            "If you are switching sites or changing members, finish that. Otherwise add a member with "
+            "--join, or remove one. Removal is permanent, so remove no working member while one is down.",
         )
 
 

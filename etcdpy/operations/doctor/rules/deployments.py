@@ -24,7 +24,7 @@ _STEPS: Final = {
     "`{replace}`. If none has intact data, run `{recover_from}`.",
     "removed-member": "To use it again after that, run `{replace}`, which deletes its data.",
     "left-out-writes": "This warning ends when you have moved or deleted the member's member.before-TIME.",
-    "even-size": "Make their number odd.",
+    "even-size": "Otherwise make their number odd.",
     **dict.fromkeys(
         (
             *("different-data", "different-users", "different-members", "outvoted-member", "alarm-corrupt"),
