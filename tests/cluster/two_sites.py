@@ -290,6 +290,7 @@ def _fail_over(sites: TwoSites) -> dict[str, float]:
     for member in sites.second:
         sites.stop_member(member)
     sites.recover(chosen, chosen.name, "--in-place")
+    sites.set_aside(others)
     sites.boot(chosen)
     sites.ready(chosen)
     with sites.connect(chosen, timeout=SECONDS_MAX) as client:
@@ -299,7 +300,6 @@ def _fail_over(sites: TwoSites) -> dict[str, float]:
         assert reached <= kept
         missing = {b"loss/%07d" % number for number in writer.acknowledged} - kept
         assert min(missing) > max(kept)
-        sites.set_aside(others)
         sites.join_as_replicas(others)
         sites.promote(client, others)
 
@@ -314,8 +314,8 @@ def _boot_the_old_site(sites: TwoSites, missing: int) -> None:
     sites.boot(*sites.first)
     counts = []
     for member in sites.first:
-        sites.wait_for(member, "lacks up to")
-        counts.append(int(re.search(r"lacks up to (\d+)", sites.log(member))[1]))
+        sites.wait_for(member, "of this member's writes")
+        counts.append(int(re.search(r"lacks (?:none|up to (\d+))", sites.log(member))[1] or 0))
     assert max(counts) >= missing
     with sites.connect(*sites.first, timeout=3) as client, pytest.raises(EtcdError):
         client.put("split", "")

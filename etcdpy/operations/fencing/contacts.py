@@ -45,7 +45,7 @@ class Contacts:
         self._logged_at[kind] = now
         fields = {
             "other": f"cluster {contact.cluster_id:x} at {contact.peer_urls}",
-            "writes_that_the_new_cluster_lacks": "unknown" if unread is None else f"up to {unread}",
+            "writes_that_the_new_cluster_lacks": {None: "unknown", 0: "none"}.get(unread, f"up to {unread}"),
             "remedy": "run `etcdpyctl doctor`. No running member is stopped, and no data is deleted",
         }
         if is_split:

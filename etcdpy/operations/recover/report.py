@@ -275,7 +275,7 @@ class RecoveryReport:
         else:
             self._print(
                 f"Set aside {describe(moved.facts)}, with {_describe_keys(moved.keys, moved.facts)}.",
-                "Writes that only it has are no longer served.",
+                "If it has writes that the running cluster lacks, they are no longer served.",
                 *_kept_lines(moved.kept),
             )
             self._advise(f"To undo this, run: {in_place_command(layout)} --go-back={moved.kept[0].name}")
@@ -376,9 +376,7 @@ def _moved_fields(layout: Layout, moved: Moved) -> dict[str, object]:
 def _describe_keys(keys: int | None, facts: Facts) -> str:
     if keys is None:
         return "an unknown number of keys"
-    writes = facts.pending_writes
-    pending = f" and up to {writes} later write{'s' * (writes != 1)} in its log" if writes else ""
-    return f"{keys} key{'s' * (keys != 1)}{pending}"
+    return f"{keys} key{'s' * (keys != 1)}{' at its last flush' * bool(facts.pending_writes)}"
 
 
 def _kept_lines(kept: Sequence[Path]) -> list[str]:

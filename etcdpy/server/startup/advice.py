@@ -88,8 +88,9 @@ def replaced_by_recovery(data_dir: Path, wal_dir: Path, marker: Path, cluster: s
     go_back = f"{_RECOVER} {in_place_flags(data_dir.absolute(), wal_dir.absolute())} --go-back={cluster}"
     kept = _what_is_kept(cause.left_out, "the new cluster")
     if cause.evidence:
+        count = f"up to {cause.left_out}" if cause.left_out else "none"
         kept = (
-            f"{cause.evidence}, which lacks up to {cause.left_out} of this member's writes, apart from any "
+            f"{cause.evidence}, which lacks {count} of this member's writes, apart from any "
             "that `recover` has reported as left out. Nothing was deleted"
         )
     return (

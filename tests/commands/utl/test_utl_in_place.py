@@ -363,7 +363,7 @@ def test_setting_aside_says_what_it_has_set_aside(utl, data):
     )
     output = utl.run_ok("recover", "--data-dir=data", "--set-aside")
     assert f"Set aside cluster {cluster} at revision up to " in output
-    assert f"with {keys} keys and up to 1 later write in its log" in output
+    assert f"with {keys} keys at its last flush." in output
 
 
 @pytest.mark.parametrize(
