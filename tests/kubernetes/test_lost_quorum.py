@@ -86,7 +86,7 @@ def test_kubernetes_works_after_a_lagging_survivor_is_recovered(
 
 def follow_the_page(cluster, stack, *, has_archive):
     """Run the page's commands with the cluster's own paths and URLs. The members run until `stack` closes."""
-    build = blocks("docs/operate/disaster-recovery.md", "Recover the cluster")[0]
+    build = blocks("docs/operate/disaster-recovery.md", "Recover the cluster")[1].replace(" m2.json", "")
     sources = "ARCHIVE=file://$PWD/archive\n" if has_archive else "ARCHIVE=\n"
     start = blocks("docs/operate/cluster.md", "Start a member")[0].partition("\n")[2].strip()
 

@@ -123,3 +123,17 @@ show_output() {
     cat "$OUTPUT"
     mv "$OUTPUT" "$OUTPUT.last"
 }
+
+# printed_as_shown: the last block has printed the text that `<!-- file: shown -->` has saved. Numbers and ids
+# may differ, and `...` stands for any text.
+printed_as_shown() {
+    local piece text
+    text=$(without_numbers <"$OUTPUT.last")
+    while read -r piece; do
+        [[ $text == *"$(without_numbers <<<"$piece")"* ]] || { echo "not printed: $piece"; return 1; }
+    done < <(sed 's/\.\.\./\n/g' shown)
+}
+
+without_numbers() {
+    tr -s ' \n' ' ' | sed -E 's/[0-9a-f]*[0-9][0-9a-f]*/N/g; s/ $//'
+}
