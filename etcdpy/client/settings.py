@@ -1,6 +1,5 @@
 """A client's connection settings (endpoints, TLS, user, timeouts) and the resulting gRPC options."""
 
-import json
 import os
 import re
 import ssl
@@ -8,6 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from typing import Final, TypedDict
 from urllib.parse import quote, urlsplit
+lazy import json
 lazy from pathlib import Path
 
 import grpc
@@ -16,11 +16,11 @@ from etcdpy.client.arguments import checked_interval, checked_timeout
 from etcdpy.client.errors import NotSent
 from etcdpy.foundation.redaction import hide_in_setting
 from etcdpy.foundation.text_input import QUOTES, split_list
-from etcdpy.net.web_proxy import WebProxy, has_proxy
 lazy from etcdpy.net.dialing import dial_blocking
 lazy from etcdpy.net.tls.certificates import BadCertificate
 lazy from etcdpy.net.tls.files import read_as_pem
 lazy from etcdpy.net.tls.identity import alternative_names, common_name
+lazy from etcdpy.net.web_proxy import WebProxy, has_proxy
 
 type Option = tuple[str, int | str]
 
@@ -51,9 +51,10 @@ class Tls:
             whatever certificate it sees when it connects, so a man in the middle can present their own.
     """
 
-    ca: bytes | str | Path | None = None
-    cert: bytes | str | Path | None = None
-    key: bytes | str | Path | None = field(default=None, repr=False)
+    # `dataclass` evaluates annotations. Without the quotes, each command would import `pathlib`.
+    ca: "bytes | str | Path | None" = None  # noqa: UP037
+    cert: "bytes | str | Path | None" = None  # noqa: UP037
+    key: "bytes | str | Path | None" = field(default=None, repr=False)  # noqa: UP037
     server_name: str | None = None
     verify: bool = True
 

@@ -1,11 +1,11 @@
 """Turns what editors, shells and environment files deliver into text, or names what is wrong with it."""
 
 import codecs
-import json
 import os
 from collections.abc import Iterable
 from typing import Final
 lazy import csv
+lazy import json
 
 from etcdpy.foundation.paths import read_small_file
 

@@ -110,7 +110,8 @@ def _documented_fields(kind):
 
 
 def _field(node):
-    text = f"{node.target.id}: {ast.unparse(node.annotation)}"
+    is_quoted = isinstance(node.annotation, ast.Constant)
+    text = f"{node.target.id}: {node.annotation.value if is_quoted else ast.unparse(node.annotation)}"
     default = node.value
     if isinstance(default, ast.Call):  # `field(...)`
         default = next((one.value for one in default.keywords if one.arg == "default"), None)

@@ -13,8 +13,8 @@ import re
 import ssl
 import time
 from dataclasses import dataclass, replace
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
+lazy from pathlib import Path
 
 import grpc
 import grpc.aio
@@ -23,11 +23,11 @@ from etcdpy.client.errors import NotSent, error_from_rpc
 from etcdpy.client.settings import Tls, proxy_for
 from etcdpy.client.transport import forks
 from etcdpy.foundation.systems.sockets import dialed_host
-from etcdpy.net.tls.settings import Setup, file_stamps
-from etcdpy.net.tls.watched_files import WatchedFiles
 lazy from etcdpy.client.settings import Endpoint, Option, Settings
 lazy from etcdpy.net.tls.files import READ_BYTES_MAX
+lazy from etcdpy.net.tls.settings import Setup, file_stamps
 lazy from etcdpy.net.tls.tunnel import Tunnel
+lazy from etcdpy.net.tls.watched_files import WatchedFiles
 
 if TYPE_CHECKING:
     from etcdpy.net.tls.contexts import Observer
@@ -119,7 +119,8 @@ class Routes:
         """Return values that change whenever the TLS files change. A tunnel reloads its files by itself."""
         if self._watched is not None:
             return self._watched.read()
-        return () if isinstance(self._tls, TunneledTls) else file_stamps(self._files)
+        has_none = isinstance(self._tls, TunneledTls) or self._settings.tls is None
+        return () if has_none else file_stamps(self._files)
 
     def _load(self) -> Tls:
         if self._watched is None:

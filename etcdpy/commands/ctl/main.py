@@ -52,7 +52,7 @@ def _prepare_process(invocation: Invocation) -> None:
     if not invocation.options.is_set("debug"):
         os.environ.setdefault(*flags.LIBRARY_LOG)
     if invocation.command.name not in WITHOUT_CLUSTER:
-        load_sparingly("grpc", *PROTOBUF)
+        load_sparingly("grpc", "urllib.parse", *PROTOBUF)
     if invocation.command.is_addition and hasattr(signal, "SIGPIPE"):
         # A closed socket or standard error must not end these halfway. `write` handles standard output.
         signal.signal(signal.SIGPIPE, signal.SIG_IGN)

@@ -10,9 +10,9 @@ from threading import current_thread, main_thread
 from typing import TYPE_CHECKING, Final
 
 from etcdpy.commands.commandline.go_text import json_text
-from etcdpy.commands.commandline.table import table_text
 from etcdpy.foundation.escaping import printable
 from etcdpy.operations.invocation.errors import EXIT_BAD_FEATURE, EXIT_ERROR, CommandError
+lazy from etcdpy.commands.commandline.table import table_text
 lazy from etcdpy.proto import kv_pb2 as kv
 
 if TYPE_CHECKING:

@@ -10,10 +10,10 @@ from typing import Any, Final
 
 from etcdpy.client.keys import UNBOUNDED, prefix_end
 from etcdpy.commands.commandline.go_text import bool_text
-from etcdpy.commands.ctl import fields_format, json_format
 from etcdpy.commands.ctl.printer import Output
 from etcdpy.foundation.escaping import printable
 from etcdpy.proto.sizes import human_bytes
+lazy from etcdpy.commands.ctl import fields_format, json_format
 lazy from etcdpy.commands.ctl.printer import Printer, Table
 lazy from etcdpy.proto import auth_pb2 as auth
 lazy from etcdpy.proto import kv_pb2 as kv
@@ -41,7 +41,8 @@ def _message(
 
 def get(response: pb.RangeResponse, printer: Printer) -> Output:
     """Return the output of `get`: keys and values."""
-    return _message(response, lambda: printer.format_pairs(response.kvs), fields_format.get)
+    # The second lambda delays the import of `fields_format`.
+    return _message(response, lambda: printer.format_pairs(response.kvs), lambda *a: fields_format.get(*a))
 
 
 def put(response: pb.PutResponse, printer: Printer) -> Output:

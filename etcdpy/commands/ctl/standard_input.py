@@ -5,10 +5,10 @@ The value of `put` is binary data and does not pass through this module.
 """
 
 import io
-import json
 import sys
 from typing import TextIO
 from weakref import WeakSet
+lazy import json
 
 from etcdpy.operations.invocation.errors import EXIT_INVALID_INPUT, CommandError
 
