@@ -28,7 +28,6 @@ from etcdpy.api.peer.port import PeerPort, local_address_of
 from etcdpy.api.peer.startup import Startup
 from etcdpy.api.rpc.port.member_port import member_listeners
 from etcdpy.api.v2.extension import V2Extension
-from etcdpy.api.v2.raft_statistics import Statistics
 from etcdpy.config import process
 from etcdpy.config.harms import judge_start
 from etcdpy.config.image_variables import check_password
@@ -46,7 +45,6 @@ from etcdpy.operations import root_user
 from etcdpy.operations.console.console import Console, routes_when_off
 from etcdpy.operations.fencing.first_start import check_set_aside
 from etcdpy.operations.fencing.guard import Guard
-from etcdpy.operations.join.lost_vote import forget_vote, wants_vote
 from etcdpy.raft.errors import MalformedMessage
 from etcdpy.server.background.corruption_check import DataInconsistent
 from etcdpy.server.background.tasks import TaskHooks
@@ -83,6 +81,7 @@ lazy from etcdpy.api.peer.tls import PeerTls
 lazy from etcdpy.api.rpc.port.listeners import Listeners
 lazy from etcdpy.api.rpc.port.tls import ServerTls
 lazy from etcdpy.api.v2.http.keys import V2Api
+lazy from etcdpy.api.v2.raft_statistics import Statistics
 lazy from etcdpy.foundation.metrics import Family
 lazy from etcdpy.net.http1.messages import Handler
 lazy from etcdpy.net.srv_records import SrvResolver
@@ -96,6 +95,7 @@ lazy from etcdpy.operations.join.decision import Found
 lazy from etcdpy.operations.join.force_check import check_force
 lazy from etcdpy.operations.join.joiner import find_place, promote
 lazy from etcdpy.operations.join.login_check import CHECK_INTERVAL_S, LoginCheck
+lazy from etcdpy.operations.join.lost_vote import forget_vote, wants_vote
 lazy from etcdpy.operations.tracing.tracing import Tracing
 lazy from etcdpy.server.base.proposals import Result
 lazy from etcdpy.state.cluster.bootstrap import Cluster
@@ -623,6 +623,7 @@ def run(
             on_failure(cause)
     # Limits how long a thread that finishes disk I/O waits for the event loop to release the GIL.
     sys.setswitchinterval(SWITCH_INTERVAL_S)
+    gc.collect()  # each dataclass with slots has replaced a class, which is now garbage
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)
     gc.enable()

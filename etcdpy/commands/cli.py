@@ -83,8 +83,8 @@ def run_command(
 
 
 def _prepare_process(log: Logger) -> None:
-    gc.disable()  # GC slows imports by 10 % and frees nothing; `embed.run` re-enables it
-    load_sparingly("tempfile", *PROTOBUF)
+    gc.disable()  # GC slows imports by 10 % and frees little; `embed.run` re-enables it
+    load_sparingly("encodings.idna", "subprocess", "tempfile", *PROTOBUF)
     capture_python_logs(log)
 
 

@@ -1,7 +1,8 @@
 """Loads the large libraries without the parts of them that etcdpy never uses.
 
 protobuf, grpcio and the modules of Python that they need import much at once: a text format, calendars,
-pickles, compressors. That takes a fifth of a short command's time, and megabytes of a member's memory.
+pickles, compressors, tables of Unicode. That takes a fifth of a short command's time, and megabytes of a
+member's memory.
 """
 
 import sys

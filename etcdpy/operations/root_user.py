@@ -31,10 +31,10 @@ from etcdpy.storage import wal
 from etcdpy.storage.backend import NAMES, BackendCorrupt, BackendError, Bucket
 from etcdpy.storage.backend.buckets import TAILS_NAME
 from etcdpy.storage.backend.file_check import BadPages
-from etcdpy.storage.backend.read_only import open_tables
 from etcdpy.storage.backend.structure import TableCheck
 lazy from etcdpy.config.settings import Config
 lazy from etcdpy.server.core.member import Member
+lazy from etcdpy.storage.backend.read_only import open_tables
 
 STAYS_DISABLED = "the root password has no effect, because `auth disable` has turned authentication off"
 HOW_TO_ENABLE = "run `etcdpyctl auth enable`"

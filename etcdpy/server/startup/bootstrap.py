@@ -47,7 +47,6 @@ from etcdpy.server.repair.stand_in import fill_stand_in
 from etcdpy.server.snapshots import STORAGE_VERSION
 from etcdpy.server.startup.fence import EXEMPTIONS_NAME, FENCED_NAME, RECORD_NAME, Fence
 from etcdpy.server.startup.force_flag import FORCED_NAME, RESTART_CLIENTS, REUSED_REVISIONS, ForceFlag
-from etcdpy.server.startup.force_new_cluster import new_cluster_entries, other_voters
 from etcdpy.server.startup.unfinished_recovery import unfinished_recovery
 from etcdpy.state.auth import AuthStore
 from etcdpy.state.cluster.bootstrap import Cluster, initial_conf_changes
@@ -67,6 +66,7 @@ lazy from etcdpy.config.settings import Config
 lazy from etcdpy.foundation.systems.shells import SHELL
 lazy from etcdpy.server.base.platform import Databases, Limits, Platform, StatePlatform
 lazy from etcdpy.server.startup.advice import missing_log, way_out
+lazy from etcdpy.server.startup.force_new_cluster import new_cluster_entries, other_voters
 lazy from etcdpy.state.cluster.member import MemberRecord
 lazy from etcdpy.storage.backend import Backend
 

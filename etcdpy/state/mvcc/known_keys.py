@@ -11,6 +11,7 @@ if TYPE_CHECKING:
 
 # Half a MiB. With a million keys, it confirms four of five misses.
 _BITS: Final = 1 << 22
+_ZEROS: Final = bytes(4096)
 
 
 class KnownKeys:
@@ -25,7 +26,9 @@ class KnownKeys:
         self.is_complete = is_complete
 
     def clear(self) -> None:
-        self._bits = bytearray(_BITS >> 3)
+        # A new array would leave a hole of the same size in the heap.
+        for start in range(0, len(self._bits), len(_ZEROS)):
+            self._bits[start : start + len(_ZEROS)] = _ZEROS
         self.is_complete = False
 
     def add(self, key: bytes) -> None:
